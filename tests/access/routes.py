@@ -108,15 +108,24 @@ ROUTES = {
     "/backup/redis/{name}/{shard}": [("GET", "/backup/redis/none/0", "backup")],
     "/backup/guests": [("GET", "/backup/guests", "backup")],
     "/backup/guests/{name}": [("GET", "/backup/guests/none", "backup"), ("PUT", "/backup/guests/none", "admin")],
-    "/guests/{*rest}": [("POST", "/guests/none/files", "guests"), ("GET", "/guests/none/logs/0", "guests"), ("DELETE", "/guests/none", "guests")],
+    "/guests/{name}": [("PUT", "/guests/none", "guests"), ("DELETE", "/guests/none", "guests")],
+    "/guests/{name}/files": [("POST", "/guests/none/files", "guests")],
+    "/guests/{name}/logs/{offset}": [("GET", "/guests/none/logs/0", "guests")],
+    "/guests/{name}/module/{id}": [("PUT", "/guests/none/module/1", "guests")],
+    "/guests/{name}/move": [("DELETE", "/guests/none/move", "guests")],
+    "/guests/{name}/move/{node}": [("POST", "/guests/none/move/99", "guests")],
 }
 REQUESTS = [request for requests in ROUTES.values() for request in requests]
 
 
-def routes_in_the_source() -> set[str]:
-    """The playground has a port of its own, with a key."""
-    files = [it for it in (ROOT / "crates").glob("**/src/**/*.rs") if "playground" not in it.parts]
-    return {route for file in files for route in re.findall(r'\.route\(\s*"(/[^"]*)"', file.read_text())}
+def declared_routes() -> list[tuple[str, str, str]]:
+    """The method, the path and the effect of each route in an `admin_routes!`."""
+    declaration = re.compile(r'^    \w+ = ([A-Z]+) "(/[^"]*)", [\w()]+, (\w+)', re.MULTILINE)
+    texts = {file: file.read_text() for file in (ROOT / "crates").glob("**/src/**/*.rs")}
+    # The playground has a port of its own, with a key.
+    undeclared = [file for file, text in texts.items() if "playground" not in file.parts and re.search(r'\.route\(\s*"/', text)]
+    assert not undeclared, f"{undeclared} serve routes without a declaration"
+    return [route for text in texts.values() for route in declaration.findall(text)]
 
 
 def is_refusal(reply: Reply) -> bool:

@@ -6,7 +6,7 @@ from tests.harness import Refused
 from tests.harness.network import PORTS
 
 from .probes import ALERT, APP, CLOSED, PROBES, REFUSED, SERVED, WRONG_TOKEN, copy_of, listeners, outcome, with_token
-from .routes import NOTHING, REQUESTS, ROUTES, USER, is_refusal, routes_in_the_source
+from .routes import NOTHING, REQUESTS, ROUTES, USER, declared_routes, is_refusal
 
 USERS = {
     "app": APP,
@@ -53,7 +53,7 @@ def expected(service, name, shown):
 
 
 def test_the_tables_are_complete(shared):
-    assert routes_in_the_source() == set(ROUTES), "routes.py is out of date"
+    assert {path for _, path, _ in declared_routes()} == set(ROUTES), "routes.py is out of date"
     listening = listeners(shared[1]) | listeners(shared[2])
     assert {port for _, port in listening} == {PORTS[it.replace("zookeeper", "zookeeper_tls")] for it in (*PROBES, "admin", "guests")}
     # Guests authenticate their own clients, so their port is not exposed by default.

@@ -8,6 +8,9 @@ pub enum Fault {
     /// The cluster does not answer. Another attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
+    /// A change to the cluster may have taken effect.
+    #[error("{0}")]
+    Unknown(String),
     /// The cluster has refused a request, with this HTTP status and cause.
     #[error("{1}")]
     Refused(u16, String),
@@ -38,6 +41,6 @@ impl Fault {
     }
 
     pub(crate) fn is_of_cluster(&self) -> bool {
-        matches!(self, Self::Unavailable(_) | Self::Refused(..))
+        matches!(self, Self::Unavailable(_) | Self::Unknown(_) | Self::Refused(..))
     }
 }

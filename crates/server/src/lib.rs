@@ -19,10 +19,12 @@ use quorate_management::serve::Setup;
 pub use config::ServeConfig;
 pub use keys::{Key, cluster_key, cluster_keys, declared_keys};
 pub use managed::{NewNode, OFFSET_MAX};
-pub use quorate_admin::serve_router;
+pub use quorate_admin::{all_routes, find_route, serve_router};
 pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
-pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
-pub use quorate_guests_service::{Config as GuestsConfig, GROUP as GUESTS_GROUP, GuestStatus};
+pub use quorate_files_service::{State as FilesState, Status as FilesStatus, api as files_api};
+pub use quorate_guests_service::{
+    Config as GuestsConfig, GROUP as GUESTS_GROUP, GuestStatus, routes as guests_api,
+};
 pub use quorate_jobs_service::{can_close_ports, enter_task};
 pub use quorate_management::calls::MemberListed;
 pub use quorate_management::offline::{
@@ -33,7 +35,7 @@ pub use quorate_management::serve::{Ended, Stop};
 pub use quorate_redis_service::{
     CHAIN as REDIS_CHAIN, Described as RedisInstance, DescribedShard as RedisShard,
     InstanceStatus as RedisReplicaStatus, Options as RedisOptions, State as RedisState,
-    Status as RedisStatus, run_replica as run_redis_replica,
+    Status as RedisStatus, api as redis_api, run_replica as run_redis_replica,
 };
 pub use quorate_runtime::budget::{Capacity, MeterStatus, Plan, Unit as MeterUnit};
 pub use quorate_runtime::chains::Directory as ChainDirectory;

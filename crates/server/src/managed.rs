@@ -7,7 +7,7 @@ use quorate_management::enrolment::{Applicant, TlsFolder, Welcome};
 use quorate_runtime::catalog::set_up::SetUp;
 use serde_json::{Map, Value, json};
 
-use crate::CATALOG;
+use crate::{CATALOG, MemberAddress};
 
 /// The largest offset with which every port is valid.
 pub const OFFSET_MAX: u16 = 30_000;
@@ -82,15 +82,20 @@ impl NewNode<'_> {
     }
 
     fn own_entry(&self, set_up: SetUp) -> Value {
-        let mut own = Value::Object(set_up.member.clone());
-        own["id"] = json!(self.welcome.node);
-        own["member"] = json!(self.applicant.address);
-        own["member_listen"] = json!(set_up.port(Self::MEMBER_PORT));
-        own["admin"] = json!(set_up.port(Self::ADMIN_PORT));
-        // The data directory overrides this once the node has been promoted.
-        if !self.welcome.voters.is_empty() {
-            own["worker"] = json!(true);
-        }
-        own
+        let own = MemberAddress {
+            id: self.welcome.node,
+            member: self.applicant.address.clone(),
+            member_listen: Some(set_up.port(Self::MEMBER_PORT).to_string()),
+            admin: set_up.port(Self::ADMIN_PORT),
+            clients: set_up
+                .member
+                .into_iter()
+                .filter_map(|(key, at)| Some((key, at.as_str()?.into())))
+                .collect(),
+            observer: false,
+            // The data directory overrides this once the node has been promoted.
+            worker: !self.welcome.voters.is_empty(),
+        };
+        json!(own)
     }
 }

@@ -108,7 +108,9 @@ impl Restorer<'_> {
             let name = &part.name;
             match self.put_item(part, name) {
                 Ok(()) => report.count += 1,
-                Err(Fault::Refused(409, cause)) if self.cluster.has_item(name) => {
+                Err(Fault::Refused(409, cause) | Fault::Unknown(cause))
+                    if self.cluster.has_item(name) =>
+                {
                     self.repository.shell().print_message(&format!("{name}: {cause}"))
                 }
                 Err(fault) => report.left_out.push(format!("{name}: {fault}")),

@@ -10,6 +10,7 @@ use quorate_cli::request;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::{duration, parse_noon, second};
 use quorate_contracts::NodeId;
+use quorate_management::api;
 use quorate_server::ClockStatus;
 use quorate_server::health::{self, Findings};
 use serde_json::{Value, json};
@@ -90,7 +91,7 @@ impl Clock {
 
 fn confirm_at(node: Address, noon_ms: i64) -> Result<(), Failure> {
     let help = "`quorate clock` shows the clocks; set the wrong ones, and ask a voter";
-    request::send::<Value>(&node, &format!("POST /clock/confirm/{noon_ms}"), "", TIMEOUT)
+    request::send(&node, &api::CONFIRM_TIME.at(noon_ms), TIMEOUT)
         .map(drop)
         .map_err(|error| error.explain_new_route(WHAT, help, "quorate clock"))
 }

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::Nodes;
-use quorate_cli::request;
+use quorate_cli::request::{self, WithJson};
 use quorate_cli::target::Survey;
 use quorate_contracts::NodeId;
+use quorate_management::api;
 use quorate_runtime::status::names;
 use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
@@ -19,6 +20,7 @@ type Values = BTreeMap<String, Value>;
 /// How long a change waits for the nodes to take it up, and how often it asks them.
 const TAKE_UP_WAIT: Duration = Duration::from_secs(10);
 const TAKE_UP_POLL: Duration = Duration::from_millis(100);
+const CHECK: &str = "quorate config get";
 const LIST_KEYS: &str =
     "`quorate config get` lists the keys; all others belong in each node's file";
 
@@ -96,10 +98,9 @@ impl Config {
                 }
             },
         };
-        let body: BTreeMap<_, _> = changes.iter().map(|(key, value)| (&key.name, value)).collect();
+        let body = changes.iter().map(|(key, value)| (key.name.clone(), json!(value))).collect();
         let via = <Survey>::take(&self.nodes.addresses()?)?.via;
-        let stored: Values =
-            request::change(via, what, "POST /config", &json!(body), "quorate config get")?;
+        let stored = request::ask(&via, what, api::CONFIGURE.json(&body), CHECK)?;
         let keys: Vec<_> = changes.iter().map(|(key, _)| *key).collect();
         print(self.json, &json!(stored), &self.await_nodes(&keys, &stored));
         Ok(Done::Yes)
@@ -125,7 +126,7 @@ impl Config {
         let what = "read the settings";
         key.map(|key| find_key(key, what)).transpose()?;
         let survey = <Survey>::take(&self.nodes.addresses()?)?;
-        let stored: Values = request::read(survey.via.clone(), what, "GET /config")?;
+        let stored = request::ask(&survey.via, what, api::SETTINGS, CHECK)?;
         let nodes: Vec<_> = survey.nodes().map(|node| (node.id, &node.settings)).collect();
         let keys = cluster_keys().iter().filter(|it| key.is_none_or(|name| name == it.name));
         let all: Vec<_> =

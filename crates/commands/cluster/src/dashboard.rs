@@ -7,7 +7,7 @@ use quorate_cli::failure::{Done, Failure, print_message, print_result};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
 use quorate_cli::{admin, request};
-use serde::Deserialize;
+use quorate_management::api::{LOGIN_LINK, LoginLink};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -21,13 +21,6 @@ pub struct Dashboard {
     nodes: Nodes,
 }
 
-#[derive(Deserialize)]
-struct Link {
-    code: String,
-    user: String,
-    seconds: u64,
-}
-
 impl Dashboard {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
@@ -37,10 +30,10 @@ impl Dashboard {
             print_result(&format!("{site}/"));
             return Ok(Done::Yes);
         }
-        let Link { code, user, seconds } =
-            request::send(&via, "POST /dashboard/links", "", TIMEOUT).map_err(|error| {
+        let LoginLink { code, user, seconds } =
+            request::send(&via, &LOGIN_LINK, TIMEOUT).map_err(|error| {
                 let help = "name a user's folder with --cluster; the user needs the grant `status`";
-                Failure::new(error.kind(), "get a link to the dashboard", error, help)
+                Failure::new(error.kind, "get a link to the dashboard", error, help)
             })?;
         print_result(&format!("{site}/dashboard/login#link={code}"));
         let minutes = seconds / 60;

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_cli::admin::text_of;
 use quorate_cli::cluster::Role;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::operate::{DrainProgress, RoleList, Subject};
+use quorate_cli::operate::{DrainProgress, Subject};
 use quorate_cli::units;
 use quorate_cli::waiting::LoginWatch;
+use quorate_contracts::admin::Call;
+use quorate_management::api;
 use serde_json::json;
 
 use crate::member;
@@ -58,7 +59,7 @@ pub(crate) struct Remove {
 
 impl Drain {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        let mut progress = self.ask(if self.cancel { "DELETE" } else { "POST" })?;
+        let mut progress = self.ask(if self.cancel { api::CANCEL_DRAIN } else { api::DRAIN })?;
         if !self.cancel && !self.no_wait {
             progress = self.wait(progress)?;
         }
@@ -70,12 +71,8 @@ impl Drain {
         format!("{} node {}", if self.cancel { "stop draining" } else { "drain" }, self.node.id().0)
     }
 
-    fn ask(&self, method: &str) -> Result<DrainProgress, Failure> {
-        let request = format!("{method} /drain/{}", self.node.id().0);
-        let body = self.node.send(&request, &self.what(), "nothing was changed")?;
-        serde_json::from_str(&body).map_err(|error| {
-            Failure::new(Kind::Unknown, self.what(), error, "is it a Quorate node?")
-        })
+    fn ask(&self, call: Call<DrainProgress>) -> Result<DrainProgress, Failure> {
+        self.node.send(call.at(self.node.id().0), &self.what(), "nothing was changed")
     }
 
     /// Polls until the node is drained. Nodes may restart and leaders may change in the meantime.
@@ -96,7 +93,7 @@ impl Drain {
                 shown = Some((Instant::now(), line));
             }
             std::thread::sleep(POLL);
-            let answer = self.ask("GET");
+            let answer = self.ask(api::DRAIN_PROGRESS);
             login.check(answer.as_ref().err(), &self.what())?;
             error = answer.as_ref().err().cloned();
             if let Ok(new) = answer {
@@ -168,20 +165,16 @@ impl Remove {
 
     /// Whether the node is a voter or a learner. If that changes meanwhile, the removal is refused.
     fn is_member(&self, what: &str) -> Result<bool, Failure> {
-        let body = self.node.send("GET /roles", what, "nothing was changed")?;
-        let list: RoleList = serde_json::from_str(&body).map_err(|error| {
-            Failure::new(Kind::Unreachable, what, error, "is it a Quorate node?")
-        })?;
+        let list = self.node.send(api::ROLES, what, "nothing was changed")?;
         Ok(list.roles.get(&self.node.id()).is_some_and(|role| *role != Role::Worker))
     }
 
     fn remove_worker(&self, what: &str) -> Result<String, Failure> {
         let id = self.node.id().0;
-        let query = if self.force { "?force=true" } else { "" };
+        let query = if self.force { "force=true" } else { "" };
         let help = format!(
             "nothing was changed; `quorate node drain {id}` empties a node, and --force removes a worker with what it holds"
         );
-        let body = self.node.send(&format!("POST /remove/{id}{query}"), what, &help)?;
-        Ok(text_of(&body, "done"))
+        Ok(self.node.send(api::REMOVE.at(id).query(query), what, &help)?.done)
     }
 }

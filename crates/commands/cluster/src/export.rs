@@ -10,9 +10,10 @@ use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_keyspace::rdb;
 use quorate_redis::Store;
 use quorate_runtime::disk::rename_durably;
+use quorate_server::redis_api;
 use serde_json::json;
 
-use crate::backup::{Cluster, Contents};
+use crate::backup::{Cluster, Contents, explain};
 use crate::import::count_keys;
 use crate::instance::{DEFAULT, instance_name};
 
@@ -111,7 +112,7 @@ fn write_instance(
     let refused = |cause| {
         Failure::new(Kind::Refused, &what, cause, "`quorate redis list` shows the instances")
     };
-    let instances = cluster.instances().map_err(|miss| miss.into_failure(&what))?;
+    let instances = cluster.instances().map_err(|fault| explain(&what, fault))?;
     let instance = instances
         .iter()
         .find(|it| it.name == name)
@@ -125,8 +126,8 @@ fn write_instance(
     let mut merge = file.and_then(rdb::Merge::new).map_err(failed)?;
     let mut keys = 0;
     for shard in 0..instance.shards {
-        let store = cluster.snapshot::<Store>(&format!("GET /backup/redis/{name}/{shard}"));
-        let store = store.map_err(|miss| miss.into_failure(&what))?;
+        let store = cluster.snapshot::<Store>(redis_api::SNAPSHOT.at(name).at(shard));
+        let store = store.map_err(|fault| explain(&what, fault))?;
         keys += count_keys(&store);
         for library in merge.add(store.keyspace()).map_err(failed)? {
             print_message(&format!(

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::admin::text_of;
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::operate::Subject;
 use quorate_cli::target::Api;
@@ -12,6 +11,7 @@ use quorate_cli_clients::Reach;
 use quorate_client::kv::{Kv as Client, KvError};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_management::api;
 use serde_json::{Value, json};
 
 /// `quorate member`, whose flags may come before its subcommand.
@@ -135,8 +135,8 @@ pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
 pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
     let id = node.id().0;
     let help = "nothing was changed";
-    let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
-    print_result(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
+    let reply = node.send(api::DEMOTE.at(id), &format!("demote member {id}"), help)?;
+    print_result(&if json { json!({ "demoted": id }).to_string() } else { reply.done });
     Ok(Done::Yes)
 }
 

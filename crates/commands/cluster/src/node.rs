@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli::admin::text_of;
 use quorate_cli::cluster::{
     ClusterFile, NodeEntry, Role, ask_status, node_config, node_data, node_directory,
 };
@@ -13,6 +12,7 @@ use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::operate::{NodeArgument, Subject};
 use quorate_cli::process::is_alive;
 use quorate_cli::target::{select, up_directory};
+use quorate_management::api;
 use quorate_server::ServicesStatus;
 
 use crate::drain::{Drain, Remove};
@@ -126,12 +126,9 @@ impl Node {
 fn lead(node: &Subject) -> Result<Done, Failure> {
     let id = node.id().0;
     let help = "`quorate status` shows who leads";
-    let body = node.send_to_member(
-        &format!("POST /lead/{id}"),
-        &format!("make node {id} the leader"),
-        help,
-    )?;
-    print_result(&text_of(&body, "done"));
+    let reply =
+        node.send_to_member(api::LEAD.at(id), &format!("make node {id} the leader"), help)?;
+    print_result(&reply.done);
     Ok(Done::Yes)
 }
 

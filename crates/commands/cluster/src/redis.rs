@@ -6,16 +6,20 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::Nodes;
-use quorate_cli::request;
+use quorate_cli::request::{self, WithJson};
 use quorate_cli::target::{Api, Survey};
 use quorate_cli::terminal::{Table, bytes, colours, counted, left, right};
 use quorate_cli::units::parse_size;
 use quorate_cli::waiting::announce_if_slow;
 use quorate_contracts::NodeId;
-use quorate_runtime::cluster::users::{Grant, check_name};
+use quorate_contracts::admin::Call;
+use quorate_management::api::users;
+use quorate_runtime::cluster::users::check_name;
 use quorate_server::health::{Shard, shards};
+use quorate_server::redis_api::{self as api, InstanceReply};
 use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
-use serde::Deserialize;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
@@ -109,27 +113,24 @@ struct Settings {
     replicas: Option<u32>,
 }
 
-/// The answer to a request about one instance.
-#[derive(Deserialize)]
-struct Answer {
-    instance: RedisInstance,
-    /// A cluster with users has none.
-    password: Option<String>,
-}
-
 type Cluster = Survey<ServicesStatus>;
 
 /// What a command prints, as JSON and as text.
 type Output = Result<(Value, String), Failure>;
 
 impl Settings {
-    fn options(&self, durability: Option<&str>, shards: Option<usize>) -> Value {
+    fn options(
+        &self,
+        durability: Option<&str>,
+        shards: Option<usize>,
+    ) -> Result<RedisOptions, Failure> {
         let Self { maxmemory, replicas, .. } = *self;
         let policy = self.policy.as_deref().map(str::to_lowercase);
-        let mut options =
-            json!(RedisOptions { maxmemory, policy, replicas, shards, ..RedisOptions::default() });
-        options["durability"] = json!(durability.map(str::to_lowercase));
-        options
+        let durability = serde_json::from_value(json!(durability.map(str::to_lowercase)));
+        let durability = durability.map_err(|error| {
+            Failure::new(Kind::Refused, "change the durability", error, "it is fixed at creation")
+        })?;
+        Ok(RedisOptions { maxmemory, policy, durability, replicas, shards, ..Default::default() })
     }
 }
 
@@ -141,13 +142,13 @@ impl Redis {
             Action::Create { settings, durability, shards } => create(
                 cluster,
                 &settings.name.name,
-                &settings.options(durability.as_deref(), *shards),
+                settings.options(durability.as_deref(), *shards)?,
             )?,
             Action::List => list(&cluster)?,
             Action::Set { settings, durability, shards } => set(
                 &cluster,
                 &settings.name.name,
-                &settings.options(durability.as_deref(), *shards),
+                settings.options(durability.as_deref(), *shards)?,
             )?,
             Action::Url(Name { name }) => show_url(&cluster, name)?,
             Action::Delete { name: Name { name }, yes } => delete(&cluster, name, *yes)?,
@@ -157,9 +158,9 @@ impl Redis {
     }
 }
 
-fn create(cluster: Cluster, name: &str, options: &Value) -> Output {
+fn create(cluster: Cluster, name: &str, options: RedisOptions) -> Output {
     let what = format!("create {name}");
-    let answer = change(&cluster, &what, &format!("POST /redis/instances/{name}"), options)?;
+    let answer = ask(&cluster, &what, api::CREATE.at(name).json(&options))?;
     note_grants(&cluster, name, "can already use it");
     let started = announce_if_slow(&format!("{name} to take writes"), || {
         await_start(cluster, &answer.instance)
@@ -184,16 +185,11 @@ fn create(cluster: Cluster, name: &str, options: &Value) -> Output {
 
 /// Names the users with a grant for an instance. Grants outlive it, because a restore creates it again.
 fn note_grants(cluster: &Cluster, name: &str, consequence: &str) {
-    #[derive(Deserialize)]
-    struct User {
-        name: String,
-        grants: Vec<Grant>,
-    }
     // A cluster without users refuses this.
-    let users: Vec<User> =
-        request::read(cluster.voter(), "list the users", "GET /users").unwrap_or_default();
-    let is_granted =
-        |user: &User| user.grants.iter().any(|it| it.instance_of("redis") == Some(name));
+    let users = ask(cluster, "list the users", users::LIST).unwrap_or_default();
+    let is_granted = |user: &users::Described| {
+        user.grants.iter().any(|it| it.instance_of("redis") == Some(name))
+    };
     let users = Vec::from_iter(users.into_iter().filter(is_granted).map(|user| user.name));
     if !users.is_empty() {
         print_message(&format!(
@@ -231,7 +227,7 @@ fn shards_of<'a>(cluster: &'a Cluster, name: &str) -> Vec<Shard<'a>> {
 }
 
 /// The URL names the node that is best for the first shard, if this machine can reach it.
-fn url(cluster: &Cluster, Answer { instance, password }: &Answer) -> Option<String> {
+fn url(cluster: &Cluster, InstanceReply { instance, password }: &InstanceReply) -> Option<String> {
     let ports = cluster.ports(Api::Redis).ok()?;
     let primary =
         cluster.nodes().find(|node| Some(node.id) == instance.shards.first().map(|it| it.primary));
@@ -256,9 +252,16 @@ fn durability(instance: &RedisInstance) -> String {
     json!(instance.durability).as_str().unwrap_or_default().into()
 }
 
+#[derive(Serialize)]
+struct Usage<'a> {
+    #[serde(flatten)]
+    instance: &'a RedisInstance,
+    keys: Option<usize>,
+    memory_bytes: Option<u64>,
+}
+
 fn list(cluster: &Cluster) -> Output {
-    let instances: Vec<RedisInstance> =
-        request::read(cluster.voter(), "list the instances", "GET /redis/instances")?;
+    let instances = ask(cluster, "list the instances", api::LIST)?;
     let mut table = Table::new([
         left("instance"),
         right("keys"),
@@ -287,10 +290,7 @@ fn list(cluster: &Cluster) -> Output {
             if instance.cluster { instance.shards.len().into() } else { "-".into() },
             instance.replicas.into(),
         ]);
-        let mut value = json!(instance);
-        value["keys"] = json!(keys);
-        value["memory_bytes"] = json!(memory);
-        values.push(value);
+        values.push(Usage { instance, keys, memory_bytes: memory });
     }
     let text = match instances.is_empty() {
         true => "only `default` exists; `quorate redis create NAME` adds an instance".into(),
@@ -299,15 +299,15 @@ fn list(cluster: &Cluster) -> Output {
     Ok((json!(values), text))
 }
 
-fn set(cluster: &Cluster, name: &str, options: &Value) -> Output {
+fn set(cluster: &Cluster, name: &str, options: RedisOptions) -> Output {
     let what = format!("change {name}");
-    if options.as_object().is_some_and(|all| all.values().all(Value::is_null)) {
+    if options == RedisOptions::default() {
         let help = "pass --maxmemory, --policy or --replicas";
         return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
     }
     // A replica's memory follows `maxmemory`, and a replica that is too small for its data cannot run.
     let shards = shards_of(cluster, name);
-    let part = options["maxmemory"].as_u64().map(|bytes| bytes / shards.len().max(1) as u64);
+    let part = options.maxmemory.map(|bytes| bytes / shards.len().max(1) as u64);
     let mut replicas = shards.iter().filter_map(Shard::newest);
     if let Some(full) =
         replicas.find(|it| part.is_some_and(|part| part < it.memory_bytes.min(it.maxmemory)))
@@ -320,15 +320,13 @@ fn set(cluster: &Cluster, name: &str, options: &Value) -> Output {
         let help = "delete keys first, or let the instance evict them with `CONFIG SET maxmemory`";
         return Err(Failure::new(Kind::Refused, what, cause, help));
     }
-    let Answer { instance, .. } =
-        change(cluster, &what, &format!("PATCH /redis/instances/{name}"), options)?;
+    let InstanceReply { instance, .. } = ask(cluster, &what, api::CHANGE.at(name).json(&options))?;
     Ok((json!({ "instance": instance }), describe(&instance)))
 }
 
 fn show_url(cluster: &Cluster, name: &str) -> Output {
     let what = format!("print the URL of {name}");
-    let answer: Answer =
-        request::read(cluster.voter(), &what, &format!("GET /redis/instances/{name}/password"))?;
+    let answer = ask(cluster, &what, api::PASSWORD.at(name))?;
     if answer.password.is_none() {
         let help = format!("`quorate user add USER --grant redis@{name}` prints one");
         return Err(Failure::new(
@@ -364,11 +362,11 @@ fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
             ));
         }
     }
-    change(cluster, &what, &format!("DELETE /redis/instances/{name}"), &json!({}))?;
+    ask(cluster, &what, api::DELETE.at(name))?;
     note_grants(cluster, name, "can use the next instance of that name");
     Ok((json!({ "deleted": name }), format!("deleted {name}")))
 }
 
-fn change(cluster: &Cluster, what: &str, route: &str, body: &Value) -> Result<Answer, Failure> {
-    request::change(cluster.voter(), what, route, body, "quorate redis list")
+fn ask<R: DeserializeOwned>(cluster: &Cluster, what: &str, call: Call<R>) -> Result<R, Failure> {
+    request::ask(&cluster.voter(), what, call, "quorate redis list")
 }

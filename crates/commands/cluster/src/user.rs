@@ -12,12 +12,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::request::WithJson;
 use quorate_cli::terminal::{Table, left};
 use quorate_cli::units;
-use quorate_cli::user_folder::{Secrets, UserFolder};
+use quorate_cli::user_folder::UserFolder;
+use quorate_contracts::admin::Call;
+use quorate_management::api::users::{self as api, Changed, Described, Removed, UserRequest};
 use quorate_runtime::cluster::users::{ADMIN, Grant, check_name};
 use quorate_runtime::os::unix_ms;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use connection::Connection;
@@ -136,52 +138,22 @@ fn name(text: &str) -> Result<String, String> {
     check_name(text).map(|()| text.into())
 }
 
-/// A user, as the admin port describes one.
-#[derive(Default, Serialize, Deserialize)]
-struct Described {
-    name: String,
-    grants: Vec<Grant>,
-    /// Oldest first.
-    credentials: Vec<Validity>,
-    /// The ids of the further access keys.
-    #[serde(default)]
-    access_keys: Vec<String>,
+fn grants_of(user: &Described) -> String {
+    let all: Vec<_> = user.grants.iter().map(Grant::to_string).collect();
+    if all.is_empty() { "none".into() } else { all.join(" ") }
 }
 
-#[derive(Serialize, Deserialize)]
-struct Validity {
-    id: String,
-    expires_unix_s: u64,
-    #[serde(default)]
-    is_unconfirmed: bool,
-}
-
-#[derive(Deserialize)]
-struct Changed {
-    user: Option<Described>,
-    removed: Option<Described>,
-    secrets: Option<Secrets>,
-    warning: Option<String>,
-}
-
-impl Described {
-    fn grants(&self) -> String {
-        let all: Vec<_> = self.grants.iter().map(Grant::to_string).collect();
-        if all.is_empty() { "none".into() } else { all.join(" ") }
-    }
-
-    fn certificate(&self) -> String {
-        let stored = self.credentials.iter().rfind(|it| !it.is_unconfirmed);
-        let expires = stored.map_or(0, |newest| newest.expires_unix_s);
-        let rotating = match &self.credentials[..] {
-            [.., newest] if newest.is_unconfirmed => ", new credentials not confirmed",
-            [_, _, ..] => ", old credentials still valid",
-            _ => "",
-        };
-        match expires.checked_sub(unix_ms() / 1000) {
-            Some(left) => format!("expires in {} days{rotating}", (left + 43_200) / 86_400),
-            None => format!("expired{rotating}"),
-        }
+fn certificate_of(user: &Described) -> String {
+    let stored = user.credentials.iter().rfind(|it| !it.is_unconfirmed);
+    let expires = stored.map_or(0, |newest| newest.expires_unix_s);
+    let rotating = match &user.credentials[..] {
+        [.., newest] if newest.is_unconfirmed => ", new credentials not confirmed",
+        [_, _, ..] => ", old credentials still valid",
+        _ => "",
+    };
+    match expires.checked_sub(unix_ms() / 1000) {
+        Some(left) => format!("expires in {} days{rotating}", (left + 43_200) / 86_400),
+        None => format!("expired{rotating}"),
     }
 }
 
@@ -198,10 +170,10 @@ impl User {
             }
             Verb::List => list(&cluster)?,
             Verb::Grant(it) => {
-                it.run(&cluster, "grant").inspect(|_| note(&it.grants, of_granting))?
+                it.run(&cluster, api::GRANT).inspect(|_| note(&it.grants, of_granting))?
             }
             Verb::Revoke(it) => {
-                it.run(&cluster, "revoke").inspect(|_| note(&it.grants, of_revoking))?
+                it.run(&cluster, api::REVOKE).inspect(|_| note(&it.grants, of_revoking))?
             }
             Verb::Refusals { name } => refusals::show(&cluster, name)?,
             Verb::Renew(issue) => issue.renew(&cluster)?,
@@ -215,15 +187,16 @@ impl User {
     }
 }
 
-fn change(
-    cluster: &Connection,
-    what: &str,
-    request: &str,
-    body: Value,
-) -> Result<Changed, Failure> {
-    let changed: Changed = cluster.send(what, request, &body)?;
-    changed.warning.iter().for_each(|warning| print_message(&format!("warning: {warning}")));
-    Ok(changed)
+fn change(cluster: &Connection, what: &str, call: Call<Changed>) -> Result<Changed, Failure> {
+    cluster.send(what, call).inspect(|changed| changed.warning.iter().for_each(warn))
+}
+
+fn warn(warning: &String) {
+    print_message(&format!("warning: {warning}"));
+}
+
+fn with_grants(grants: &[String]) -> UserRequest {
+    UserRequest { grants: grants.iter().cloned().map(Grant::from).collect(), ..Default::default() }
 }
 
 /// Prints what `explain` has to say about each grant.
@@ -237,16 +210,17 @@ fn note(grants: &[impl ToString], explain: fn(&Grant) -> Option<&'static str>) {
 
 fn remove(cluster: &Connection, name: &str) -> Output {
     let what = format!("remove {name}");
-    let removed = change(cluster, &what, &format!("DELETE /users/{name}"), json!({}))?.removed;
+    let Removed { removed, warning } = cluster.send(&what, api::REMOVE.at(name))?;
+    warning.iter().for_each(warn);
     note(&removed.unwrap_or_default().grants, of_revoking);
     Ok((json!({ "removed": name }), format!("removed {name}")))
 }
 
 fn list(cluster: &Connection) -> Output {
-    let users: Vec<Described> = cluster.send("list the users", "GET /users", &json!({}))?;
+    let users = cluster.send("list the users", api::LIST)?;
     let mut table = Table::new([left("user"), left("certificate"), left("grants")]);
     for user in &users {
-        table.row([user.name.clone().into(), user.certificate().into(), user.grants().into()]);
+        table.row([user.name.clone().into(), certificate_of(user).into(), grants_of(user).into()]);
         for id in &user.access_keys {
             table.row([String::new(), format!("access key {id}"), String::new()].map(Into::into));
         }
@@ -255,13 +229,11 @@ fn list(cluster: &Connection) -> Output {
 }
 
 impl Grants {
-    fn run(&self, cluster: &Connection, verb: &str) -> Output {
+    fn run(&self, cluster: &Connection, call: Call<Changed, UserRequest>) -> Output {
         let Self { name, grants } = self;
         let what = format!("change the grants of {name}");
-        let request = format!("POST /users/{name}/{verb}");
-        let user =
-            change(cluster, &what, &request, json!({ "grants": grants }))?.user.unwrap_or_default();
-        Ok((json!(user), format!("the grants of {name}: {}", user.grants())))
+        let user = change(cluster, &what, call.at(name).json(&with_grants(grants)))?.user;
+        Ok((json!(user), format!("the grants of {name}: {}", grants_of(&user))))
     }
 }
 
@@ -284,29 +256,29 @@ impl Issue {
         let is_new = !path.exists();
         let folder = UserFolder::create(path, name, grants.is_none());
         let folder = folder.map_err(|error| unwritten(error, "name another folder with --to"))?;
-        let (what, request) = match grants {
-            Some(_) => (format!("add {name}"), format!("POST /users/{name}")),
-            None => (
-                format!("rotate the credentials of {name}"),
-                format!("POST /users/{name}/rotate?confirm=true"),
-            ),
+        let (what, call) = match grants {
+            Some(_) => (format!("add {name}"), api::ADD),
+            None => {
+                (format!("rotate the credentials of {name}"), api::ROTATE.query("confirm=true"))
+            }
         };
         let held = rotation::held_token(cluster, path, name);
-        let body = json!({ "grants": grants.unwrap_or_default(), "days": days });
-        let body = rotation::with_token(body, held.as_deref());
-        let changed = change(cluster, &what, &request, body);
+        let body = with_grants(grants.unwrap_or_default());
+        let body = UserRequest { days: Some(*days), token_sha256: held.clone(), ..body };
+        let changed = change(cluster, &what, call.at(name).json(&body));
         let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
         let again = match grants {
             Some(_) => "`quorate user rotate` issues new credentials",
             None => "the previous credentials stay valid; repeat the command",
         };
         let missing = || Failure::new(Kind::Unknown, &what, "the answer has no credentials", again);
-        let (mut user, secrets) = changed.user.zip(changed.secrets).ok_or_else(missing)?;
+        let secrets = changed.secrets.ok_or_else(missing)?;
+        let mut user = changed.user;
         folder.write(&secrets, &cluster.ports).map_err(|error| unwritten(error, again))?;
         if ends_old {
             user = rotation::end_others(cluster, name, &secrets.id)?;
         } else if user.credentials.last().is_some_and(|it| it.is_unconfirmed) {
-            user = rotation::confirm(cluster, name, &secrets.id, held.as_deref())?.unwrap_or(user);
+            user = rotation::confirm(cluster, name, &secrets.id, held)?.unwrap_or(user);
         }
         let is_granted = |service: &str| {
             user.grants.iter().any(|it| it.service() == service || it.name == ADMIN)
@@ -315,8 +287,8 @@ impl Issue {
         let mut text = format!(
             "{} has the credentials of {name} (grants: {}; the certificate {}).\n{}",
             path.display(),
-            user.grants(),
-            user.certificate(),
+            grants_of(&user),
+            certificate_of(&user),
             folder.instructions(&cluster.ports, is_granted),
         );
         for (instance, url) in &urls {

@@ -20,6 +20,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use quorate_client::{Tls, is_distrust, through};
+use quorate_contracts::admin::{Effect, Request};
 use quorate_http1::{Connection, Head, Response, connect};
 
 use crate::failure::{Failure, Kind, print_message};
@@ -79,25 +80,11 @@ pub fn speaks_tls() -> bool {
     path(CA).is_some()
 }
 
-/// Sends a request without a body, such as `GET /status`.
-pub fn request(
-    admin: impl Into<Address>,
-    request: &str,
-    timeout: Duration,
-) -> io::Result<Response> {
-    send(admin.into(), request, &[], timeout)
-}
-
 /// Sends a request. TLS and authentication errors are printed once in addition to being returned,
 /// because most callers discard the error and try the next node.
-pub fn send(admin: Address, request: &str, body: &[u8], timeout: Duration) -> io::Result<Response> {
-    send_with(admin, request, timeout, &|connection, head| connection.exchange(head, body))
-}
-
-/// Like [`send`], for a caller that streams the body.
-pub fn send_with(
+pub(crate) fn send(
     admin: Address,
-    request: &str,
+    request: &Request,
     timeout: Duration,
     exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
 ) -> io::Result<Response> {
@@ -107,12 +94,13 @@ pub fn send_with(
     let send_as = |credentials: &Credentials| {
         let attempt = |tls: Option<&Tls>, name: &str| {
             let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
-            let head = Head::new(request, socket).with_token(credentials.token.as_deref());
+            let head = Head::new(request.line(), socket).with_token(credentials.token.as_deref());
             let connection = Connection::over(stream, |stream| through(tls, name, stream))?;
             exchange(connection, head.with("Connection", "close"))
         };
         // The certificate may name either the host or its IP address, so try both.
-        credentials.present(request.starts_with("GET "), |tls| match attempt(tls, &admin) {
+        let is_read = request.route.effect != Effect::Change;
+        credentials.present(is_read, |tls| match attempt(tls, &admin) {
             Err(error) if is_distrust(&error) && admin != socket.to_string() => {
                 attempt(tls, &socket.to_string()).or(Err(error))
             }
@@ -162,17 +150,4 @@ pub(crate) fn is_timeout(error: &io::Error) -> bool {
 fn warn_once(text: &str) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| print_message(text));
-}
-
-/// Extracts a string field from a JSON body. Returns the whole body if the field is missing.
-pub fn text_of(body: &str, key: &str) -> String {
-    let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
-    let text = json.as_ref().and_then(|json| json[key].as_str());
-    text.unwrap_or(body).to_string()
-}
-
-/// Whether an error says that a service is down on all nodes until an operator acts. The request may
-/// be the cause, so it must not be repeated.
-pub fn is_parked(error: &str) -> bool {
-    error.contains("the service is parked")
 }

@@ -3,12 +3,12 @@
 
 pub mod ports;
 
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_management::api;
 use quorate_management::calls::ClusterStatus;
 pub use quorate_management::roles::Role;
 use quorate_runtime::disk::write_atomically;
@@ -16,9 +16,10 @@ use quorate_runtime::status::{ClientsStatus, NodeStatus};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{self, Address};
+use crate::admin::Address;
 use crate::data_dir::unwritable;
 use crate::failure::{Failure, Kind};
+use crate::request;
 use crate::target::learn_voters;
 
 /// The directory in which `quorate up` stores a cluster if `--dir` is not given.
@@ -231,11 +232,7 @@ pub fn ask_status_within<S: Default + DeserializeOwned>(
     admin: impl Into<Address>,
     timeout: Duration,
 ) -> std::io::Result<NodeStatus<S>> {
-    let answer = admin::request(admin, "GET /status", timeout)?;
-    if matches!(answer.status, 401 | 403) {
-        return Err(ErrorKind::PermissionDenied.into());
-    }
-    serde_json::from_str(&answer.text()?).map_err(std::io::Error::other)
+    Ok(request::send(&admin.into(), &api::NODE_STATUS.read_as(), timeout)?)
 }
 
 /// Fetches the status of all members through one node.
@@ -243,18 +240,7 @@ pub fn ask_cluster<S: Default + DeserializeOwned>(
     admin: impl Into<Address>,
 ) -> std::io::Result<ClusterStatus<NodeStatus<S>>> {
     let admin = admin.into();
-    let cluster = crate::request::send(&admin, "GET /cluster", "", Duration::from_secs(4))
-        .map_err(|error| std::io::Error::other(error.to_string()))?;
+    let cluster = request::send(&admin, &api::CLUSTER.read_as(), Duration::from_secs(4))?;
     learn_voters(&admin, &cluster);
     Ok(cluster)
-}
-
-/// Sends a request to an admin port. Returns a success flag and the response body.
-pub fn ask_admin(
-    admin: impl Into<Address>,
-    request: &str,
-    timeout: Duration,
-) -> std::io::Result<(bool, String)> {
-    let answer = admin::request(admin, request, timeout)?;
-    Ok((answer.is_success(), answer.text()?))
 }

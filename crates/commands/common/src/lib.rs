@@ -20,3 +20,5 @@ pub mod units;
 mod user_file;
 pub mod user_folder;
 pub mod waiting;
+
+pub use quorate_management::api;

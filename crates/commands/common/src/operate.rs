@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_contracts::NodeId;
+use quorate_contracts::admin::Call;
+use quorate_management::api;
 use quorate_management::roles::Operation;
 pub use quorate_management::roles::{DrainProgress, REMOVED, RoleList};
 use quorate_runtime::status::NodeStatus;
-use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::admin::{self, Address};
 use crate::cluster::ask_status_within;
 use crate::failure::{Failure, Kind};
 use crate::nodes::{Nodes, is_led};
-use crate::request::{self, RequestError};
+use crate::request;
 use crate::servers::Endpoints;
 use crate::target::{Api, Survey};
 
@@ -57,32 +58,41 @@ impl Subject {
         self.node.id()
     }
 
-    /// Sends a request, and returns the body of the answer. `what` names the action for an error
+    /// Sends a request, and returns its reply. `what` names the action for an error
     /// message, and `help` is the advice after a refusal.
-    pub fn send(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
-        Self::send_to(
-            choose(self.cluster.addresses()?, Some(self.id()), what)?,
-            request,
-            what,
-            help,
-        )
+    pub fn send<R: DeserializeOwned>(
+        &self,
+        call: Call<R>,
+        what: &str,
+        help: &str,
+    ) -> Result<R, Failure> {
+        Self::send_to(choose(self.cluster.addresses()?, Some(self.id()), what)?, call, what, help)
     }
 
     /// Like [`Self::send`], for a request that a worker cannot answer.
-    pub fn send_to_member(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
+    pub fn send_to_member<R: DeserializeOwned>(
+        &self,
+        call: Call<R>,
+        what: &str,
+        help: &str,
+    ) -> Result<R, Failure> {
         let survey: Survey = Survey::take(&self.cluster.addresses()?)?;
         let asked = ask_status_within::<Services>(survey.via.clone(), STATUS_TIMEOUT);
         let member = match asked.is_ok_and(|status| status.is_worker()) {
             true => survey.cluster.nodes.iter().find_map(|node| survey.admin_of(node.id)),
             false => None,
         };
-        Self::send_to(member.unwrap_or(survey.via), request, what, help)
+        Self::send_to(member.unwrap_or(survey.via), call, what, help)
     }
 
-    fn send_to(to: Address, request: &str, what: &str, help: &str) -> Result<String, Failure> {
-        let answer = request::send::<Value>(&to, request, "", Operation::TIMEOUT + STATUS_TIMEOUT);
-        answer.map(|body| body.to_string()).map_err(|error| {
-            let is_missing = matches!(error, RequestError::Refused(404, _));
+    fn send_to<R: DeserializeOwned>(
+        to: Address,
+        call: Call<R>,
+        what: &str,
+        help: &str,
+    ) -> Result<R, Failure> {
+        request::send(&to, &call, Operation::TIMEOUT + STATUS_TIMEOUT).map_err(|error| {
+            let is_missing = error.status == Some(404);
             let help = if is_missing { "`quorate status` lists the nodes" } else { help };
             error.explain(what, help, "quorate status")
         })
@@ -95,13 +105,13 @@ impl Subject {
 }
 
 /// Like [`Subject::send`], for a request that concerns no single node.
-pub fn send_to_cluster(
+pub fn send_to_cluster<R: DeserializeOwned>(
     nodes: &Nodes,
-    request: &str,
+    call: Call<R>,
     what: &str,
     help: &str,
-) -> Result<String, Failure> {
-    Subject::send_to(choose(nodes.addresses()?, None, what)?, request, what, help)
+) -> Result<R, Failure> {
+    Subject::send_to(choose(nodes.addresses()?, None, what)?, call, what, help)
 }
 
 /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
@@ -114,8 +124,11 @@ fn choose(
     let mut fallback = None;
     let mut errors = Vec::new();
     for address in admin::silent_last(&addresses) {
-        let status =
-            request::send::<NodeStatus<Services>>(&address, "GET /status", "", STATUS_TIMEOUT);
+        let status = request::send::<NodeStatus<Services>>(
+            &address,
+            &api::NODE_STATUS.read_as(),
+            STATUS_TIMEOUT,
+        );
         let status = status.map_err(|error| errors.push(error));
         let Some(status) = status.ok().filter(|it| it.id != NodeId(0)) else { continue };
         if !is_led(&status) && status.links.is_empty() {
@@ -127,7 +140,7 @@ fn choose(
         }
     }
     let help = "is the cluster running? name it with --cluster";
-    fallback.ok_or_else(|| match errors.iter().find(|it| it.is_failed_login()) {
+    fallback.ok_or_else(|| match errors.iter().find(|it| it.is_failed_login) {
         Some(error) => error.explain(what, help, "quorate status"),
         None => Failure::new(Kind::Unreachable, what, "no node answers", help),
     })

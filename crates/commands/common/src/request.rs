@@ -3,15 +3,16 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
 use quorate_client::is_distrust;
-use quorate_http1::is_malformed;
+use quorate_contracts::admin::{Call, Effect, ErrorCode, ErrorReply, Request};
+use quorate_http1::{Connection, Head, Response, is_malformed};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
-use crate::admin::{self, Address, text_of};
+use crate::admin::{self, Address};
 use crate::failure::{Failure, Kind};
 use crate::waiting::announce_if_slow;
 
@@ -20,145 +21,208 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub const UNCHANGED: &str = "nothing was changed";
 const SEE_CREDENTIALS: &str = "see `quorate help credentials`";
 
-/// Why a request has failed. Each variant has the cause.
-#[derive(Debug)]
-pub enum RequestError {
-    /// The request was not sent, or it only reads and got no answer.
-    Unavailable(String),
-    /// The request was not sent, because one side rejects the other's certificate.
-    Distrusted(String),
-    /// The node has answered with this status, and has changed nothing.
-    Refused(u16, String),
-    /// The request may have taken effect.
-    Unknown(String),
+/// Gives a call its body.
+pub trait WithJson<R, B> {
+    /// Encodes the body as JSON.
+    fn json(self, body: &B) -> Call<R>;
+}
+
+impl<R, B: Serialize> WithJson<R, B> for Call<R, B> {
+    fn json(self, body: &B) -> Call<R> {
+        self.body(serde_json::to_vec(body).expect("a request's body is valid JSON"))
+    }
+}
+
+/// Why a request has failed.
+#[derive(Clone, Debug)]
+pub struct RequestError {
+    /// `Unreachable` or `Refused` if nothing has changed, and otherwise `Unknown`.
+    pub kind: Kind,
+    /// The status, if the node has answered with an error.
+    pub status: Option<u16>,
+    /// That error's code.
+    pub code: Option<ErrorCode>,
+    /// Whether the request may have reached a node.
+    pub is_sent: bool,
+    /// Whether one side rejects the other's credentials.
+    pub is_failed_login: bool,
+    io_kind: ErrorKind,
+    cause: String,
 }
 
 impl fmt::Display for RequestError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unavailable(cause)
-            | Self::Distrusted(cause)
-            | Self::Refused(_, cause)
-            | Self::Unknown(cause) => out.write_str(cause),
-        }
+        out.write_str(&self.cause)
     }
 }
 
+impl From<RequestError> for io::Error {
+    fn from(error: RequestError) -> Self {
+        Self::new(error.io_kind, error.cause)
+    }
+}
+
+/// The outcome of a request that has arrived, if no reply says what has happened.
+fn without_reply(request: &Request) -> Kind {
+    if request.route.effect == Effect::Change { Kind::Unknown } else { Kind::Unreachable }
+}
+
 impl RequestError {
-    /// The kind of failure, which determines the exit code.
-    pub fn kind(&self) -> Kind {
-        match self {
-            Self::Unavailable(_) | Self::Distrusted(_) => Kind::Unreachable,
-            Self::Refused(..) => Kind::Refused,
-            Self::Unknown(_) => Kind::Unknown,
-        }
+    fn of_reply(request: &Request, status: u16, body: &[u8]) -> Self {
+        let reply = match serde_json::from_slice(body) {
+            Ok(reply) => reply,
+            Err(_) => {
+                let text = String::from_utf8_lossy(body);
+                let error = format!("HTTP status {status} {:.200}", text.trim());
+                ErrorReply { error, ..ErrorReply::default() }
+            }
+        };
+        let kind = match (status, reply.exact_status) {
+            (504, _) | (500.., None) => without_reply(request),
+            (503, _) => Kind::Unreachable,
+            _ => Kind::Refused,
+        };
+        let is_failed_login = matches!(status, 401 | 403);
+        let io_kind = if is_failed_login { ErrorKind::PermissionDenied } else { ErrorKind::Other };
+        let code = reply.code();
+        let cause = reply.error;
+        Self { kind, status: Some(status), code, is_sent: true, is_failed_login, io_kind, cause }
     }
 
-    pub(crate) fn is_failed_login(&self) -> bool {
-        matches!(self, Self::Distrusted(_) | Self::Refused(401 | 403, _))
+    /// The connection has failed, or the reply cannot be read.
+    pub fn of_io(via: &Address, request: &Request, is_written: bool, error: &io::Error) -> Self {
+        let cause = match admin::is_timeout(error) && error.get_ref().is_none() {
+            true => format!("{via}: it did not answer in time"),
+            false => format!("{via}: {error}"),
+        };
+        // A port with TLS answers plain HTTP with an alert, and executes nothing.
+        let is_other_protocol = is_malformed(error) && !admin::speaks_tls();
+        let is_failed_login = is_distrust(error);
+        let is_sent = is_written && !is_other_protocol && !is_failed_login;
+        let kind = if is_sent { without_reply(request) } else { Kind::Unreachable };
+        let io_kind = error.kind();
+        Self { kind, status: None, code: None, is_sent, is_failed_login, io_kind, cause }
+    }
+
+    /// The error of a repeated request. Once an attempt may have taken effect, a later refusal
+    /// proves nothing.
+    pub fn after(self, earlier: Option<&Self>) -> Self {
+        let is_unknown = earlier.is_some_and(|it| it.kind == Kind::Unknown);
+        Self { kind: if is_unknown { Kind::Unknown } else { self.kind }, ..self }
+    }
+
+    /// Whether another node, or a later attempt, may succeed. A worker answers with 421.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.status, None | Some(421 | 500..))
+    }
+
+    /// Lets the cause name the node. Without a status, it does so already.
+    pub fn naming(self, via: &Address) -> Self {
+        if self.status.is_some() { Self { cause: format!("{via}: {self}"), ..self } } else { self }
     }
 
     /// The command's failure. `help` is the advice after a refusal, and `check` is the command that
     /// shows whether a change has been made.
     pub fn explain(&self, what: &str, help: &str, check: &str) -> Failure {
-        let help = match self {
-            Self::Unavailable(_) => "see `quorate status`".into(),
-            Self::Distrusted(_) | Self::Refused(401 | 403, _) => SEE_CREDENTIALS.into(),
-            Self::Refused(..) => help.into(),
-            Self::Unknown(_) => format!("the change may have taken effect: check with `{check}`"),
+        let help = match self.kind {
+            Kind::Unknown => format!("the change may have taken effect: check with `{check}`"),
+            _ if self.is_failed_login => SEE_CREDENTIALS.into(),
+            Kind::Refused => help.into(),
+            _ => "see `quorate status`".into(),
         };
-        Failure::new(self.kind(), what, self, help).with_failed_login(self.is_failed_login())
+        Failure::new(self.kind, what, self, help).with_failed_login(self.is_failed_login)
     }
 
     /// Like [`Self::explain`], for a route that older builds lack.
     pub fn explain_new_route(&self, what: &str, help: &str, check: &str) -> Failure {
-        match self {
-            Self::Refused(404, cause) if !cause.contains("no instance") => {
-                Failure::new(Kind::Refused, what, "the node runs an older build", "upgrade it")
+        match (self.status, self.code) {
+            (Some(404), None) => {
+                Failure::new(self.kind, what, "the node runs an older build", "upgrade it")
             }
             _ => self.explain(what, help, check),
         }
     }
 }
 
-/// Reads something.
-pub fn read<T: DeserializeOwned>(via: Address, what: &str, request: &str) -> Result<T, Failure> {
-    send(&via, request, "", TIMEOUT)
-        .map_err(|error| error.explain_new_route(what, UNCHANGED, "quorate status"))
-}
-
-/// Changes something. `check` is the command that shows whether the change has been made.
-pub fn change<T: DeserializeOwned>(
-    via: Address,
+/// Sends a call once. `check` is the command that shows whether a change has been made.
+pub fn ask<R: DeserializeOwned>(
+    via: &Address,
     what: &str,
-    request: &str,
-    body: &Value,
+    call: Call<R>,
     check: &str,
-) -> Result<T, Failure> {
-    send(&via, request, &body.to_string(), TIMEOUT)
-        .map_err(|error| error.explain_new_route(what, UNCHANGED, check))
+) -> Result<R, Failure> {
+    send(via, &call, TIMEOUT).map_err(|error| error.explain_new_route(what, UNCHANGED, check))
 }
 
-/// Sends a request once, and reads its answer as JSON.
-pub fn send<T: DeserializeOwned>(
+/// Sends a call once, and decodes its reply.
+pub fn send<R: DeserializeOwned>(
     via: &Address,
-    request: &str,
-    body: &str,
+    call: &Call<R>,
     timeout: Duration,
-) -> Result<T, RequestError> {
-    let cause = |body: &[u8]| text_of(&String::from_utf8_lossy(body), "error");
-    let cause = match exchange(via, request, body.as_bytes(), timeout) {
-        Ok((200..300, body)) => match serde_json::from_slice(&body) {
-            Ok(answer) => return Ok(answer),
-            Err(error) => format!("{via}: it is not a Quorate admin port's reply: {error}"),
-        },
-        Ok((status @ 300..500, body)) => return Err(RequestError::Refused(status, cause(&body))),
-        Ok((_, body)) => cause(&body),
-        Err(RequestError::Unknown(cause)) => cause,
-        Err(error) => return Err(error),
-    };
-    let is_read = request.starts_with("GET ");
-    Err(if is_read { RequestError::Unavailable(cause) } else { RequestError::Unknown(cause) })
+) -> Result<R, RequestError> {
+    decode(via, call, &fetch(via, &call.request, timeout)?)
 }
 
-/// Sends a request once, and returns the answer's status and body. This is for the routes whose
-/// statuses have meanings of their own.
-pub fn exchange(
+/// Decodes a reply. One that is not an `R` counts as lost.
+pub fn decode<R: DeserializeOwned>(
     via: &Address,
-    request: &str,
-    body: &[u8],
-    timeout: Duration,
-) -> Result<(u16, Vec<u8>), RequestError> {
-    let is_sent = Cell::new(false);
-    let answer = announce_if_slow(&format!("{via} to answer"), || {
-        let mut answer = admin::send_with(via.clone(), request, timeout, &|connection, head| {
-            is_sent.set(true);
-            connection.exchange(head, body)
-        })?;
-        let mut bytes = Vec::new();
-        answer.read_to_end(&mut bytes).map(|_| (answer.status, bytes))
-    });
-    answer.map_err(|error: io::Error| {
-        let cause = match admin::is_timeout(&error) {
-            true => format!("{via}: it did not answer in time"),
-            false => format!("{via}: {error}"),
-        };
-        // A port with TLS answers plain HTTP with an alert, and executes nothing.
-        let is_other_protocol = is_malformed(&error) && !admin::speaks_tls();
-        if is_distrust(&error) {
-            RequestError::Distrusted(cause)
-        } else if is_sent.get() && !is_other_protocol {
-            RequestError::Unknown(cause)
-        } else {
-            RequestError::Unavailable(cause)
-        }
+    call: &Call<R>,
+    reply: &[u8],
+) -> Result<R, RequestError> {
+    serde_json::from_slice(reply).map_err(|error| {
+        let error = io::Error::other(format!("it is not a Quorate admin port's reply: {error}"));
+        RequestError::of_io(via, &call.request, true, &error)
     })
+}
+
+/// Sends a request once, and returns the bytes of its reply.
+pub fn fetch(via: &Address, request: &Request, timeout: Duration) -> Result<Vec<u8>, RequestError> {
+    announce_if_slow(&format!("{via} to answer"), || {
+        let response = stream(via, request, timeout, &|it, head| it.exchange(head, &request.body))?;
+        read_body(via, request, response)
+    })
+}
+
+/// Sends a request once through `exchange`, and leaves the body of a success unread.
+pub fn stream(
+    via: &Address,
+    request: &Request,
+    timeout: Duration,
+    exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
+) -> Result<Response, RequestError> {
+    let is_written = Cell::new(false);
+    let sent = admin::send(via.clone(), request, timeout, &|connection, head| {
+        is_written.set(true);
+        exchange(connection, head)
+    });
+    let response = sent.map_err(|it| RequestError::of_io(via, request, is_written.get(), &it))?;
+    if response.is_success() {
+        return Ok(response);
+    }
+    Err(RequestError::of_reply(request, response.status, &read_body(via, request, response)?))
+}
+
+/// Reads the body of a reply.
+pub fn read_body(
+    via: &Address,
+    request: &Request,
+    mut response: Response,
+) -> Result<Vec<u8>, RequestError> {
+    let length = response.header("content-length").and_then(|it| it.parse().ok());
+    // Leave room for what a backup's repository appends to a piece.
+    let mut bytes = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20) + 64);
+    response.read_to_end(&mut bytes).map_err(|it| RequestError::of_io(via, request, true, &it))?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
+
+    use quorate_management::api::{
+        KEPT_AUTHORITY as READ, KeptAuthority, OMIT_AUTHORITY as CHANGE,
+    };
 
     use super::*;
 
@@ -168,8 +232,8 @@ mod tests {
         (listener, address)
     }
 
-    fn exit_code(via: &Address, request: &str, timeout: Duration) -> u8 {
-        send::<Value>(via, request, "", timeout).map_or_else(|error| error.kind().code(), |_| 0)
+    fn exit_code(via: &Address, call: &Call<KeptAuthority>, timeout: Duration) -> u8 {
+        send(via, call, timeout).map_or_else(|error| error.kind.code(), |_| 0)
     }
 
     #[test]
@@ -180,10 +244,13 @@ mod tests {
             ("HTTP/1.1 504 Timeout\r\n\r\n{}", 2, 69),
             ("HTTP/1.1 200 OK\r\n\r\n<html>", 2, 69),
             ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{}", 2, 69),
+            ("HTTP/1.1 200 OK\r\n\r\n7", 2, 69),
+            ("HTTP/1.1 503 Busy\r\n\r\n{\"error\":\"\"}", 2, 69),
+            ("HTTP/1.1 503 Busy\r\n\r\n{\"error\":\"\",\"code\":503}", 69, 69),
             ("", 2, 69),
             ("\x15\x03\x03", 69, 69),
         ] {
-            for (request, expected) in [("POST /a", of_change), ("GET /a", of_read)] {
+            for (call, expected) in [(CHANGE, of_change), (READ, of_read)] {
                 let (listener, via) = listen();
                 std::thread::scope(|scope| {
                     scope.spawn(|| {
@@ -191,9 +258,22 @@ mod tests {
                         BufReader::new(&client).lines().find(|it| it.as_ref().unwrap().is_empty());
                         client.write_all(reply.as_bytes()).unwrap();
                     });
-                    assert_eq!(exit_code(&via, request, TIMEOUT), expected, "{request} {reply:?}");
+                    assert_eq!(exit_code(&via, &call, TIMEOUT), expected, "{reply:?}");
                 });
             }
+        }
+    }
+
+    #[test]
+    fn an_error_has_a_code_also_if_an_older_node_sends_only_its_text() {
+        for (body, code) in [
+            (r#"{"error":"any text","error_code":"parked"}"#, Some(ErrorCode::Parked)),
+            (r#"{"error":"any text","error_code":"new"}"#, Some(ErrorCode::Other)),
+            (r#"{"error":"the service is parked, because"}"#, Some(ErrorCode::Parked)),
+            (r#"{"error":"there is no instance a"}"#, Some(ErrorCode::NoInstance)),
+            (r#"{"error":"any text"}"#, None),
+        ] {
+            assert_eq!(RequestError::of_reply(&READ.request, 404, body.as_bytes()).code, code);
         }
     }
 
@@ -203,7 +283,7 @@ mod tests {
         let (_other, other) = listen();
         let both = [silent.clone(), other.clone()];
         assert_eq!(admin::silent_last(&both)[0].socket, silent.socket);
-        assert_eq!(exit_code(&silent, "POST /a", Duration::from_millis(200)), 2);
+        assert_eq!(exit_code(&silent, &CHANGE, Duration::from_millis(200)), 2);
         assert_eq!(admin::silent_last(&both)[0].socket, other.socket);
     }
 }

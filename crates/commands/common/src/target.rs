@@ -27,13 +27,13 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use quorate_runtime::config::address::check_address;
-use serde::Deserialize;
 
 use crate::admin::{self, Address};
 use crate::cluster::ports::ADMIN_PORT;
 use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, Role};
 use crate::failure::{Failure, Kind};
 use crate::servers::host_and_port;
+use crate::user_folder::UserFile;
 
 pub(crate) use ports::is_reachable;
 pub use ports::{Api, Survey};
@@ -216,17 +216,13 @@ impl Target {
     }
 
     fn of_folder(folder: &Path) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        struct User {
-            admin: Vec<String>,
-        }
         if ClusterFile::path(folder).exists() {
             return ClusterFile::read(folder)
                 .map(|file| Self::of_up(folder, file))
                 .map_err(|it| it.cause().to_owned());
         }
         let path = folder.join(USER_FILE);
-        let user = std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<User>(&text)?));
+        let user = UserFile::read(&path);
         let admins = user.map_err(|error| format!("{}: {error}", path.display()))?.admin;
         Ok(Self { admins, folder: Some(folder.to_owned()), needs_tls: true })
     }

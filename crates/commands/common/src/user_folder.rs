@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_runtime::cluster::records::Issued;
 pub use quorate_runtime::cluster::users::Secrets;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The file that marks a user's folder.
@@ -41,11 +42,27 @@ fn quoted(text: &str) -> String {
     }
 }
 
+/// The contents of [`MARKER`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UserFile {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    /// The admin addresses.
+    pub(crate) admin: Vec<String>,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+impl UserFile {
+    pub(crate) fn read(path: &Path) -> io::Result<Self> {
+        Ok(serde_json::from_slice(&fs::read(path)?)?)
+    }
+}
+
 impl UserFolder {
     /// The name of the user whose folder this is, if it is one.
     pub fn owner(path: &Path) -> Option<String> {
-        let user: Value = serde_json::from_slice(&fs::read(path.join(MARKER)).ok()?).ok()?;
-        Some(user["name"].as_str()?.into())
+        UserFile::read(&path.join(MARKER)).ok()?.name
     }
 
     /// Makes the folder. One that exists must be empty, or this user's if `may_replace`.

@@ -47,9 +47,13 @@ pub(crate) fn write_page(page: &Path, title: &str, trace: &str) -> Result<(), Fa
 }
 
 fn is_trace(text: &str) -> bool {
-    let first = text.lines().next().unwrap_or_default();
-    serde_json::from_str::<serde_json::Value>(first)
-        .is_ok_and(|event| event["t"].is_u64() && event["e"].is_string())
+    #[derive(serde::Deserialize)]
+    #[expect(dead_code, reason = "only their presence matters")]
+    struct Event {
+        t: u64,
+        e: String,
+    }
+    serde_json::from_str::<Event>(text.lines().next().unwrap_or_default()).is_ok()
 }
 
 #[cfg(test)]

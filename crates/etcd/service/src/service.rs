@@ -88,6 +88,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     dashboard_routes: dashboard::routes,
+    routes: &[dashboard::ROUTES],
     grants: &[crate::admission::GRANT, crate::admission::READ_GRANT],
     ..Web::new(dashboard::PAGE)
 };

@@ -1,25 +1,18 @@
 //! The routes of the admin port through which backups read chunks, and restores write them.
-//!
-//! | `POST /backup/files/...` | body | effect |
-//! | --- | --- | --- |
-//! | `lease/BACKUP/BELOW` | | takes, renews or ends a lease; status 204 if files were never used |
-//! | `mark/BACKUP` | | records that the backup has its snapshot |
-//! | `read` | a list of extents | returns their bytes; status 410 if no replica has them |
-//! | `write` | for each edit: `size 4, replication 2, length 8`, the edit, its bytes | applies the edits in order |
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, Unavailable, error_response, refuse_backup_unless};
+use quorate_admin::{AdminHandle, Serve, Unavailable, error_response, refuse_backup_unless};
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Command, Extent};
 use quorate_runtime::os::{file_date_ms, unix_ms};
 
 use crate::adapter::GROUP;
+use crate::api;
 use crate::file_system::{BackupCall, FileSystem};
 use crate::queries::IsUsed;
 
@@ -30,10 +23,10 @@ type Answer = Result<Response, Unavailable>;
 
 pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
     let routes = Router::new()
-        .route("/backup/files/lease/{backup}/{below}", post(lease))
-        .route("/backup/files/mark/{backup}", post(mark))
-        .route("/backup/files/read", post(read))
-        .route("/backup/files/write", post(write));
+        .serve(api::LEASE, lease)
+        .serve(api::MARK, mark)
+        .serve(api::READ, read)
+        .serve(api::WRITE, write);
     refuse_backup_unless(may_back_up, routes)
 }
 

@@ -20,13 +20,14 @@
 //! | `scrub_file` | the scrub's saved position |
 //! | `disks`, `volume`, `page_cache`, `buffers` | disk jobs, chunk files, reads that never wait, and the buffer pool |
 //! | `http/` | WebHDFS and S3 |
-//! | `backup` | the routes for backups and restores |
+//! | `api`, `backup` | the admin port's routes; the handlers for backups and restores |
 //! | `scratch` | a command's copy of a namespace, in a temporary file |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 //!
 //! Out of scope: placement, repair.
 
 mod adapter;
+pub mod api;
 mod backup;
 mod budget;
 mod buffers;

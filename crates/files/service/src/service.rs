@@ -8,14 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin::{Need, Page, Rule, Web};
+use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
 use quorate_files::webhdfs::FileAccess;
 use quorate_files::{Master, State};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::cluster::users::{BACKUP, STATUS, User};
+use quorate_runtime::cluster::users::User;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::disk::DataDir;
@@ -104,15 +104,7 @@ pub const WEB: Web = Web {
     ],
     dashboard_routes: crate::dashboard::routes,
     admin_routes: crate::backup::routes,
-    rules: &[
-        // The handler shows only the health to those who are not admins.
-        Rule::get("/dashboard/webhdfs/v1/", Need::Grant(STATUS)),
-        // The handlers also check the user's grants for S3.
-        Rule::any("/dashboard/s3/*", Need::Grant(STATUS)),
-        Rule::any("/backup/files/lease/*", Need::Grant(BACKUP)),
-        Rule::any("/backup/files/mark/*", Need::Grant(BACKUP)),
-        Rule::any("/backup/files/read", Need::Grant(BACKUP)),
-    ],
+    routes: &[crate::api::ROUTES],
     grants: &[
         scope::GRANT,
         scope::READ_GRANT,

@@ -1,44 +1,36 @@
-//! The admin port routes that `quorate guest` uses.
-//!
-//! | request | effect |
-//! | --- | --- |
-//! | `PUT /guests/NAME` | runs a guest; the body is its `Spec`, the module and any image |
-//! | `PUT /guests/NAME/module/ID` | starts an upgrade; the body is the module's hash and the module |
-//! | `POST /guests/NAME/files` | reads the files at the path in the body |
-//! | `DELETE /guests/NAME` | stops it |
-//! | `POST /guests/NAME/move/NODE`, `DELETE /guests/NAME/move` | starts or cancels a move |
-//! | `GET /guests/NAME/logs/OFFSET` | reads its output |
-//! | `GET /backup/guests` | lists the guests' names |
-//! | `GET /backup/guests/NAME`, `PUT /backup/guests/NAME` | saves or restores a guest |
+//! Answers the admin port's requests about guests.
 //!
 //! A worker serves only the output of the guests that it hosts. It refuses other requests with the
 //! status 421, and names a voter.
 
 use axum::Router;
 use axum::body::{Body, HttpBody};
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path};
 use axum::http::StatusCode;
-use axum::response::Response;
-use axum::routing::any;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, BodyError, Peer, discard_body, json_response, read_body};
+use quorate_admin::{AdminHandle, ApiError, BodyError, Json, Peer, Serve, discard_body, read_body};
 use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{
     Action, CONTROL_BYTES_MAX, FILES_BYTES_MAX, Hash, MODULE_BYTES_MAX, Spec, check_name,
 };
 use quorate_runtime::budget::{Meter, Taken};
 use quorate_runtime::catalog::query::Query;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::local_guests::GROUP;
+use super::routes;
+
+pub(super) type Reply = Result<Response, ApiError>;
 
 /// A request about one guest.
 pub(super) enum Call {
     /// Asks for the meter of modules' memory.
     Memory(oneshot::Sender<Meter>),
     /// A request that may outlast a query's timeout, and has its own channel for the response.
-    Transfer(Transfer, oneshot::Sender<Response>),
+    Transfer(Transfer, oneshot::Sender<Reply>),
     /// Asks for all guests. It names no guest.
     Names,
     Act(Action),
@@ -54,70 +46,107 @@ pub(super) enum Transfer {
     Restore(Body),
 }
 
-/// A guest's name, and a request for it. The answer is the body of the response.
+/// A guest's name, and a request for it.
 pub(super) struct GuestCall(pub(super) String, pub(super) Call);
 
 impl Query for GuestCall {
-    type Answer = Value;
+    type Answer = Reply;
 }
 
 /// Builds an error response with the given HTTP status. Status 504 is the only error after which
 /// the request may have taken effect.
-pub(super) fn refusal(code: u16, error: &str) -> Value {
-    json!({ "code": code, "error": error })
+pub(super) fn refusal(code: u16, cause: &str) -> ApiError {
+    let mut error = ApiError::new(StatusCode::from_u16(code).expect("an HTTP status"), cause);
+    error.1.exact_status = Some(code);
+    error
 }
 
 /// Builds the routes of the guest API. `is_guarded` is true if the port authenticates its users, or
 /// listens only on loopback.
 pub(super) fn routes(is_guarded: bool) -> Router<AdminHandle> {
-    let handler = move |State(node), request| handle(node, request, is_guarded);
     Router::new()
-        .route("/guests/{*rest}", any(handler))
-        .route("/backup/guests", any(handler))
-        .route("/backup/guests/{name}", any(handler))
+        .serve(routes::RUN, run)
+        .serve(routes::STOP, async |it: Named| it.ask(Call::Act(Action::Remove)).await)
+        .serve(routes::UPGRADE, upgrade)
+        .serve(routes::MOVE, relocate)
+        .serve(routes::CANCEL_MOVE, async |it: Named| it.ask(Call::Act(Action::Move(None))).await)
+        .serve(routes::FILES, files)
+        .serve(routes::LOGS, logs)
+        .serve(routes::NAMES, async |it: Named| it.ask(Call::Names).await)
+        .serve(routes::SAVE, async |it: Named| it.transfer(Transfer::Save).await)
+        .serve(routes::RESTORE, restore)
+        .route_layer(Extension(IsGuarded(is_guarded)))
 }
 
-async fn handle(node: AdminHandle, request: Request, is_guarded: bool) -> Response {
-    let (sender, response) = oneshot::channel();
-    match parse(&node, request, is_guarded, sender).await {
-        Ok(call @ (_, Call::Transfer(..))) => match ask(&node, call).await {
-            answer if answer["error"].is_string() => respond(answer),
-            _ => response.await.unwrap_or_else(|_| respond(refusal(504, "the node is stopping"))),
-        },
-        Ok(call) => respond(ask(&node, call).await),
-        Err(refusal) => respond(refusal),
-    }
+#[derive(Clone, Copy)]
+struct IsGuarded(bool);
+
+/// The guest that a permitted request names, if any.
+struct Named {
+    node: AdminHandle,
+    name: String,
 }
 
-pub(super) fn respond(answer: Value) -> Response {
-    let code = answer["code"].as_u64().and_then(|code| StatusCode::from_u16(code as u16).ok());
-    json_response(code.unwrap_or(StatusCode::OK), answer)
+#[derive(Deserialize)]
+struct Parameters {
+    name: Option<String>,
 }
 
-async fn ask(node: &AdminHandle, (name, call): (String, Call)) -> Value {
-    match node.query(GROUP, GuestCall(name, call)).await {
-        Ok(Some(answer)) => answer,
-        Ok(None) => {
-            refusal(501, "guests are off on this node; set `listen` in its `[guests]` table")
+impl FromRequestParts<AdminHandle> for Named {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(head: &mut Parts, node: &AdminHandle) -> Result<Self, ApiError> {
+        let peer = head.extensions.get::<ConnectInfo<Peer>>();
+        let is_local = peer.is_some_and(|peer| peer.address.ip().to_canonical().is_loopback());
+        if !is_local && !matches!(head.extensions.get(), Some(IsGuarded(true))) {
+            let cause = "without `[admin_access]`, only the node's own machine may manage guests";
+            return Err(refusal(403, cause));
         }
-        Err(_) => refusal(504, "the node is stopping, or too busy to answer"),
+        let parameters = Path::<Parameters>::from_request_parts(head, node).await;
+        let name = parameters.map_err(|error| invalid(&error.body_text()))?.0.name;
+        name.as_deref().map_or(Ok(()), check_name).map_err(invalid)?;
+        Ok(Self { node: node.clone(), name: name.unwrap_or_default() })
     }
+}
+
+impl Named {
+    async fn ask(&self, call: Call) -> Reply {
+        let reply = self.node.query(GROUP, GuestCall(self.name.clone(), call)).await;
+        let reply =
+            reply.map_err(|_| refusal(504, "the node is stopping, or too busy to answer"))?;
+        let off = "guests are off on this node; set `listen` in its `[guests]` table";
+        reply.ok_or_else(|| refusal(501, off))?
+    }
+
+    async fn transfer(&self, what: Transfer) -> Reply {
+        let (sender, reply) = oneshot::channel();
+        self.ask(Call::Transfer(what, sender)).await?;
+        reply.await.map_err(|_| refusal(504, "the node is stopping"))?
+    }
+}
+
+pub(super) fn respond(reply: impl Serialize) -> Response {
+    Json(reply).into_response()
+}
+
+fn invalid(cause: &str) -> ApiError {
+    refusal(400, cause)
 }
 
 /// Returns the meter of modules' memory, or the reason why this node takes no uploads.
-async fn upload_meter(node: &AdminHandle) -> Result<Meter, Value> {
+async fn upload_meter(guest: &Named) -> Result<Meter, ApiError> {
     let (sender, meter) = oneshot::channel();
-    let answer = ask(node, (String::new(), Call::Memory(sender))).await;
-    meter.await.map_err(|_| answer)
+    guest.ask(Call::Memory(sender)).await?;
+    meter.await.map_err(|_| refusal(503, "the node is stopping"))
 }
 
 /// Reads a body, once there is memory for it.
-async fn upload(node: &AdminHandle, body: Body) -> Result<(Bytes, Taken), Value> {
+async fn upload(guest: &Named, body: Body) -> Result<(Bytes, Taken), ApiError> {
     let usual_max = MODULE_BYTES_MAX + CONTROL_BYTES_MAX;
     let bytes_max = usual_max + body.size_hint().upper().map_or(0, |_| FILES_BYTES_MAX);
     let length = body.size_hint().upper().unwrap_or(bytes_max as u64);
     // The pieces of the body are copied into one buffer.
-    let taken = upload_meter(node).await.and_then(|meter| {
+    let taken = upload_meter(guest).await.and_then(|meter| {
         if length > bytes_max as u64 {
             return Err(refusal(413, TOO_LARGE));
         }
@@ -145,60 +174,35 @@ async fn upload(node: &AdminHandle, body: Body) -> Result<(Bytes, Taken), Value>
     Ok((body, taken))
 }
 
-async fn parse_backup(node: &AdminHandle, method: &str, body: Body) -> Result<Transfer, Value> {
-    match (method, upload_meter(node).await) {
-        ("GET", _) => Ok(Transfer::Save),
-        ("PUT", Ok(_)) => Ok(Transfer::Restore(body)),
-        ("PUT", Err(refusal)) => {
-            discard_body(body, usize::MAX).await;
-            Err(refusal)
-        }
-        _ => Err(refusal(405, "GET saves a guest, and PUT restores one")),
-    }
+async fn run(guest: Named, body: Body) -> Reply {
+    let run = parse_run(upload(&guest, body).await?);
+    guest.transfer(run.map_err(invalid)?).await
 }
 
-async fn parse(
-    node: &AdminHandle,
-    request: Request,
-    is_guarded: bool,
-    response: oneshot::Sender<Response>,
-) -> Result<(String, Call), Value> {
-    let (head, body) = request.into_parts();
-    let peer = head.extensions.get::<ConnectInfo<Peer>>();
-    if !is_guarded && !peer.is_some_and(|peer| peer.address.ip().to_canonical().is_loopback()) {
-        return Err(refusal(
-            403,
-            "without `[admin_access]`, only the node's own machine may manage guests",
-        ));
+async fn upgrade(guest: Named, Path((_, id)): Path<(String, u64)>, body: Body) -> Reply {
+    let upgrade = parse_upgrade(id, upload(&guest, body).await?);
+    guest.transfer(upgrade.map_err(invalid)?).await
+}
+
+async fn files(guest: Named, body: Body) -> Reply {
+    let path = parse_path(&upload(&guest, body).await?.0);
+    guest.transfer(path.map_err(invalid)?).await
+}
+
+async fn relocate(guest: Named, Path((_, to)): Path<(String, u64)>) -> Reply {
+    guest.ask(Call::Act(Action::Move(Some(NodeId(to))))).await
+}
+
+async fn logs(guest: Named, Path((_, offset)): Path<(String, usize)>) -> Reply {
+    guest.ask(Call::Logs(offset)).await
+}
+
+async fn restore(guest: Named, body: Body) -> Reply {
+    if let Err(refusal) = upload_meter(&guest).await {
+        discard_body(body, usize::MAX).await;
+        return Err(refusal);
     }
-    let method = head.method.as_str();
-    let path = head.uri.path();
-    if (method, path) == ("GET", "/backup/guests") {
-        return Ok((String::new(), Call::Names));
-    }
-    let mut segments = path.trim_start_matches("/backup").split('/').skip(2);
-    let name = segments.next().unwrap_or_default();
-    check_name(name).map_err(|rule| refusal(400, rule))?;
-    let verb = segments.next();
-    let number = segments.next().map(str::parse::<u64>);
-    let transfer = |what| Call::Transfer(what, response);
-    let bad = |rule| refusal(400, rule);
-    let call = match (method, verb, number) {
-        _ if path.starts_with("/backup") => transfer(parse_backup(node, method, body).await?),
-        ("PUT", None, None) => transfer(parse_run(upload(node, body).await?).map_err(bad)?),
-        ("PUT", Some("module"), Some(Ok(id))) => {
-            transfer(parse_upgrade(id, upload(node, body).await?).map_err(bad)?)
-        }
-        ("POST", Some("files"), None) => {
-            transfer(parse_path(&upload(node, body).await?.0).map_err(bad)?)
-        }
-        ("DELETE", None, None) => Call::Act(Action::Remove),
-        ("DELETE", Some("move"), None) => Call::Act(Action::Move(None)),
-        ("POST", Some("move"), Some(Ok(node))) => Call::Act(Action::Move(Some(NodeId(node)))),
-        ("GET", Some("logs"), Some(Ok(offset))) => Call::Logs(offset as usize),
-        _ => return Err(refusal(404, "there is no such request; `/status` lists the guests")),
-    };
-    Ok((name.into(), call))
+    guest.transfer(Transfer::Restore(body)).await
 }
 
 const TOO_LARGE: &str = "the module exceeds 64 MiB";

@@ -9,12 +9,12 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::response::Response;
+use quorate_admin::ApiError;
 use quorate_contracts::WireFormat;
 use quorate_guests::{
     Action, CONTROL_BYTES_MAX, Durability, Export, MODULE_BYTES_MAX, Options, Rejection, Spec, Tree,
 };
 use quorate_runtime::os::random_u64;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::api::refusal;
@@ -34,7 +34,7 @@ pub(super) async fn save(
     local_guests: &LocalGuests,
     shared: &Shared,
     name: &str,
-) -> Result<Response, Value> {
+) -> Result<Response, ApiError> {
     let guest = shared.current(local_guests, name).await?;
     let record = guest.record.borrow().clone();
     let unavailable = |error: io::Error| refusal(503, &error.to_string());
@@ -69,7 +69,7 @@ pub(super) async fn restore(
     shared: &Shared,
     name: &str,
     body: Body,
-) -> Result<(), Value> {
+) -> Result<(), ApiError> {
     let mut source = Source::body(body);
     let received = receive(local_guests, shared, name, &mut source).await;
     // A client may read a refusal only after it has sent everything.
@@ -118,7 +118,7 @@ async fn receive(
     shared: &Shared,
     name: &str,
     source: &mut Source,
-) -> Result<Spec, Value> {
+) -> Result<Spec, ApiError> {
     let head = read_head(source).await;
     let (mut spec, module_bytes, image_bytes) =
         head.map_err(|_| refusal(400, "the body is not a saved guest of a known version"))?;
@@ -154,7 +154,7 @@ async fn await_start(
     name: &str,
     spec: &Spec,
     deadline: Instant,
-) -> Result<(), Value> {
+) -> Result<(), ApiError> {
     let mut started_at = None;
     while Instant::now() < deadline {
         let guest = local_guests.guest(name).filter(|it| it.record.borrow().spec.id == spec.id);

@@ -10,18 +10,19 @@ use std::time::Duration;
 
 use axum::response::Response;
 use bytes::Bytes;
+use quorate_admin::ApiError;
 use quorate_contracts::{Feature, NodeId, RequestId};
 use quorate_guests::{Action, Export, Guests, Hash, Rejection, Request, Spec};
 use quorate_raft::Outage;
 use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::service::Departure;
 use quorate_runtime::threads::tasks::spawn_local;
-use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
 use super::adapter::RegistryEvent;
-use super::api::{Call, GuestCall, Transfer, refusal, respond};
+use super::api::{Call, GuestCall, Reply, Transfer, refusal, respond};
 use super::local_guests::{Guest, LocalGuests};
+use super::routes::Accepted;
 use super::source::Source;
 use super::supervisors::Supervisors;
 use super::{backups, exports, modules};
@@ -54,7 +55,7 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Waits until this node knows every acknowledged change.
-    pub(super) async fn catch_up(&self, local_guests: &LocalGuests) -> Result<(), Value> {
+    pub(super) async fn catch_up(&self, local_guests: &LocalGuests) -> Result<(), ApiError> {
         let outcome = self.outcome(local_guests.request(Request::CatchUp)).await;
         outcome.unwrap_or(Err(Rejection::Unavailable)).map_err(|it| rejected(&it))
     }
@@ -64,19 +65,21 @@ impl Shared {
         &self,
         local_guests: &LocalGuests,
         name: &str,
-    ) -> Result<Rc<Guest>, Value> {
+    ) -> Result<Rc<Guest>, ApiError> {
         self.catch_up(local_guests).await?;
         local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))
     }
 
-    pub(super) async fn outcome(&self, id: RequestId) -> Result<Result<(), Rejection>, Value> {
+    pub(super) async fn outcome(&self, id: RequestId) -> Result<Result<(), Rejection>, ApiError> {
         let (sender, outcome) = oneshot::channel();
         self.waiting.borrow_mut().insert(id, sender);
         let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
         self.waiting.borrow_mut().remove(&id);
         let outcome = outcome.ok().and_then(Result::ok);
         outcome.ok_or_else(|| match self.outage.get() {
-            Some(outage) => refusal(504, &format!("the outcome is unknown: {outage}")),
+            Some(outage) => {
+                refusal(504, &format!("the outcome is unknown: {outage}")).with_code(outage.code())
+            }
             None => refusal(504, "no majority confirmed the change in time"),
         })
     }
@@ -178,22 +181,22 @@ impl Member {
         });
     }
 
-    fn call(&self, GuestCall(name, call): GuestCall, caller: oneshot::Sender<Value>) {
+    fn call(&self, GuestCall(name, call): GuestCall, caller: oneshot::Sender<Reply>) {
         let is_local = matches!(call, Call::Logs(_)) && self.local_guests.guest(&name).is_some();
         if let Some(outage) = self.shared.outage.get().filter(|_| !is_local) {
-            return drop(caller.send(refusal(503, &outage.to_string())));
+            let error = refusal(503, &outage.to_string()).with_code(outage.code());
+            return drop(caller.send(Err(error)));
         }
         if !self.is_open && !matches!(call, Call::Names) {
             if self.local_guests.config.listen.is_some() {
-                _ = caller.send(rejected(&Rejection::Unavailable));
+                _ = caller.send(Err(rejected(&Rejection::Unavailable)));
             }
             return;
         }
         let local_guests = self.local_guests.clone();
         let shared = self.shared.clone();
         spawn_local(async move {
-            let (Ok(value) | Err(value)) = execute(&local_guests, &shared, &name, call).await;
-            _ = caller.send(value);
+            _ = caller.send(execute(&local_guests, &shared, &name, call).await);
         });
     }
 }
@@ -203,30 +206,28 @@ async fn execute(
     shared: &Rc<Shared>,
     name: &str,
     call: Call,
-) -> Result<Value, Value> {
+) -> Reply {
     let action = match call {
         Call::Names => {
             shared.catch_up(local_guests).await?;
-            return Ok(shared.guests.borrow().keys().cloned().collect());
+            return Ok(respond(Vec::from_iter(shared.guests.borrow().keys())));
         }
         Call::Logs(offset) => {
             let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
-            return Ok(guest.logs(offset));
+            return Ok(respond(guest.logs(offset)));
         }
         Call::Memory(answer) => {
             _ = answer.send(local_guests.budget.modules.clone());
-            return Ok(json!({}));
+            return Ok(Response::default());
         }
         Call::Transfer(what, answer) => {
             let local_guests = local_guests.clone();
             let shared = shared.clone();
             let name = name.to_owned();
             spawn_local(async move {
-                _ = answer.send(
-                    transfer(&local_guests, &shared, &name, what).await.unwrap_or_else(respond),
-                );
+                _ = answer.send(transfer(&local_guests, &shared, &name, what).await);
             });
-            return Ok(json!({}));
+            return Ok(Response::default());
         }
         Call::Act(Action::Move(Some(to))) if local_guests.address_of(to).is_none() => {
             return Err(refusal(409, &format!("{to} is not a member or a worker")));
@@ -244,11 +245,9 @@ async fn transfer(
     shared: &Shared,
     name: &str,
     what: Transfer,
-) -> Result<Response, Value> {
+) -> Reply {
     match what {
-        Transfer::Run(spec, files, _taken) => {
-            run(local_guests, shared, name, spec, files).await.map(respond)
-        }
+        Transfer::Run(spec, files, _taken) => run(local_guests, shared, name, spec, files).await,
         Transfer::Upgrade(id, hash, module, _taken) => {
             check_level(local_guests)?;
             let guest = shared.current(local_guests, name).await?;
@@ -257,7 +256,7 @@ async fn transfer(
             }
             modules::check_room(local_guests, module.len() as u64).await.map_err(cannot_store)?;
             store(guest.path_of(hash), hash, module).await?;
-            commit(local_guests, shared, name, Action::Upgrade(id, hash), None).await.map(respond)
+            commit(local_guests, shared, name, Action::Upgrade(id, hash), None).await
         }
         Transfer::Files(path) => {
             let record = shared.current(local_guests, name).await?.record.borrow().clone();
@@ -272,7 +271,8 @@ async fn transfer(
         }
         Transfer::Save => backups::save(local_guests, shared, name).await,
         Transfer::Restore(body) => {
-            backups::restore(local_guests, shared, name, body).await.map(|()| respond(json!({})))
+            backups::restore(local_guests, shared, name, body).await?;
+            Ok(respond(Accepted { epoch: None }))
         }
     }
 }
@@ -283,7 +283,7 @@ async fn run(
     name: &str,
     spec: Spec,
     files: Vec<(Hash, Bytes)>,
-) -> Result<Value, Value> {
+) -> Reply {
     admit(local_guests, name, &spec, files.iter().map(|it| it.1.len() as u64).sum()).await?;
     local_guests
         .config
@@ -296,18 +296,18 @@ async fn run(
     commit(local_guests, shared, name, Action::Create(spec), Some(directory)).await
 }
 
-async fn store(path: PathBuf, hash: Hash, bytes: Bytes) -> Result<Hash, Value> {
+async fn store(path: PathBuf, hash: Hash, bytes: Bytes) -> Result<Hash, ApiError> {
     let length = bytes.len() as u64;
     modules::store(path, &mut Source::body(bytes), length, Some(hash)).await.map_err(cannot_store)
 }
 
-pub(super) fn cannot_store(error: io::Error) -> Value {
+pub(super) fn cannot_store(error: io::Error) -> ApiError {
     let is_bad = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
     refusal(if is_bad { 400 } else { 507 }, &format!("cannot store the module: {error}"))
 }
 
 /// Older members cannot read format 2 of the registry.
-fn check_level(local_guests: &LocalGuests) -> Result<(), Value> {
+fn check_level(local_guests: &LocalGuests) -> Result<(), ApiError> {
     let cause = "this needs the same version of Quorate on every member";
     (local_guests.level.has(Feature::UsersAndObjects)).then_some(()).ok_or(refusal(503, cause))
 }
@@ -318,7 +318,7 @@ pub(super) async fn admit(
     name: &str,
     spec: &Spec,
     bytes: u64,
-) -> Result<(), Value> {
+) -> Result<(), ApiError> {
     spec.options.iter().try_for_each(|_| check_level(local_guests))?;
     // A retry must succeed although the guest's own processes have taken the room.
     if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
@@ -335,7 +335,7 @@ async fn commit(
     name: &str,
     action: Action,
     stored_in: Option<PathBuf>,
-) -> Result<Value, Value> {
+) -> Reply {
     if let Err(rejection) = shared.outcome(local_guests.propose(name, action)).await? {
         // While the cluster is unavailable, an earlier attempt may still create the guest.
         let is_used = |it: &_| local_guests.guest(name).is_some_and(|guest| guest.directory == *it);
@@ -345,10 +345,10 @@ async fn commit(
     }
     // The node has just applied an entry that it proposed, so its list of guests is up to date.
     modules::sweep(local_guests);
-    Ok(json!({ "epoch": local_guests.guest(name).map(|guest| guest.status().epoch) }))
+    Ok(respond(Accepted { epoch: local_guests.guest(name).map(|guest| guest.status().epoch) }))
 }
 
-pub(super) fn rejected(rejection: &Rejection) -> Value {
+pub(super) fn rejected(rejection: &Rejection) -> ApiError {
     let code = match rejection {
         Rejection::Unknown => 404,
         Rejection::Unavailable => 503,

@@ -6,12 +6,12 @@ use std::os::unix::net::UnixStream;
 use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::{IntoResponse, Response};
+use quorate_admin::ApiError;
 use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{Export, Greeting, Order, Record};
 use quorate_runtime::net::Channel;
 use quorate_runtime::net::child::descriptor;
 use quorate_runtime::threads::tasks::spawn_local;
-use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::api::refusal;
@@ -27,7 +27,7 @@ pub(super) async fn request(
     name: &str,
     record: &Record,
     what: Export,
-) -> Result<(Source, u64), Value> {
+) -> Result<(Source, u64), ApiError> {
     let primary = record.primary().ok_or(refusal(503, "the guest is starting"))?;
     let image = connect(local_guests, name, primary.node, what).await;
     let image = image.map_err(|error| {

@@ -4,7 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `service`, `config`, `status` | wiring, `[guests]`, status and metrics |
-//! | `api` | the routes of `quorate guest` |
+//! | `routes`, `api` | the routes of `quorate guest`, and their handlers |
 //! | `adapter` | on a member: connects the registry's group to the links and the control thread |
 //! | `calls` | on a member: answers the routes, and passes changes on to the supervisors |
 //! | `remote`, `messages` | on a worker: follows the leader; the messages between the two |
@@ -31,6 +31,7 @@ mod messages;
 mod modules;
 mod process;
 mod remote;
+pub mod routes;
 mod service;
 mod source;
 mod status;

@@ -15,12 +15,12 @@ use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::{Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::threads::event_loop::RequestQueue;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::budget::Budget;
 use super::config::Config;
 use super::process::Process;
+use super::routes::Logs;
 use super::status::{GuestStatus, Status};
 
 /// The Raft group of the registry.
@@ -145,12 +145,12 @@ impl Guest {
 
     /// Returns the guest's output from `offset` onwards, along with the offset of the end of the
     /// output.
-    pub(super) fn logs(&self, offset: usize) -> Value {
+    pub(super) fn logs(&self, offset: usize) -> Logs {
         let (start, console) = &*self.console.borrow();
         let bytes: Vec<u8> = console.iter().skip(offset.saturating_sub(*start)).copied().collect();
         let text = String::from_utf8_lossy(&bytes);
         let next = start + console.len();
-        json!({ "text": text, "next": next, "ended": self.record.borrow().ended })
+        Logs { text: text.into(), next, ended: self.record.borrow().ended.clone() }
     }
 
     pub(super) fn status(&self) -> GuestStatus {

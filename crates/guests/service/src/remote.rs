@@ -13,7 +13,7 @@ use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::tasks::spawn_essential;
 use tokio::sync::Notify;
 
-use super::api::{Call, GuestCall, refusal};
+use super::api::{Call, GuestCall, refusal, respond};
 use super::local_guests::{GROUP, LocalGuests};
 use super::supervisors::Supervisors;
 use super::{messages, modules};
@@ -77,11 +77,11 @@ impl RemoteGroup for RemoteGuests {
     fn query(&mut self, mut pending: PendingQuery) {
         pending.answer(|GuestCall(name, call)| {
             Some(match (call, self.local_guests.guest(&name)) {
-                (Call::Logs(offset), Some(guest)) => guest.logs(offset),
+                (Call::Logs(offset), Some(guest)) => Ok(respond(guest.logs(offset))),
                 _ => {
                     let voter = name_voter(&self.local_guests.placement.borrow(), &self.link);
                     let cause = "this node is a worker, and does not hold the registry of guests";
-                    refusal(421, &format!("{cause}; ask {voter}"))
+                    Err(refusal(421, &format!("{cause}; ask {voter}")))
                 }
             })
         });

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_admin::{Need, Page, Rule, Web};
+use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
@@ -64,11 +64,8 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: api::routes,
-    rules: &[
-        Rule::any("/guests/*", Need::Grant("guests")),
-        Rule::get("/backup/guests*", Need::Grant(quorate_runtime::cluster::users::BACKUP)),
-    ],
-    grants: &[quorate_runtime::cluster::users::GrantKind::whole("guests")],
+    routes: &[crate::routes::ROUTES],
+    grants: &[quorate_runtime::cluster::users::GrantKind::whole(crate::routes::GRANT)],
     ..Web::new(Page {
         name: "guests",
         title: "Guests",

@@ -1,13 +1,4 @@
-//! The JSON bodies of the HTTP API, which every voter and learner serves on its admin port.
-//!
-//! | request | reply |
-//! | --- | --- |
-//! | `POST /jobs` with a [`JobSpec`] | [`JobStatus`] |
-//! | `GET /jobs` | a list of [`JobStatus`], oldest first, without counters and failed attempts |
-//! | `GET /jobs/ID?wait_ms=N` | [`JobStatus`], as soon as the job has ended, or after N ms |
-//! | `GET /jobs/ID/attempts` | a list of [`AttemptStatus`] |
-//! | `GET /jobs/ID/logs/ATTEMPT` | the attempt's stderr, as text |
-//! | `POST /jobs/ID/kill` | [`JobStatus`] |
+//! The routes and bodies of the HTTP API, which every voter and learner serves on its admin port.
 //!
 //! Errors have the body `{"error": "..."}`. A 4xx status means that the request was refused. A 503
 //! status means that the outcome is unknown, and the request can be retried on any node. A
@@ -15,9 +6,29 @@
 
 use std::collections::BTreeMap;
 
+use quorate_contracts::admin_routes;
 use serde::{Deserialize, Serialize};
 
 use crate::{AttemptId, JobId};
+
+/// The grant that lets a user of the cluster run jobs.
+pub const GRANT: &str = "jobs";
+
+admin_routes! {
+    pub const ROUTES;
+    /// Submits a job. A repetition with the same `token` returns the same job.
+    SUBMIT = POST "/jobs", Grant(GRANT), Change, JobSpec => JobStatus;
+    /// All jobs in the history, oldest first, without counters and failed attempts.
+    LIST = GET "/jobs", User, Status, () => Vec<JobStatus>;
+    /// The job's status. `?wait_ms=N` waits for its end, for at most a minute.
+    JOB = GET "/jobs/{id}", User, Read, () => JobStatus;
+    /// The job's attempts with their nodes and times.
+    ATTEMPTS = GET "/jobs/{id}/attempts", User, Read, () => Vec<AttemptStatus>;
+    /// The last 256 KiB of an attempt's stderr, as text, from the node that ran it.
+    LOG = GET "/jobs/{id}/logs/{attempt}", Grant(GRANT), Read;
+    /// Kills the job, unless its commit has begun.
+    KILL = POST "/jobs/{id}/kill", Grant(GRANT), Change, () => JobStatus;
+}
 
 /// Counter values by group and name.
 pub type Counters = BTreeMap<String, BTreeMap<String, i64>>;

@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use axum::http::StatusCode;
+use quorate_admin::ApiError;
 use quorate_contracts::GroupId;
 use quorate_jobs::{Answer, Call, Event, Rejection, Reply, Request, Server};
 use quorate_node::ClientAdapter;
@@ -38,13 +40,7 @@ pub(super) enum JobsQuery {
 
 /// A query that is taken up is answered through its own channel.
 impl Query for JobsQuery {
-    type Answer = NotTaken;
-}
-
-/// Why this node takes no queries, with the explanation for the client.
-pub(super) enum NotTaken {
-    Outage(String),
-    OnWorker(String),
+    type Answer = ApiError;
 }
 
 /// What the HTTP handlers share.
@@ -177,7 +173,8 @@ impl Inspect<Server> for JobsAdapter {
 
     fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
         if let Some(outage) = replica.outage() {
-            return pending.answer(|_: JobsQuery| Some(NotTaken::Outage(outage.to_string())));
+            let error = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, outage);
+            return pending.answer(|_: JobsQuery| Some(error.with_code(outage.code())));
         }
         let Some((query, _)) = pending.take::<JobsQuery>() else { return };
         let is_internal = matches!(query, JobsQuery::OwnCall(..) | JobsQuery::RunningUsers(_));

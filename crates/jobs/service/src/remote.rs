@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use axum::http::StatusCode;
+use quorate_admin::ApiError;
 use quorate_contracts::Time;
 use quorate_jobs::{RemoteOutput, RemoteWorker, Request};
 use quorate_runtime::catalog::query::PendingQuery;
@@ -19,7 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
 use crate::Status;
-use crate::adapter::{GROUP, JobsQuery, NotTaken};
+use crate::adapter::{GROUP, JobsQuery};
 use crate::links::decode;
 use crate::worker::{Command, Setup, WorkerThread};
 
@@ -112,6 +114,6 @@ impl RemoteGroup for RemoteJobs {
     fn query(&mut self, mut pending: PendingQuery) {
         let voter = name_voter(&self.placement.borrow(), &self.link);
         let cause = format!("this node is a worker, and holds no records of jobs; ask {voter}");
-        pending.answer(|_: JobsQuery| Some(NotTaken::OnWorker(cause)));
+        pending.answer(|_: JobsQuery| Some(ApiError::new(StatusCode::MISDIRECTED_REQUEST, cause)));
     }
 }

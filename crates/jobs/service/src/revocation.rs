@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_jobs::api::GRANT;
 use quorate_jobs::{Call, JobId};
 use quorate_runtime::cluster::records::ClusterRecords;
 use quorate_runtime::cluster::users::{UserWatch, Users};
@@ -11,7 +12,6 @@ use quorate_runtime::groups::Inbox;
 use tokio::sync::{Notify, oneshot};
 
 use crate::adapter::{GROUP, JobsQuery};
-use crate::routes::GRANT;
 
 /// The least time between two checks.
 const PAUSE: Duration = Duration::from_millis(250);

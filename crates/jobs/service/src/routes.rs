@@ -13,13 +13,11 @@ use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path, RawQuery};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use quorate_admin::{
-    AdminHandle, BodyError, Need, Peer, Rule, discard_body, error_response, json_response,
-    read_body,
+    AdminHandle, ApiError, BodyError, Peer, Serve, discard_body, json_response, read_body,
 };
 use quorate_contracts::NodeId;
-use quorate_jobs::api::{JobSpec, JobStatus};
+use quorate_jobs::api::{self, GRANT, JobSpec, JobStatus};
 use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
 use quorate_runtime::budget::Taken;
@@ -29,23 +27,12 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::sync::oneshot;
 
-use super::adapter::{GROUP, HandlerLimits, JobsQuery, NotTaken};
+use super::adapter::{GROUP, HandlerLimits, JobsQuery};
 use super::budget::SUBMISSION_COPIES;
 use super::worker::LogRequest;
 
 /// A request or reply of at most this size does not count against the memory for requests.
 const SMALL_BYTES: u64 = 32 << 10;
-
-/// The grant that lets a user of the cluster run jobs.
-pub(super) const GRANT: &str = "jobs";
-
-/// What the routes need. [`Client`] decides who sees the progress of jobs.
-pub(super) const RULES: &[Rule] = &[
-    Rule::any("/jobs/{id}/logs/{attempt}", Need::Grant(GRANT)),
-    Rule::common_status("/jobs"),
-    Rule::get("/jobs*", Need::User),
-    Rule::any("/jobs*", Need::Grant(GRANT)),
-];
 
 /// Whether the admin port authenticates its clients or listens on loopback.
 #[derive(Clone, Copy)]
@@ -53,39 +40,28 @@ struct IsGuarded(bool);
 
 pub(super) fn router(is_guarded: bool) -> Router<AdminHandle> {
     Router::new()
-        .route("/jobs", get(async |it: Client| it.respond(Call::List).await).post(submit))
-        .route("/jobs/{id}", get(status))
-        .route(
-            "/jobs/{id}/attempts",
-            get(async |it: Client, Path(id): Path<JobId>| it.respond(Call::Attempts(id)).await),
-        )
-        .route(
-            "/jobs/{id}/kill",
-            post(async |it: Client, Path(id): Path<JobId>| it.respond(Call::Kill(id)).await),
-        )
-        .route("/jobs/{id}/logs/{attempt}", get(log))
+        .serve(api::SUBMIT, submit)
+        .serve(api::LIST, async |it: Client| it.respond(Call::List).await)
+        .serve(api::JOB, status)
+        .serve(api::ATTEMPTS, async |it: Client, Path(id): Path<JobId>| {
+            it.respond(Call::Attempts(id)).await
+        })
+        .serve(api::KILL, async |it: Client, Path(id): Path<JobId>| {
+            it.respond(Call::Kill(id)).await
+        })
+        .serve(api::LOG, log)
         .route_layer(Extension(IsGuarded(is_guarded)))
 }
 
-struct Error(StatusCode, String);
-
-impl IntoResponse for Error {
-    fn into_response(self) -> Response {
-        error_response(self.0, &self.1)
-    }
-}
-
-impl From<Rejection> for Error {
-    fn from(rejection: Rejection) -> Self {
-        let code = match rejection {
-            Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
-            Rejection::NoJob(_) => StatusCode::NOT_FOUND,
-            Rejection::Busy | Rejection::NoMemory { .. } => StatusCode::TOO_MANY_REQUESTS,
-            Rejection::OutputInUse(_) | Rejection::TooLate(_) => StatusCode::CONFLICT,
-            Rejection::Unknown => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        Self(code, rejection.to_string())
-    }
+fn rejected(rejection: Rejection) -> ApiError {
+    let code = match rejection {
+        Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
+        Rejection::NoJob(_) => StatusCode::NOT_FOUND,
+        Rejection::Busy | Rejection::NoMemory { .. } => StatusCode::TOO_MANY_REQUESTS,
+        Rejection::OutputInUse(_) | Rejection::TooLate(_) => StatusCode::CONFLICT,
+        Rejection::Unknown => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    ApiError::new(code, rejection)
 }
 
 /// The sender of a request. A POST must come from an operator and must not come from a browser.
@@ -99,14 +75,14 @@ struct Client {
 }
 
 impl FromRequestParts<AdminHandle> for Client {
-    type Rejection = Error;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(request: &mut Parts, node: &AdminHandle) -> Result<Self, Error> {
+    async fn from_request_parts(request: &mut Parts, node: &AdminHandle) -> Result<Self, ApiError> {
         let caller = request.extensions.get::<Caller>();
         let Some(caller) = caller.filter(|caller| caller.has(GRANT) || caller.has(STATUS)) else {
-            return Err(Error(
+            return Err(ApiError::new(
                 StatusCode::FORBIDDEN,
-                "this needs the grant `jobs` or `status`".into(),
+                "this needs the grant `jobs` or `status`",
             ));
         };
         let user = caller.user.as_ref().map(|user| user.name.clone());
@@ -116,7 +92,7 @@ impl FromRequestParts<AdminHandle> for Client {
             client.require_operator()?;
             if ["origin", "sec-fetch-site"].iter().any(|it| request.headers.contains_key(*it)) {
                 let cause = "a web page cannot submit or kill jobs; use `quorate mr`";
-                return Err(Error(StatusCode::FORBIDDEN, cause.into()));
+                return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
             }
         }
         Ok(client)
@@ -131,16 +107,16 @@ fn is_operator(Parts { extensions, .. }: &Parts) -> bool {
 }
 
 impl Client {
-    fn require_operator(&self) -> Result<(), Error> {
+    fn require_operator(&self) -> Result<(), ApiError> {
         let cause = "jobs and their logs are for admins of `admin_access`, or for clients on loopback if that is not set";
-        if self.is_operator { Ok(()) } else { Err(Error(StatusCode::FORBIDDEN, cause.into())) }
+        if self.is_operator { Ok(()) } else { Err(ApiError::new(StatusCode::FORBIDDEN, cause)) }
     }
 
     fn controls(&self, job: &JobStatus) -> bool {
         self.is_operator && self.only_of.as_ref().is_none_or(|own| *own == job.user)
     }
 
-    async fn controls_id(&self, id: JobId) -> Result<bool, Error> {
+    async fn controls_id(&self, id: JobId) -> Result<bool, ApiError> {
         if !self.is_operator || self.only_of.is_none() {
             return Ok(self.is_operator);
         }
@@ -148,25 +124,21 @@ impl Client {
         Ok(matches!(answer, Answer::Job(job) if self.controls(&job)))
     }
 
-    async fn require_control(&self, id: JobId) -> Result<(), Error> {
+    async fn require_control(&self, id: JobId) -> Result<(), ApiError> {
         self.require_operator()?;
-        let refusal = || Error(StatusCode::FORBIDDEN, format!("job {id} belongs to another user"));
+        let refusal =
+            || ApiError::new(StatusCode::FORBIDDEN, format!("job {id} belongs to another user"));
         self.controls_id(id).await?.then_some(()).ok_or_else(refusal)
     }
 
     async fn ask<T>(
         &self,
         query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery,
-    ) -> Result<T, Error> {
+    ) -> Result<T, ApiError> {
         let (answer, answered) = oneshot::channel();
-        match self.node.query(GROUP, query(answer)).await.map_err(|_| Rejection::Unknown)? {
-            Some(NotTaken::Outage(cause)) => {
-                return Err(Error(StatusCode::SERVICE_UNAVAILABLE, cause));
-            }
-            Some(NotTaken::OnWorker(cause)) => {
-                return Err(Error(StatusCode::MISDIRECTED_REQUEST, cause));
-            }
-            None => {}
+        let refusal = self.node.query(GROUP, query(answer)).await;
+        if let Some(refusal) = refusal.map_err(|_| rejected(Rejection::Unknown))? {
+            return Err(refusal);
         }
         if let Ok(answer) = answered.await {
             return Ok(answer);
@@ -174,17 +146,17 @@ impl Client {
         let status = self.node.status().await;
         if status.is_ok_and(|status| status.services.get::<crate::Status>().slots.is_none()) {
             let cause = "jobs are off on this node; set `slots` in `[jobs]`, or ask another node";
-            return Err(Error(StatusCode::NOT_FOUND, cause.into()));
+            return Err(ApiError::new(StatusCode::NOT_FOUND, cause));
         }
-        Err(Rejection::Unknown.into())
+        Err(rejected(Rejection::Unknown))
     }
 
-    async fn call(&self, call: Call) -> Result<Answer, Error> {
-        Ok(self.ask(|answer| JobsQuery::Call(call, answer)).await??)
+    async fn call(&self, call: Call) -> Result<Answer, ApiError> {
+        self.ask(|answer| JobsQuery::Call(call, answer)).await?.map_err(rejected)
     }
 
     /// Reserves memory for a request or reply. One that is larger than the limit must be alone.
-    async fn reserve(&self, bytes: u64) -> Result<Option<Taken>, Error> {
+    async fn reserve(&self, bytes: u64) -> Result<Option<Taken>, ApiError> {
         if bytes <= SMALL_BYTES {
             return Ok(None);
         }
@@ -192,11 +164,11 @@ impl Client {
         memory.try_take(bytes.min(memory.limit())).map(Some).ok_or_else(|| {
             memory.count_refusal();
             let cause = "other requests and unread replies fill `request_memory_bytes` of `[jobs]`; try again later";
-            Error(StatusCode::TOO_MANY_REQUESTS, cause.into())
+            ApiError::new(StatusCode::TOO_MANY_REQUESTS, cause)
         })
     }
 
-    async fn respond(&self, call: Call) -> Result<Response, Error> {
+    async fn respond(&self, call: Call) -> Result<Response, ApiError> {
         let is_write = matches!(call, Call::Submit(_) | Call::Kill(_));
         let _turn = match call {
             Call::Attempts(_) => {
@@ -215,7 +187,7 @@ impl Client {
             Answer::Job(job) => serde_json::to_string(&job),
             Answer::Jobs(jobs) => serde_json::to_string(&jobs),
             Answer::Attempts(attempts) => serde_json::to_string(&attempts),
-            Answer::Holdings { .. } => return Err(Rejection::Unknown.into()),
+            Answer::Holdings { .. } => return Err(rejected(Rejection::Unknown)),
         };
         let json = json.unwrap_or_default();
         // A refusal would say that the write had no effect.
@@ -260,7 +232,7 @@ fn redact(answer: &mut Answer, shows: impl Fn(&JobStatus) -> bool, shows_attempt
     }
 }
 
-async fn submit(client: Client, body: Body) -> Result<Response, Error> {
+async fn submit(client: Client, body: Body) -> Result<Response, ApiError> {
     let length = body.size_hint().upper().unwrap_or(u64::MAX).min(SPEC_BYTES_MAX as u64);
     let _taken = match client.reserve(length * SUBMISSION_COPIES).await {
         Ok(taken) => taken,
@@ -271,21 +243,21 @@ async fn submit(client: Client, body: Body) -> Result<Response, Error> {
     };
     let body = read_body(body, SPEC_BYTES_MAX).await.map_err(|error| match error {
         BodyError::Incomplete => {
-            Error(StatusCode::REQUEST_TIMEOUT, "the submission stalled or broke off".into())
+            ApiError::new(StatusCode::REQUEST_TIMEOUT, "the submission stalled or broke off")
         }
         BodyError::TooLarge => {
             let cause =
                 format!("the job's description exceeds {SPEC_BYTES_MAX} bytes; use fewer splits");
-            Error(StatusCode::PAYLOAD_TOO_LARGE, cause)
+            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, cause)
         }
     })?;
     let maps = serde_json::from_slice::<Outline>(&body).unwrap_or_default().splits.len();
     if maps > MAPS_MAX {
         let cause = format!("the number of maps is {maps}, and must be from 0 to {MAPS_MAX}");
-        return Err(Rejection::Invalid(cause).into());
+        return Err(ApiError::invalid(cause));
     }
     let mut spec: Box<JobSpec> = serde_json::from_slice(&body)
-        .map_err(|error| Rejection::Invalid(format!("the body is not a job: {error}")))?;
+        .map_err(|error| ApiError::invalid(format!("the body is not a job: {error}")))?;
     // A job reads and writes files as its submitter, whatever it claims.
     spec.user = client.user.clone().unwrap_or(spec.user);
     client.respond(Call::Submit(spec)).await
@@ -295,24 +267,26 @@ async fn status(
     client: Client,
     Path(id): Path<JobId>,
     RawQuery(query): RawQuery,
-) -> Result<Response, Error> {
+) -> Result<Response, ApiError> {
     let wait = query.map_or(Some(0), |query| query.strip_prefix("wait_ms=")?.parse().ok());
-    let wait =
-        wait.ok_or(Rejection::Invalid("the only parameter is `wait_ms`, a number".into()))?;
+    let wait = wait.ok_or(ApiError::invalid("the only parameter is `wait_ms`, a number"))?;
     client.respond(Call::Status(id, Duration::from_millis(wait))).await
 }
 
-async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result<Response, Error> {
+async fn log(
+    client: Client,
+    Path((job, name)): Path<(JobId, String)>,
+) -> Result<Response, ApiError> {
     client.require_control(job).await?;
-    let id: AttemptId = name.parse().map_err(Rejection::Invalid)?;
+    let id: AttemptId = name.parse().map_err(ApiError::invalid)?;
     let turn = client.ask(JobsQuery::HandlerLimits).await?.listing.lock_owned().await;
     let attempt = match client.call(Call::Attempts(job)).await? {
         Answer::Attempts(all) => all.into_iter().find(|attempt| attempt.id == id),
         _ => None,
     };
     drop(turn);
-    let attempt =
-        attempt.ok_or(Error(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
+    let attempt = attempt
+        .ok_or(ApiError::new(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
     let node = NodeId(attempt.node);
     let log = client.ask(|answer| JobsQuery::Log(LogRequest { id, node, answer })).await?;
     let log = log.or_else(|error| {
@@ -321,7 +295,7 @@ async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result
         attempt
             .failure
             .map(|failure| failure.stderr.into_bytes())
-            .ok_or(Error(StatusCode::NOT_FOUND, cause))
+            .ok_or(ApiError::new(StatusCode::NOT_FOUND, cause))
     })?;
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),

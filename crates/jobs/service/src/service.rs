@@ -63,8 +63,8 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     admin_routes: routes::router,
-    rules: routes::RULES,
-    grants: &[quorate_runtime::cluster::users::GrantKind::whole(routes::GRANT)],
+    routes: &[quorate_jobs::api::ROUTES],
+    grants: &[quorate_runtime::cluster::users::GrantKind::whole(quorate_jobs::api::GRANT)],
     ..Web::new(Page {
         name: "jobs",
         title: "Jobs",

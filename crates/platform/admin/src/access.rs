@@ -12,6 +12,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use quorate_contracts::admin::{Effect, Need};
 use quorate_runtime::cluster::records::ClusterRecords;
 use quorate_runtime::cluster::users::{Login, UserWatch};
 use quorate_runtime::config::{AdminAccess, Caller, ConfigError, NodeConfig, Role, Tokens};
@@ -19,7 +20,7 @@ use quorate_runtime::net::http::token_of;
 
 use crate::audit::{self, until_revoked};
 use crate::connections::Origin;
-use crate::rules::{self, Need, is_read};
+use crate::rules::{self, is_read};
 use crate::{Peer, Web, error_response};
 
 /// The name of an anonymous user.
@@ -130,13 +131,13 @@ impl Access {
 
 /// The role of `[admin_access]` that a request requires.
 fn needed_role(method: &Method, path: &str, web: &[&Web]) -> Role {
-    let covers =
-        |listed: &&str| *listed == path || (listed.ends_with('/') && path.starts_with(listed));
-    let is_listed = web.iter().any(|web| web.admin_only_paths.iter().any(covers));
-    let is_private =
-        path.starts_with("/backup") || matches!(path, "/dashboard/sign-in" | "/invitations");
-    let changes = !is_read(method) && !matches!(path, "/dashboard/links" | "/dashboard/session");
-    if changes || is_listed || is_private { Role::Admin } else { Role::Viewer }
+    match rules::find_route(method, path, web).map(|route| route.effect) {
+        // Viewers log in too.
+        _ if matches!(path, "/dashboard/links" | "/dashboard/session") => Role::Viewer,
+        _ if !is_read(method) || path.starts_with("/backup") => Role::Admin,
+        Some(Effect::Secret | Effect::Change) => Role::Admin,
+        _ => Role::Viewer,
+    }
 }
 
 /// Middleware that authorizes a request, and passes the user on to the handler.
@@ -296,10 +297,12 @@ mod tests {
     #[test]
     fn changes_and_backups_require_the_admin_role() {
         const PAGE: Page = Page { name: "", title: "", html: "", script: "" };
-        const WEB: &[&Web] = &[&Web {
-            admin_only_paths: &["/commands/srst", "/commands/stat_reset", "/secrets/"],
-            ..Web::new(PAGE)
-        }];
+        quorate_contracts::admin_routes! {
+            const ROUTES;
+            RESET = GET "/commands/srst", User, Change;
+            PASSWORD = GET "/secrets/{*rest}", User, Secret;
+        }
+        const WEB: &[&Web] = &[&Web { routes: &[ROUTES], ..Web::new(PAGE) }];
         assert_eq!(needed_role(&Method::GET, "/status", WEB), Role::Viewer);
         assert_eq!(needed_role(&Method::GET, "/backup", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::GET, "/backup/services/a", WEB), Role::Admin);

@@ -5,19 +5,29 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{ConnectInfo, Request};
+use axum::extract::{ConnectInfo, Extension, Request};
 use axum::middleware::Next;
 use axum::response::Response;
 use http_body::{Frame, SizeHint};
+use quorate_contracts::admin::Need;
 use quorate_runtime::cluster::users::{Audit, AuditEntry, BACKUP, Login, UserWatch};
 
-use crate::Peer;
-use crate::rules::{Need, is_read};
+use crate::rules::is_read;
+use crate::{ApiError, Json, Peer};
 
 /// What a handler adds to its request's entry, as an extension of its response. A read that has one
 /// is recorded too.
 #[derive(Clone)]
 pub struct AuditDetail(pub String);
+
+/// A handler's result with a detail.
+pub(crate) type Audited<T> = Result<(Option<Extension<AuditDetail>>, Json<T>), ApiError>;
+
+impl AuditDetail {
+    pub(crate) fn of(text: String) -> Option<Extension<Self>> {
+        (!text.is_empty()).then_some(Extension(Self(text)))
+    }
+}
 
 /// Whether a request changes something or takes a backup.
 fn is_recorded(need: Need, request: &Request) -> bool {

@@ -20,10 +20,10 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use quorate_contracts::{Export, GroupId};
+use quorate_management::api;
 use quorate_management::backups::Schedule;
 use quorate_management::records::for_backup;
 use quorate_management::serve::NodeHandle;
@@ -40,7 +40,7 @@ use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
 use super::catch_up::check_groups;
-use super::{AdminHandle, Unavailable, error_response};
+use super::{AdminHandle, Serve, Unavailable, error_response};
 
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
 /// leave disk bandwidth for the log.
@@ -55,10 +55,11 @@ const PIECES_AHEAD: usize = 4;
 
 pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
     let routes = Router::new()
-        .route("/backup", get(give))
-        .route("/backup/services/{name}", get(give_service))
-        .route("/backup/records", get(read_records).post(give_records))
-        .route("/backup/finished", post(finish));
+        .serve(api::WHOLE_BACKUP, give)
+        .serve(api::SNAPSHOT, give_service)
+        .serve(api::RECORDS, read_records)
+        .serve(api::BEGIN_BACKUP, give_records)
+        .serve(api::FINISH_BACKUP, finish);
     refuse_unless(may_back_up, routes)
 }
 
@@ -213,7 +214,7 @@ impl AdminHandle {
 
 /// Refuses a backup request. This handler is used when the admin port listens on a non-loopback
 /// address without authentication.
-pub async fn refuse() -> Response {
+async fn refuse() -> Response {
     error_response(StatusCode::FORBIDDEN, OPEN_PORT)
 }
 

@@ -1,24 +1,10 @@
-//! The routes of scheduled backups, and of the authority in backups. Bodies are JSON.
-//!
-//! | request | body | effect |
-//! | --- | --- | --- |
-//! | `GET /backup/schedule` | | the schedule with its last runs, or `null` |
-//! | `PUT /backup/schedule` | a [`ScheduleRequest`] | stores it, and answers like `GET` |
-//! | `DELETE /backup/schedule` | | removes it with its secrets |
-//! | `POST /backup/schedule/run` | | asks for a run at once, and answers like `GET` |
-//! | `GET /backup/authority` | | the `secret_id` that backups seal the authority to, or `null` |
-//! | `PUT /backup/authority` | `key` | lets backups keep the authority. Another key than the present one needs `?replace=true` |
-//! | `DELETE /backup/authority` | | ends that |
-//!
-//! All changes need the grant `admin`. So does asking for a run, because it prunes.
+//! The routes of scheduled backups, and of the authority in backups.
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Extension, RawQuery, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_contracts::Feature;
+use quorate_management::api::{self, KeepRequest, KeptAuthority, Scheduled};
 use quorate_management::authority::RecoveryKey;
 use quorate_management::backups::{Schedule, ScheduleRequest, obstacle};
 use quorate_management::calls::schedule_status;
@@ -26,16 +12,14 @@ use quorate_runtime::cluster::records::RecordError::{self, Refused};
 use quorate_runtime::cluster::records::{RecordEdit, Records};
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::os::unix_ms;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
-use crate::{AdminHandle, AuditDetail, TIMEOUT, error_response, json_response};
+use crate::{AdminHandle, Answer, ApiError, AuditDetail, Audited, Json, Serve, TIMEOUT};
 
 const BODY_BYTES_MAX: usize = 60 << 10;
 
 type Admin = State<AdminHandle>;
-type Answer = Result<Response, Error>;
+type OwnNode = Extension<Node>;
 
 /// What these routes need to know about the node.
 #[derive(Clone, Copy)]
@@ -45,24 +29,16 @@ struct Node {
     obstacle: Option<&'static str>,
 }
 
-struct Error(StatusCode, String);
-
-impl IntoResponse for Error {
-    fn into_response(self) -> Response {
-        error_response(self.0, &self.1)
-    }
-}
-
-fn conflict(cause: &str) -> Error {
-    Error(StatusCode::CONFLICT, cause.into())
-}
-
 pub(crate) fn routes(config: &NodeConfig, may_back_up: bool) -> Router<AdminHandle> {
     let obstacle = obstacle(config).or((!may_back_up).then_some(crate::backup::OPEN_PORT));
     Router::new()
-        .route("/backup/schedule", get(give).put(set).delete(remove))
-        .route("/backup/schedule/run", post(run))
-        .route("/backup/authority", get(give_authority).put(keep_authority).delete(omit_authority))
+        .serve(api::SCHEDULE, give)
+        .serve(api::SET_SCHEDULE, set)
+        .serve(api::REMOVE_SCHEDULE, remove)
+        .serve(api::RUN_SCHEDULE, run)
+        .serve(api::KEPT_AUTHORITY, give_authority)
+        .serve(api::KEEP_AUTHORITY, keep_authority)
+        .serve(api::OMIT_AUTHORITY, omit_authority)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(Extension(Node {
             is_managed: config.managed,
@@ -72,60 +48,52 @@ pub(crate) fn routes(config: &NodeConfig, may_back_up: bool) -> Router<AdminHand
 }
 
 /// The cause is left out, since it could quote a secret.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| {
         let text = error.to_string();
         let cause = match text.starts_with("missing field") || text.starts_with("unknown field") {
             true => text,
             false => format!("at line {}, column {}", error.line(), error.column()),
         };
-        Error(StatusCode::BAD_REQUEST, format!("the request is malformed: {cause}"))
+        ApiError::invalid(format!("the request is malformed: {cause}"))
     })
 }
 
 async fn change(
     admin: &AdminHandle,
-    node: Node,
+    node: OwnNode,
     plan: impl Fn(&Records) -> Result<Vec<RecordEdit>, RecordError>,
-) -> Result<(), Error> {
+) -> Result<(), ApiError> {
     if node.is_worker {
-        return Err(conflict("this node is a worker; ask a voter"));
+        return Err(ApiError::conflict("this node is a worker; ask a voter"));
     }
     let level = admin.ask(TIMEOUT, async |node| node.roles.level().level).await;
     if !level.is_ok_and(|it| Feature::ScheduledBackups.is_on(it)) {
-        return Err(conflict("this needs all members to run this release; finish the upgrade"));
+        return Err(ApiError::conflict(
+            "this needs all members to run this release; finish the upgrade",
+        ));
     }
-    let changed = admin.records().update(|records| Ok((plan(records)?, ()))).await;
-    changed.map_err(|error| match error {
-        RecordError::Unknown(cause) => Error(StatusCode::GATEWAY_TIMEOUT, cause),
-        _ => conflict(&error.to_string()),
-    })
+    Ok(admin.records().update(|records| Ok((plan(records)?, ()))).await?)
 }
 
-fn describe(records: &Records) -> Option<Value> {
+fn describe(records: &Records) -> Option<Scheduled> {
     let Schedule { runs, requested_run, limit_rate, .. } = Schedule::read(records)?;
-    let mut value = json!(schedule_status(records)?);
-    value["runs"] = json!(runs);
-    value["requested_run"] = json!(requested_run);
-    value["limit_rate"] = json!(limit_rate);
-    Some(value)
+    Some(Scheduled { schedule: schedule_status(records)?, runs, requested_run, limit_rate })
 }
 
-async fn give(State(admin): Admin) -> Response {
+async fn give(State(admin): Admin) -> Answer<Option<Scheduled>> {
     let records = admin.records().current();
-    match Schedule::check(&records) {
-        Ok(()) => json_response(StatusCode::OK, json!(describe(&records))),
-        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
-    }
+    Schedule::check(&records)?;
+    Ok(Json(describe(&records)))
 }
 
-async fn set(State(admin): Admin, Extension(node): Extension<Node>, body: Bytes) -> Answer {
+async fn set(State(admin): Admin, node: OwnNode, body: Bytes) -> Audited<Option<Scheduled>> {
     let request = without_blanks(parse(&body)?);
     if let Some(obstacle) = node.obstacle {
-        return Err(conflict(obstacle));
+        return Err(ApiError::conflict(obstacle));
     }
     if node.is_managed && request.password.is_none() {
-        return Err(conflict(
+        return Err(ApiError::conflict(
             "backups hold the users' access keys, so the repository needs a password",
         ));
     }
@@ -133,7 +101,7 @@ async fn set(State(admin): Admin, Extension(node): Extension<Node>, body: Bytes)
         request.edits(records, unix_ms() / 1_000).map_err(|refusal| Refused(refusal.to_string()))
     };
     change(&admin, node, plan).await?;
-    Ok((Extension(AuditDetail(request.repository)), give(State(admin)).await).into_response())
+    Ok((AuditDetail::of(request.repository), give(State(admin)).await?))
 }
 
 /// A form sends an empty text for a field that was left out.
@@ -148,36 +116,32 @@ fn existing(records: &Records) -> Result<Schedule, RecordError> {
     Schedule::read(records).ok_or_else(|| Refused("no backups are scheduled".into()))
 }
 
-async fn remove(State(admin): Admin, Extension(node): Extension<Node>) -> Answer {
+async fn remove(State(admin): Admin, node: OwnNode) -> Answer<Option<Scheduled>> {
     change(&admin, node, |records| existing(records).map(|_| Schedule::removal(records))).await?;
-    Ok(give(State(admin)).await)
+    give(State(admin)).await
 }
 
-async fn run(State(admin): Admin, Extension(node): Extension<Node>) -> Answer {
+async fn run(State(admin): Admin, node: OwnNode) -> Answer<Option<Scheduled>> {
     let plan = |records: &Records| Ok(vec![existing(records)?.request(records, unix_ms() / 1_000)]);
     change(&admin, node, plan).await?;
-    Ok(give(State(admin)).await)
+    give(State(admin)).await
 }
 
-async fn give_authority(State(admin): Admin) -> Response {
-    let id = RecoveryKey::id_in_use(&admin.records().current());
-    json_response(StatusCode::OK, json!({ "secret_id": id }))
+async fn give_authority(State(admin): Admin) -> Json<KeptAuthority> {
+    Json(KeptAuthority { secret_id: RecoveryKey::id_in_use(&admin.records().current()) })
 }
 
 async fn keep_authority(
     State(admin): Admin,
-    Extension(node): Extension<Node>,
+    node: OwnNode,
     RawQuery(query): RawQuery,
     body: Bytes,
-) -> Answer {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Request {
-        key: RecoveryKey,
-    }
-    let Request { key } = parse(&body)?;
+) -> Audited<KeptAuthority> {
+    let KeepRequest { key } = parse(&body)?;
     if !node.is_managed {
-        return Err(conflict("only a cluster that `quorate init` has made has an authority"));
+        return Err(ApiError::conflict(
+            "only a cluster that `quorate init` has made has an authority",
+        ));
     }
     let may_replace = query.as_deref() == Some("replace=true");
     let plan = |records: &Records| match RecoveryKey::id_in_use(records) {
@@ -187,10 +151,10 @@ async fn keep_authority(
         _ => Ok(key.edits(records)),
     };
     change(&admin, node, plan).await?;
-    Ok((Extension(AuditDetail(key.id())), give_authority(State(admin)).await).into_response())
+    Ok((AuditDetail::of(key.id()), give_authority(State(admin)).await))
 }
 
-async fn omit_authority(State(admin): Admin, Extension(node): Extension<Node>) -> Answer {
+async fn omit_authority(State(admin): Admin, node: OwnNode) -> Answer<KeptAuthority> {
     change(&admin, node, |records| Ok(RecoveryKey::removal(records))).await?;
     Ok(give_authority(State(admin)).await)
 }

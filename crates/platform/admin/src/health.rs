@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::get;
+use quorate_management::api;
 use quorate_management::calls::ClusterStatus;
 use quorate_management::health::Health;
 use quorate_runtime::net::TRANSFERS;
@@ -16,7 +16,7 @@ use quorate_runtime::threads::tasks::spawn_blocking;
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use super::{AdminHandle, Unavailable, error_response, json_response};
+use super::{AdminHandle, Serve, Unavailable, error_response, json_response};
 
 /// How long one assessment answers all requests, and what each worker adds to that.
 const FRESH_FOR: Duration = Duration::from_millis(500);
@@ -45,9 +45,9 @@ impl Assessor {
 
 pub(crate) fn routes() -> Router<AdminHandle> {
     Router::new()
-        .route("/findings", get(give_findings))
-        .route("/health", get(give_health))
-        .route("/ready/{protocol}", get(give_readiness))
+        .serve(api::FINDINGS, give_findings)
+        .serve(api::HEALTH, give_health)
+        .serve(api::READY, give_readiness)
 }
 
 impl AdminHandle {

@@ -1,30 +1,13 @@
 //! The HTTP endpoints for administrators, health probes and metrics scrapers.
 //!
-//! | path | response |
-//! | --- | --- |
-//! | `/` | the dashboard, for people (`dashboard`) |
-//! | `/status` | JSON: [`NodeStatus`] |
-//! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
-//! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
-//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
-//! | `/restarts`, `/level` | rolling restarts, and the hold of the level (`nodes`) |
-//! | `POST /skip/GROUP/INDEX` | skips the entry at which a group is parked (`skip`) |
-//! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
-//! | `/config` | the settings of the whole cluster (`settings`) |
-//! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
-//! | `/health` | 200 once the node serves the clients of every service that is not parked; 503 before, and while it stops |
-//! | `/grants` | the caller's grants, or for an admin those of all users (`grants`) |
-//! | `/ready/PROTOCOL` | 200 while a load balancer should send this node the clients of that protocol (`health`) |
-//! | `/findings` | JSON: the cluster's health |
-//! | `/metrics` | Prometheus text |
-//! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
-//! | `/backup/schedule`, `/backup/authority` | scheduled backups, and the authority in backups (`backup_schedule`) |
-//! | `/users` | the cluster's users (`users`) |
-//! | others | routes added by services ([`Web`]) |
+//! `quorate_management::api` and the services ([`Web`]) declare the routes, and
+//! `docs/reference/routes.md` lists them. Their handlers are in `health`, `nodes`, `settings`,
+//! `users`, `enrolment`, `backup`, `backup_schedule` and `dashboard`.
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
-//! the Unix user that `owner` finds, and `audit` records them. `bodies` reads their bodies.
+//! the Unix user that `owner` finds, and `audit` records them. `bodies` reads their bodies, and
+//! `replies` answers them.
 //!
 //! Out of scope: the services' own pages and routes.
 
@@ -34,17 +17,15 @@ mod backup;
 mod backup_schedule;
 mod bodies;
 mod catch_up;
-mod clock;
 mod connections;
 mod dashboard;
 mod enrolment;
-mod grants;
 mod health;
 mod nodes;
 mod owner;
+mod replies;
 mod rules;
 mod settings;
-mod skip;
 mod users;
 
 use std::path::PathBuf;
@@ -53,12 +34,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use quorate_contracts::{GroupId, NodeId};
+use quorate_contracts::GroupId;
+use quorate_contracts::admin::Route;
+use quorate_management::api;
 use quorate_management::calls::ClusterStatus;
 use quorate_management::serve::{NodeHandle, StartAdmin};
 use quorate_runtime::budget::OwnPort;
@@ -76,18 +58,19 @@ use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::tls::ClientTls;
 
 use access::Access;
+use audit::Audited;
 
 pub use audit::AuditDetail;
-pub use backup::{
-    refuse as refuse_backup, refuse_unless as refuse_backup_unless, send as send_backup,
-};
+pub use backup::{refuse_unless as refuse_backup_unless, send as send_backup};
 pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
 pub use health::HealthModel;
-pub use rules::{Need, Rule};
+pub use replies::{Answer, ApiError, Json, Serve, Unavailable, error_response, json_response};
+pub use rules::{all_routes, find_route};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const NO_ROUTE: &str = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands, /roles, /drain/ID, POST /remove/ID, POST /demote/ID and POST /lead/ID";
 
 /// What a service adds to the admin port.
 pub struct Web {
@@ -101,11 +84,8 @@ pub struct Web {
     pub dashboard_routes: fn() -> Router<Dashboard>,
     /// Returns further routes. `may_back_up` says whether admins can download all data.
     pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
-    /// The paths at which even a `GET` needs the admin role, because it changes something or shows a
-    /// secret. One that ends with `/` stands for all paths below it.
-    pub admin_only_paths: &'static [&'static str],
-    /// The service's routes that need less than the grant `admin`.
-    pub rules: &'static [Rule],
+    /// The declarations of all those routes. The first that matches a request applies.
+    pub routes: &'static [&'static [&'static Route]],
     /// The grants that the service enforces.
     pub grants: &'static [quorate_runtime::cluster::users::GrantKind],
 }
@@ -119,8 +99,7 @@ impl Web {
             modules: &[],
             dashboard_routes: Router::new,
             admin_routes: |_| Router::new(),
-            admin_only_paths: &[],
-            rules: &[],
+            routes: &[],
             grants: &[],
         }
     }
@@ -178,8 +157,7 @@ pub fn open(
             AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records, assessor };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
-            let router =
-                Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
+            let router = Router::new().serve(api::METRICS, give_metrics).with_state(admin.clone());
             let port = port.with(options(OwnPort::Metrics, metrics_tls));
             spawn_essential("metrics port", serve_router(port, router));
         }
@@ -199,16 +177,6 @@ pub struct AdminHandle {
     log: PathBuf,
     records: ClusterRecords,
     assessor: Arc<health::Assessor>,
-}
-
-/// The event loop did not answer, because the node is shutting down or overloaded.
-pub struct Unavailable;
-
-impl IntoResponse for Unavailable {
-    fn into_response(self) -> Response {
-        let cause = "the node is stopping, or too busy to answer";
-        error_response(StatusCode::SERVICE_UNAVAILABLE, cause)
-    }
 }
 
 impl AdminHandle {
@@ -278,21 +246,14 @@ fn router(
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
-        .merge(clock::routes())
-        .merge(skip::routes())
-        .merge(grants::routes())
         .merge(health::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))
         .merge(backup_schedule::routes(config, may_back_up))
-        .route("/status", get(give_status))
-        .route("/cluster", get(give_cluster))
-        .route("/lead/{id}", post(give_lead))
-        .route("/metrics", get(give_metrics))
-        .fallback(async || {
-            let cause = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands, /roles, /drain/ID, POST /remove/ID, POST /demote/ID and POST /lead/ID";
-error_response(StatusCode::NOT_FOUND, cause)
-        })
+        .serve(api::NODE_STATUS, give_status)
+        .serve(api::CLUSTER, give_cluster)
+        .serve(api::METRICS, give_metrics)
+        .fallback(async || error_response(StatusCode::NOT_FOUND, NO_ROUTE))
         .with_state(admin)
         .merge(dashboard)
         .merge(logins.clone().routes())
@@ -302,25 +263,12 @@ error_response(StatusCode::NOT_FOUND, cause)
         .layer(middleware::from_fn_with_state(config.admin_names.clone(), refuse_other_sites))
 }
 
-async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    let status = admin.status().await?;
-    Ok(json_response(StatusCode::OK, serde_json::to_string(&status).unwrap_or_default()))
+async fn give_status(State(admin): State<AdminHandle>) -> Answer<NodeStatus> {
+    Ok(Json(admin.status().await?))
 }
 
-async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    let cluster = admin.cluster().await?;
-    Ok(json_response(StatusCode::OK, serde_json::to_string(&cluster).unwrap_or_default()))
-}
-
-async fn give_lead(
-    State(admin): State<AdminHandle>,
-    Path(id): Path<NodeId>,
-) -> Result<Response, Unavailable> {
-    let done = admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(id).await).await?;
-    Ok(match done {
-        Ok(text) => json_response(StatusCode::OK, serde_json::json!({ "done": text })),
-        Err(cause) => error_response(StatusCode::CONFLICT, &cause),
-    })
+async fn give_cluster(State(admin): State<AdminHandle>) -> Answer<ClusterStatus> {
+    Ok(Json(admin.cluster().await?))
 }
 
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
@@ -334,18 +282,6 @@ async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unav
     let text = text.await?;
     let text = text + &health + &backup::metrics(&admin.records().current());
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
-}
-
-/// Builds a JSON response.
-pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
-    let headers =
-        [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
-    (status, headers, text.to_string()).into_response()
-}
-
-/// A response that gives the cause of an error.
-pub fn error_response(status: StatusCode, cause: &str) -> Response {
-    json_response(status, serde_json::json!({ "error": cause }))
 }
 
 /// Middleware that blocks cross-site requests. It refuses a request if the Host header is unknown

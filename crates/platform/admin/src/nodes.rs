@@ -1,100 +1,122 @@
-//! The routes that drain, remove, demote and restart nodes, and that hold the level. They work on any
-//! node, except that `/restart/ID` restarts only the node that is asked.
+//! The operations on nodes, groups, the level and the time. Most work on any node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use axum::routing::{get, post};
-use quorate_contracts::NodeId;
-use quorate_management::roles::{Operation, OperationError, Restarter};
-use serde_json::json;
+use axum::response::IntoResponse;
+use quorate_contracts::{LogIndex, NodeId};
+use quorate_management::api;
+use quorate_management::roles::{
+    Completed, Level, Operation, OperationError, Restarter, RoleList, SkipRequest,
+};
+use quorate_management::timekeeping::ConfirmError;
+use serde_json::Value;
 
-use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
+use crate::{AdminHandle, Answer, ApiError, AuditDetail, Json, Serve, TIMEOUT};
 
-type Answer = Result<Response, Unavailable>;
+type Admin = State<AdminHandle>;
 
 pub(crate) fn routes() -> Router<AdminHandle> {
     let on = |operation: fn(NodeId) -> Operation| {
-        move |State(admin): State<AdminHandle>, Path(id): Path<NodeId>| {
-            operate(admin, operation(id))
-        }
+        move |State(admin): Admin, Path(id): Path<NodeId>| operate(admin, operation(id))
     };
-    let drain = get(on(Operation::Progress))
-        .post(on(|node| Operation::Drain(node, true)))
-        .delete(on(|node| Operation::Drain(node, false)));
-    let on_all = |operation: Operation| {
-        move |State(admin): State<AdminHandle>| operate(admin, operation.clone())
-    };
-    let restarts = get(on_all(Operation::RestartProgress))
-        .post(begin_restarts)
-        .delete(on_all(Operation::CancelRestart));
+    let on_all =
+        |operation: Operation| move |State(admin): Admin| operate(admin, operation.clone());
     Router::new()
-        .route("/restarts", restarts)
-        .route("/level", get(level))
-        .route("/level/hold", post(on_all(Operation::HoldLevel)))
-        .route("/level/finish", post(on_all(Operation::FinishUpgrade)))
-        .route("/roles", get(roles))
-        .route("/drain/{id}", drain)
-        .route("/remove/{id}", post(remove))
-        .route("/restart/{id}", post(restart))
-        .route("/demote/{id}", post(on(Operation::Demote)))
+        .serve(api::ROLES, roles)
+        .serve(api::LEAD, lead)
+        .serve(api::DRAIN_PROGRESS, on(Operation::Progress))
+        .serve(api::DRAIN, on(|node| Operation::Drain(node, true)))
+        .serve(api::CANCEL_DRAIN, on(|node| Operation::Drain(node, false)))
+        .serve(api::REMOVE, remove)
+        .serve(api::DEMOTE, on(Operation::Demote))
+        .serve(api::RESTART, restart)
+        .serve(api::RESTART_PROGRESS, on_all(Operation::RestartProgress))
+        .serve(api::BEGIN_RESTARTS, begin_restarts)
+        .serve(api::CANCEL_RESTARTS, on_all(Operation::CancelRestart))
+        .serve(api::LEVEL, level)
+        .serve(api::HOLD_LEVEL, on_all(Operation::HoldLevel))
+        .serve(api::FINISH_UPGRADE, on_all(Operation::FinishUpgrade))
+        .serve(api::SKIP, skip)
+        .serve(api::CONFIRM_TIME, confirm_time)
 }
 
-async fn roles(State(admin): State<AdminHandle>) -> Answer {
-    let list = admin.ask(TIMEOUT, async |node| node.roles.list()).await?;
-    Ok(json_response(StatusCode::OK, json!(list)))
+async fn roles(State(admin): Admin) -> Answer<RoleList> {
+    Ok(Json(admin.ask(TIMEOUT, async |node| node.roles.list()).await?))
+}
+
+async fn lead(State(admin): Admin, Path(id): Path<NodeId>) -> Answer<Completed> {
+    let done = admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(id).await).await?;
+    Ok(Json(Completed { done: done.map_err(ApiError::conflict)? }))
 }
 
 /// The id guards against an address that leads to another node than the caller believes.
-async fn restart(State(admin): State<AdminHandle>, Path(id): Path<NodeId>) -> Answer {
+async fn restart(State(admin): Admin, Path(id): Path<NodeId>) -> Answer<Completed> {
     let own = admin.status().await?.id;
     if own != id {
-        let cause = format!("this is {own}, and a node restarts only itself");
-        return Ok(error_response(StatusCode::CONFLICT, &cause));
+        return Err(ApiError::conflict(format!("this is {own}, and a node restarts only itself")));
     }
-    Ok(match admin.ask(Restarter::TIMEOUT, async |node| node.roles.restart().await).await? {
-        Ok(()) => json_response(StatusCode::OK, json!({ "done": format!("{id} restarts") })),
-        Err(cause) => {
-            error_response(StatusCode::CONFLICT, &format!("{id} refuses to restart: {cause}"))
-        }
-    })
+    let begun = admin.ask(Restarter::TIMEOUT, async |node| node.roles.restart().await).await?;
+    begun.map_err(|cause| ApiError::conflict(format!("{id} refuses to restart: {cause}")))?;
+    Ok(Json(Completed { done: format!("{id} restarts") }))
 }
 
-async fn begin_restarts(State(admin): State<AdminHandle>, body: String) -> Answer {
+async fn begin_restarts(State(admin): Admin, body: String) -> Answer<Value> {
     operate(admin, Operation::Restart(body)).await
 }
 
-async fn level(State(admin): State<AdminHandle>) -> Answer {
-    let level = admin.ask(TIMEOUT, async |node| node.roles.level()).await?;
-    Ok(json_response(StatusCode::OK, json!(level)))
+async fn level(State(admin): Admin) -> Answer<Level> {
+    Ok(Json(admin.ask(TIMEOUT, async |node| node.roles.level()).await?))
 }
 
-async fn remove(
-    State(admin): State<AdminHandle>,
-    Path(id): Path<NodeId>,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    let force = match query.as_deref() {
+async fn remove(State(admin): Admin, Path(id): Path<NodeId>, query: RawQuery) -> Answer<Value> {
+    let force = match query.0.as_deref() {
         None => false,
         Some("force=true") => true,
-        Some(_) => {
-            return Ok(error_response(StatusCode::BAD_REQUEST, "the only option is force=true"));
-        }
+        Some(_) => return Err(ApiError::invalid("the only option is force=true")),
     };
     operate(admin, Operation::Remove { node: id, force }).await
 }
 
-pub(crate) async fn operate(admin: AdminHandle, operation: Operation) -> Answer {
-    let timeout = Operation::TIMEOUT + Duration::from_secs(1);
-    Ok(match admin.ask(timeout, async move |node| node.roles.operate(operation).await).await? {
-        Ok(answer) => json_response(StatusCode::OK, answer),
-        Err(OperationError::NotFound) => {
-            error_response(StatusCode::NOT_FOUND, "the cluster has no such node")
+async fn skip(
+    State(admin): Admin,
+    Path((group, index)): Path<(String, u64)>,
+    RawQuery(query): RawQuery,
+) -> Result<impl IntoResponse, ApiError> {
+    let Some(give_up) = query.as_deref().map_or(Some(BTreeSet::new()), given_up) else {
+        return Err(ApiError::invalid("the only option is lose_writes_of=ID,ID"));
+    };
+    let requested = SkipRequest { group, index: LogIndex(index), give_up };
+    Ok((query.and_then(AuditDetail::of), operate(admin, Operation::Skip(requested)).await))
+}
+
+fn given_up(query: &str) -> Option<BTreeSet<NodeId>> {
+    let ids = query.strip_prefix("lose_writes_of=")?.split(',');
+    ids.map(|id| id.parse().ok().map(NodeId)).collect()
+}
+
+async fn confirm_time(State(admin): Admin, Path(unix_ms): Path<i64>) -> Answer<Completed> {
+    match admin.ask(TIMEOUT, async move |node| node.clock.confirm(unix_ms).await).await? {
+        Ok(()) => Ok(Json(Completed { done: "confirmed".into() })),
+        Err(error @ ConfirmError::NotStored(_)) => {
+            Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error))
         }
-        Err(OperationError::Refused(cause)) => error_response(StatusCode::CONFLICT, &cause),
-        Err(OperationError::Unknown(cause)) => error_response(StatusCode::GATEWAY_TIMEOUT, &cause),
+        Err(error) => Err(ApiError::conflict(error)),
+    }
+}
+
+/// The reply is JSON already, because a worker passes on that of a voter.
+async fn operate(admin: AdminHandle, operation: Operation) -> Answer<Value> {
+    let timeout = Operation::TIMEOUT + Duration::from_secs(1);
+    let outcome = admin.ask(timeout, async move |node| node.roles.operate(operation).await).await?;
+    outcome.map(Json).map_err(|error| match error {
+        OperationError::NotFound => {
+            ApiError::new(StatusCode::NOT_FOUND, "the cluster has no such node")
+        }
+        OperationError::Refused(cause) => ApiError::conflict(cause),
+        OperationError::Unknown(cause) => ApiError::new(StatusCode::GATEWAY_TIMEOUT, cause),
     })
 }

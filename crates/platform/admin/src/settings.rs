@@ -2,52 +2,38 @@
 //! query `text`, values are strings as on the command line.
 
 use axum::Router;
-use axum::extract::{Extension, RawQuery, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::extract::{RawQuery, State};
+use axum::response::IntoResponse;
 use bytes::Bytes;
+use quorate_management::api;
 use quorate_management::settings::{self, Values};
-use quorate_runtime::cluster::records::RecordError;
 use serde_json::json;
 
-use crate::{AdminHandle, AuditDetail, TIMEOUT, Unavailable, error_response, json_response};
+use crate::{AdminHandle, Answer, ApiError, AuditDetail, Json, Serve, TIMEOUT};
 
 pub(crate) fn routes() -> Router<AdminHandle> {
-    Router::new().route("/config", get(give).post(change))
+    Router::new().serve(api::SETTINGS, give).serve(api::CONFIGURE, change)
 }
 
-async fn give(State(admin): State<AdminHandle>) -> Response {
-    match settings::read(&admin.records().current()) {
-        Ok(values) => json_response(StatusCode::OK, json!(values)),
-        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
-    }
+async fn give(State(admin): State<AdminHandle>) -> Answer<Values> {
+    settings::read(&admin.records().current()).map(Json).map_err(ApiError::conflict)
 }
 
 async fn change(
     State(admin): State<AdminHandle>,
     RawQuery(query): RawQuery,
     body: Bytes,
-) -> Result<Response, Unavailable> {
-    let mut changes: Values = match serde_json::from_slice(&body) {
-        Ok(changes) => changes,
-        Err(error) => return Ok(error_response(StatusCode::BAD_REQUEST, &error.to_string())),
-    };
+) -> Result<impl IntoResponse, ApiError> {
+    let mut changes: Values = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
     let settings = admin.ask(TIMEOUT, async |node| node.settings.clone()).await?;
     for (key, value) in changes.iter_mut().filter(|_| query.as_deref() == Some("text")) {
-        match value.as_str().map(|text| (settings.parse)(key, text)) {
-            Some(Ok(parsed)) => *value = parsed,
-            Some(Err(cause)) => return Ok(error_response(StatusCode::BAD_REQUEST, &cause)),
-            None => {}
+        if let Some(text) = value.as_str() {
+            *value = (settings.parse)(key, text).map_err(ApiError::invalid)?;
         }
     }
-    let response = match settings.change(admin.records(), &changes).await {
-        Ok(values) => {
-            tracing::info!(changes = %json!(changes), "changed the cluster's settings");
-            json_response(StatusCode::OK, json!(values))
-        }
-        Err(RecordError::Unknown(cause)) => error_response(StatusCode::GATEWAY_TIMEOUT, &cause),
-        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
-    };
-    Ok((Extension(AuditDetail(json!(changes).to_string())), response).into_response())
+    let stored = settings.change(admin.records(), &changes).await.map_err(ApiError::from);
+    if stored.is_ok() {
+        tracing::info!(changes = %json!(changes), "changed the cluster's settings");
+    }
+    Ok((AuditDetail::of(json!(changes).to_string()), stored.map(Json)))
 }

@@ -1,31 +1,19 @@
-//! The routes that manage users. Bodies are JSON.
-//!
-//! | request | body | effect |
-//! | --- | --- | --- |
-//! | `GET /users` | | lists the users, without secrets |
-//! | `POST /users/NAME` | `grants`, `days` | adds a user, and answers with the secrets |
-//! | `DELETE /users/NAME` | | removes a user, and answers with what the user had |
-//! | `POST /users/NAME/grant`, `.../revoke` | `grants` | changes a user's grants |
-//! | `POST /users/NAME/rotate` | `days`, `token_sha256` | adds a credential, and answers with its secrets. With `?confirm=true`, it ends no other before `rotated` or `keep` |
-//! | `POST /users/NAME/rotated` | `id`, `token_sha256` | says that the user has stored that credential, in place of the one with this token |
-//! | `POST /users/NAME/keep` | `id`, `token_sha256` | ends all credentials but this one, or but the newest, which must be confirmed or have this token |
-//! | `POST /users/NAME/renew` | `days`, `token_sha256` | adds a certificate to the credential with this token, and answers with it |
-//! | `POST /users/NAME/renewed` | `id`, `certificate_sha256` | says that the user has stored that certificate |
-//! | `POST /users/NAME/keys`, `DELETE /users/NAME/keys/ID` | | adds a further access key and answers with it, or ends one |
-//! | `GET /users/NAME/refusals` | | lists what the nodes have lately refused the user |
+//! The routes that manage users.
 //!
 //! The users that voters keep for their hosts are neither listed nor changed here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Extension, FromRequest, FromRequestParts, Path, RawQuery, Request};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
+use axum::extract::{Extension, FromRequest, FromRequestParts, Path, RawQuery, Request, State};
+use axum::http::StatusCode;
 use bytes::Bytes;
 use quorate_contracts::{Feature, NodeId};
+use quorate_management::api::GRANTS;
+use quorate_management::api::users::{
+    self as api, AddedKey, Changed, Described, RefusalList, Removed, Renewed, UserRequest, Validity,
+};
 use quorate_runtime::cluster::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::cluster::users::{
     ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
@@ -34,9 +22,8 @@ use quorate_runtime::cluster::users::{
 use quorate_runtime::config::Caller;
 use quorate_runtime::os::unix_ms;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use crate::{AdminHandle, AuditDetail, Web, error_response, json_response};
+use crate::{AdminHandle, Answer, ApiError, AuditDetail, Audited, Json, Serve, Web};
 
 const DAYS_MAX: u64 = 3_650;
 const NODES_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,58 +33,26 @@ pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
     let of_services = web.iter().flat_map(|web| web.grants.iter().copied());
     let kinds: Vec<_> = of_services.chain(GrantKind::ADMINISTRATIVE).collect();
     Router::new()
-        .route("/users", get(list))
-        .route("/users/{name}", post(add).delete(remove))
-        .route("/users/{name}/grant", post(grant))
-        .route("/users/{name}/revoke", post(revoke))
-        .route("/users/{name}/rotate", post(rotate))
-        .route("/users/{name}/rotated", post(rotated))
-        .route("/users/{name}/keep", post(keep))
-        .route("/users/{name}/renew", post(renew))
-        .route("/users/{name}/renewed", post(renewed))
-        .route("/users/{name}/keys", post(add_key))
-        .route("/users/{name}/keys/{id}", delete(remove_key))
-        .route("/users/{name}/refusals", get(refusals))
+        .serve(api::LIST, list)
+        .serve(api::ADD, add)
+        .serve(api::REMOVE, remove)
+        .serve(api::GRANT, grant)
+        .serve(api::REVOKE, revoke)
+        .serve(api::ROTATE, rotate)
+        .serve(api::ROTATED, rotated)
+        .serve(api::KEEP, keep)
+        .serve(api::RENEW, renew)
+        .serve(api::RENEWED, renewed)
+        .serve(api::ADD_KEY, add_key)
+        .serve(api::REMOVE_KEY, remove_key)
+        .serve(api::REFUSALS, refusals)
+        .serve(GRANTS, visible_grants)
         .route_layer(Extension(Kinds(is_enforced.then_some(kinds))))
 }
 
 /// The grants that exist, if the cluster has users.
 #[derive(Clone)]
 struct Kinds(Option<Vec<GrantKind>>);
-
-struct Error(StatusCode, String);
-
-type Answer = Result<Response, Error>;
-
-impl IntoResponse for Error {
-    fn into_response(self) -> Response {
-        error_response(self.0, &self.1)
-    }
-}
-
-impl From<RecordError> for Error {
-    fn from(error: RecordError) -> Self {
-        let is_unknown = matches!(error, RecordError::Unknown(_));
-        Self(
-            if is_unknown { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::CONFLICT },
-            error.to_string(),
-        )
-    }
-}
-
-fn invalid(cause: impl ToString) -> Error {
-    Error(StatusCode::BAD_REQUEST, cause.to_string())
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Body {
-    grants: Vec<Grant>,
-    days: Option<u64>,
-    id: String,
-    token_sha256: String,
-    certificate_sha256: String,
-}
 
 /// The parameters in a route's path.
 #[derive(Deserialize)]
@@ -113,30 +68,40 @@ struct Call {
     kinds: Vec<GrantKind>,
     name: String,
     login: Option<Login>,
-    body: Body,
+    body: UserRequest,
 }
 
 impl FromRequest<AdminHandle> for Call {
-    type Rejection = Error;
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, admin: &AdminHandle) -> Result<Self, Error> {
+    async fn from_request(request: Request, admin: &AdminHandle) -> Result<Self, ApiError> {
         let (mut head, body) = request.into_parts();
         let Some(Kinds(Some(kinds))) = head.extensions.remove() else {
             let cause = "only a cluster that `quorate init` has made has users";
-            return Err(Error(StatusCode::CONFLICT, cause.into()));
+            return Err(ApiError::conflict(cause));
         };
         let name = Path::<Named>::from_request_parts(&mut head, admin).await;
         let name = name.map(|Path(it)| it.name).unwrap_or_default();
         let login = head.extensions.remove::<Login>().filter(|login| login.user.name == name);
         if login.is_none() && !head.extensions.get::<Caller>().is_some_and(|it| it.has(ADMIN)) {
             let cause = "another user's credentials need the grant `admin`";
-            return Err(Error(StatusCode::FORBIDDEN, cause.into()));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
         }
-        let text =
-            Bytes::from_request(Request::from_parts(head, body), admin).await.map_err(invalid)?;
-        let body =
-            if text.is_empty() { Ok(Body::default()) } else { serde_json::from_slice(&text) };
-        Ok(Self { admin: admin.clone(), kinds, name, login, body: body.map_err(invalid)? })
+        let text = Bytes::from_request(Request::from_parts(head, body), admin)
+            .await
+            .map_err(ApiError::invalid)?;
+        let body = if text.is_empty() {
+            Ok(UserRequest::default())
+        } else {
+            serde_json::from_slice(&text)
+        };
+        Ok(Self {
+            admin: admin.clone(),
+            kinds,
+            name,
+            login,
+            body: body.map_err(ApiError::invalid)?,
+        })
     }
 }
 
@@ -145,7 +110,7 @@ impl Call {
     async fn store(
         &self,
         edit: impl Fn(Option<User>, &Users) -> Result<Option<User>, String>,
-    ) -> Result<Option<User>, Error> {
+    ) -> Result<Option<User>, ApiError> {
         let name = &self.name;
         let records = self.admin.records();
         let stored = records.update(|records| {
@@ -175,7 +140,7 @@ impl Call {
     async fn change(
         &self,
         edit: impl Fn(&mut User) -> Result<(), String>,
-    ) -> Result<Option<User>, Error> {
+    ) -> Result<Option<User>, ApiError> {
         self.store(|old, _| {
             let mut user = old.ok_or_else(|| self.missing())?;
             edit(&mut user).map(|()| Some(user))
@@ -189,12 +154,12 @@ impl Call {
     }
 
     /// Refuses what an older member would not enforce, or would drop from the user's record.
-    async fn require_level(&self, what: &str) -> Result<(), Error> {
+    async fn require_level(&self, what: &str) -> Result<(), ApiError> {
         let cause = format!("{what} needs all members to run this release; finish the upgrade");
-        self.has(Feature::Versions).await.then_some(()).ok_or(Error(StatusCode::CONFLICT, cause))
+        self.has(Feature::Versions).await.then_some(()).ok_or(ApiError::conflict(cause))
     }
 
-    async fn check_modes(&self) -> Result<(), Error> {
+    async fn check_modes(&self) -> Result<(), ApiError> {
         match self.body.grants.iter().find(|grant| grant.mode() != Mode::Full) {
             Some(narrow) => self.require_level(&format!("the grant `{narrow}`")).await,
             None => Ok(()),
@@ -210,7 +175,7 @@ impl Call {
         &self,
         is_meant: impl Fn(&Credential) -> bool,
         edit: impl Fn(&mut Credential) -> Result<(), String>,
-    ) -> Result<Option<User>, Error> {
+    ) -> Result<Option<User>, ApiError> {
         self.change(|user| {
             self.check_login(user)?;
             let meant = user.credentials.iter_mut().find(|it| is_meant(it));
@@ -247,16 +212,18 @@ impl Call {
         if self.login.iter().all(is_valid) { Ok(()) } else { Err(WITHDRAWN.into()) }
     }
 
-    async fn issue_certificate(&self) -> Result<Issued, Error> {
+    async fn issue_certificate(&self) -> Result<Issued, ApiError> {
         let days = self.body.days.unwrap_or(365);
         if !(1..=DAYS_MAX).contains(&days) {
-            return Err(invalid(format!("a certificate lasts from 1 to {DAYS_MAX} days")));
+            return Err(ApiError::invalid(format!(
+                "a certificate lasts from 1 to {DAYS_MAX} days"
+            )));
         }
-        check_name(&self.name).map_err(invalid)?;
+        check_name(&self.name).map_err(ApiError::invalid)?;
         Ok(self.admin.records().issue_user(&self.name, Duration::from_secs(days * 86_400)).await?)
     }
 
-    async fn issue(&self) -> Result<(Secrets, Credential), Error> {
+    async fn issue(&self) -> Result<(Secrets, Credential), ApiError> {
         let issued = self.issue_certificate().await?;
         Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()).into())
     }
@@ -285,12 +252,10 @@ impl Call {
         user: Option<&User>,
         secrets: Option<Secrets>,
         warning: Option<String>,
-    ) -> Answer {
-        let body = json!({ "user": user.map(describe), "secrets": secrets, "warning": warning });
+    ) -> Audited<Changed> {
+        let user = user.map(describe).unwrap_or_default();
         let grants: Vec<_> = self.body.grants.iter().map(Grant::to_string).collect();
-        let detail = (!grants.is_empty()).then(|| Extension(AuditDetail(grants.join(" "))));
-        let private = [(header::CACHE_CONTROL, "no-store")];
-        Ok((detail, private, json_response(StatusCode::OK, body)).into_response())
+        Ok((AuditDetail::of(grants.join(" ")), Json(Changed { user, secrets, warning })))
     }
 }
 
@@ -314,23 +279,38 @@ fn files_warning(name: &str, by_node: BTreeMap<NodeId, Option<Vec<String>>>) -> 
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-fn describe(User { name, grants, credentials, access_keys, .. }: &User) -> Value {
-    let public = |it: &Credential| {
-        let Credential { id, expires_unix_s, is_unconfirmed, .. } = it;
-        json!({ "id": id, "expires_unix_s": expires_unix_s, "is_unconfirmed": is_unconfirmed })
+fn describe(user: &User) -> Described {
+    let validity = |it: &Credential| Validity {
+        id: it.id.clone(),
+        expires_unix_s: it.expires_unix_s,
+        is_unconfirmed: it.is_unconfirmed,
     };
-    let credentials: Value = credentials.iter().map(public).collect();
-    let access_keys: Value = access_keys.iter().map(|key| key.access_key.as_str()).collect();
-    json!({ "name": name, "grants": grants, "credentials": credentials, "access_keys": access_keys })
+    Described {
+        name: user.name.clone(),
+        grants: user.grants.iter().cloned().collect(),
+        credentials: user.credentials.iter().map(validity).collect(),
+        access_keys: user.access_keys.iter().map(|key| key.access_key.clone()).collect(),
+    }
 }
 
-async fn list(call: Call) -> Response {
+async fn visible_grants(
+    State(admin): State<AdminHandle>,
+    Extension(caller): Extension<Caller>,
+) -> Json<BTreeSet<Grant>> {
+    let users = read_users(&admin.records().current());
+    Json(match caller.has(ADMIN) {
+        true => users.iter().flat_map(|user| user.grants.clone()).collect(),
+        false => caller.user.iter().flat_map(|user| user.grants.clone()).collect(),
+    })
+}
+
+async fn list(call: Call) -> Json<Vec<Described>> {
     let users = read_users(&call.admin.records().current());
     let listed = users.iter().filter(|user| user.host().is_none());
-    json_response(StatusCode::OK, listed.map(|user| describe(user)).collect::<Value>())
+    Json(listed.map(|user| describe(user)).collect())
 }
 
-async fn add(call: Call) -> Answer {
+async fn add(call: Call) -> Audited<Changed> {
     call.check_modes().await?;
     let (secrets, credential) = call.issue().await?;
     let added = call.store(|old, users| {
@@ -348,29 +328,29 @@ async fn add(call: Call) -> Answer {
     call.answer(user.as_ref(), Some(secrets), call.prepare(user.clone()).await)
 }
 
-async fn remove(call: Call) -> Answer {
+async fn remove(call: Call) -> Answer<Removed> {
     let users = read_users(&call.admin.records().current());
     let warning = call.warn_of_files().await;
     // The reply to an earlier removal may have been lost, and the warning with it.
     let missing = || warning.iter().fold(call.missing(), |cause, it| format!("{cause}; {it}"));
     call.store(|old, _| old.map(|_| None).ok_or_else(missing)).await?;
     let removed = users.by_name(&call.name).map(|user| describe(user));
-    Ok(json_response(StatusCode::OK, json!({ "removed": removed, "warning": warning })))
+    Ok(Json(Removed { removed, warning }))
 }
 
-async fn grant(call: Call) -> Answer {
+async fn grant(call: Call) -> Audited<Changed> {
     call.check_modes().await?;
     let user = call.change(|user| user.grant(&call.body.grants, &call.kinds)).await?;
     call.answer(user.as_ref(), None, call.prepare(user.clone()).await)
 }
 
-async fn revoke(call: Call) -> Answer {
+async fn revoke(call: Call) -> Audited<Changed> {
     let user = call.change(|user| user.revoke(&call.body.grants)).await?;
     call.answer(user.as_ref(), None, call.warn_of_files().await)
 }
 
 /// The option is in the query, because older builds refuse unknown fields of a body.
-async fn rotate(RawQuery(query): RawQuery, call: Call) -> Answer {
+async fn rotate(RawQuery(query): RawQuery, call: Call) -> Audited<Changed> {
     let confirms =
         query.as_deref() == Some("confirm=true") && call.has(Feature::FifthRelease).await;
     let (secrets, credential) = call.issue().await?;
@@ -387,7 +367,7 @@ async fn rotate(RawQuery(query): RawQuery, call: Call) -> Answer {
     call.answer(rotated.await?.as_ref(), Some(secrets), None)
 }
 
-async fn rotated(call: Call) -> Answer {
+async fn rotated(call: Call) -> Audited<Changed> {
     let confirmed = call.change(|user| {
         call.check_login(user)?;
         user.confirm(&call.body.id, |it| call.holds(it))
@@ -395,7 +375,7 @@ async fn rotated(call: Call) -> Answer {
     call.answer(confirmed.await?.as_ref(), None, None)
 }
 
-async fn keep(call: Call) -> Answer {
+async fn keep(call: Call) -> Audited<Changed> {
     let kept = call.change(|user| match call.body.id.as_str() {
         "" => user.keep_newest(|it| call.holds(it)),
         id => user.keep_only(id),
@@ -404,7 +384,7 @@ async fn keep(call: Call) -> Answer {
     call.answer(user.as_ref(), None, None)
 }
 
-async fn renew(call: Call) -> Answer {
+async fn renew(call: Call) -> Answer<Renewed> {
     let issued = call.issue_certificate().await?;
     let new = Certificate {
         sha256: issued.fingerprint.clone(),
@@ -418,43 +398,37 @@ async fn renew(call: Call) -> Answer {
     });
     let credentials = offered.await?.map(|user| user.credentials).unwrap_or_default();
     let id = credentials.into_iter().find(is_meant).map(|credential| credential.id);
-    let body = json_response(StatusCode::OK, json!({ "id": id, "issued": issued }));
-    Ok(([(header::CACHE_CONTROL, "no-store")], body).into_response())
+    Ok(Json(Renewed { id: id.unwrap_or_default(), issued }))
 }
 
-async fn renewed(call: Call) -> Answer {
-    let Body { id, certificate_sha256, .. } = &call.body;
+async fn renewed(call: Call) -> Audited<Changed> {
+    let UserRequest { id, certificate_sha256, .. } = &call.body;
     let adopted = call.change_credential(|it| it.id == *id, |it| it.adopt(certificate_sha256));
     call.answer(adopted.await?.as_ref(), None, None)
 }
 
-async fn add_key(call: Call) -> Answer {
+async fn add_key(call: Call) -> Audited<AddedKey> {
     call.require_level("a further access key").await?;
     let key = new_access_key().map_err(|error| RecordError::Refused(error.to_string()))?;
     call.change(|user| user.add_access_key(key.clone())).await?;
-    let body = json!({ "access_key": key.access_key, "secret_key": key.secret_key });
-    let detail = Extension(AuditDetail(key.access_key));
-    Ok((detail, [(header::CACHE_CONTROL, "no-store")], json_response(StatusCode::OK, body))
-        .into_response())
+    let added = AddedKey { access_key: key.access_key.clone(), secret_key: key.secret_key };
+    Ok((AuditDetail::of(key.access_key), Json(added)))
 }
 
-async fn remove_key(Path(Named { id, .. }): Path<Named>, call: Call) -> Answer {
+async fn remove_key(Path(Named { id, .. }): Path<Named>, call: Call) -> Audited<Changed> {
     let user = call.change(|user| user.remove_access_key(&id)).await?;
     call.answer(user.as_ref(), None, None)
 }
 
-async fn refusals(call: Call) -> Answer {
+async fn refusals(call: Call) -> Answer<RefusalList> {
     if read_users(&call.admin.records().current()).by_name(&call.name).is_none() {
-        return Err(Error(StatusCode::NOT_FOUND, call.missing()));
+        return Err(ApiError::new(StatusCode::NOT_FOUND, call.missing()));
     }
     let name = call.name.clone();
     let asked = call
         .admin
         .ask(NODES_TIMEOUT, async move |node| node.reporter.client().refusals(&name).await);
-    let by_node = match asked.await {
-        Ok(by_node) => by_node,
-        Err(unavailable) => return Ok(unavailable.into_response()),
-    };
+    let by_node = asked.await?;
     let unanswered: Vec<_> = by_node.iter().filter(|it| it.1.is_none()).map(|it| *it.0).collect();
     let mut all: Vec<Refusal> = by_node.into_values().flatten().flatten().collect();
     all.sort_by_key(|it| std::cmp::Reverse(it.unix_ms));
@@ -465,5 +439,5 @@ async fn refusals(call: Call) -> Answer {
             None => merged.push(refusal),
         }
     }
-    Ok(json_response(StatusCode::OK, json!({ "refusals": merged, "unanswered": unanswered })))
+    Ok(Json(RefusalList { refusals: merged, unanswered }))
 }

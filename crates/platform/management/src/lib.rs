@@ -8,7 +8,7 @@
 //!
 //! | modules | what they do |
 //! | --- | --- |
-//! | `serve` | runs a node |
+//! | `serve`, `api` | runs a node; declares the admin port's routes |
 //! | `enrolment`, `backups` | invitations, joining, and the renewal of certificates; scheduled backups |
 //! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
 //! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
@@ -21,6 +21,7 @@
 //! | `health` | pure functions from the nodes' status to named findings |
 
 pub mod addresses;
+pub mod api;
 pub mod authority;
 pub mod backups;
 pub mod calls;

@@ -40,7 +40,7 @@ mod sockets;
 mod status;
 
 pub use config::Config;
-pub use instances::{Described, DescribedShard, InstanceStatus, Options};
+pub use instances::{Described, DescribedShard, InstanceStatus, Options, api};
 pub use replica::run_replica;
 pub use service::{CHAIN, DESCRIPTOR, WEB};
 pub use status::{State, Status};

@@ -80,8 +80,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 pub const WEB: Web = Web {
     modules: &[("redis-instances.js", include_str!("dashboard/redis-instances.js"))],
     admin_routes: instances::routes,
-    admin_only_paths: &["/redis/instances/"],
-    rules: instances::RULES,
+    routes: &[instances::api::ROUTES],
     grants: &[
         GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) },
         GrantKind { name: "redis@INSTANCE", check_scope: Some(Granted::check_pattern) },

@@ -14,6 +14,7 @@
 //!
 //! This crate contains only types that several crates need. Protocols and file formats are defined elsewhere.
 
+pub mod admin;
 mod checkpoint;
 mod codec;
 mod feature;

@@ -16,6 +16,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
+use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::{EntryId, LogIndex, RaftService, ServiceInput, Snapshottable, Term, Time};
 
 use crate::Replica;
@@ -41,6 +42,11 @@ pub enum Outage {
 }
 
 impl Outage {
+    /// The code for clients of the admin port.
+    pub fn code(self) -> Option<ErrorCode> {
+        matches!(self, Self::Parked(_)).then_some(ErrorCode::Parked)
+    }
+
     /// The entry that the replica cannot apply.
     pub fn entry(self) -> Option<EntryId> {
         match self {

@@ -3,4 +3,7 @@
 mod dashboard;
 mod health;
 mod monitoring;
+#[path = "../../../quorate/tests/released/page.rs"]
+mod page;
+mod routes_page;
 mod settings_page;

@@ -11,8 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-#[path = "../../../quorate/tests/released/page.rs"]
-mod page;
+use crate::page;
 
 const INTRODUCTION: &str = "\
 These are all keys of a node's [configuration file](../running/configuration.md). The column *changes* says how to set one:

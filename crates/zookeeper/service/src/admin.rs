@@ -1,49 +1,60 @@
-//! Serves the routes of ZooKeeper's AdminServer on the admin port. `/commands` lists the commands,
-//! `/commands/NAME` runs one, and `POST /commands/snapshot` writes a snapshot to disk.
+//! Serves the routes of ZooKeeper's AdminServer on the admin port.
 
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use quorate_admin::{AdminHandle, Need, Rule, Unavailable, json_response, refuse_backup};
+use quorate_admin::{AdminHandle, Serve, Unavailable, json_response, refuse_backup_unless};
 use quorate_contracts::GroupId;
+use quorate_contracts::admin::{Effect, Need, Route};
 use quorate_runtime::catalog::query::Query;
-use quorate_runtime::cluster::users::BACKUP;
+use quorate_runtime::cluster::users::{ADMIN, BACKUP, STATUS};
 use serde_json::json;
 
 use super::commands;
 use crate::Status;
 
-/// The commands that reset statistics.
-pub(super) const RESETS: [&str; 4] =
-    ["/commands/stat_reset", "/commands/srst", "/commands/connection_stat_reset", "/commands/crst"];
-
-macro_rules! rules {
-    ($($status:ident)*) => {
-        &[
-            Rule::any("/commands/snapshot", Need::Grant(BACKUP)),
-            Rule::status("/commands"),
-            $(Rule::status(concat!("/commands/", stringify!($status))),)*
-        ]
+/// Gives single commands of [`COMMAND`] their own grant and effect.
+macro_rules! commands {
+    ($grant:ident, $effect:ident: $($name:ident)*) => {
+        &[$(&Route {
+            method: "GET",
+            path: concat!("/commands/", stringify!($name)),
+            need: Need::Grant($grant),
+            effect: Effect::$effect,
+            summary: "",
+        }),*]
     };
 }
 
+/// The commands that reset statistics.
+pub(super) const RESETS: &[&Route] =
+    commands!(ADMIN, Change: stat_reset srst connection_stat_reset crst);
+
 /// These commands are part of the status. The others name znodes, or reset statistics.
-pub(super) const RULES: &[Rule] = rules! {
+pub(super) const STATUS_COMMANDS: &[&Route] = commands! {
+    STATUS, Status:
     configuration conf config connections cons dirs environment env envi hash initial_configuration
     icfg is_read_only isro leader lead monitor mntr observers obsr ruok server_stats srvr stats stat
     system_properties sysp voting_view watch_summary wchs zabstate last_snapshot lsnp
 };
 
+quorate_contracts::admin_routes! {
+    pub(super) const ROUTES;
+    /// A page of links to the commands of ZooKeeper 3.9's AdminServer.
+    INDEX = GET "/commands", Grant(STATUS), Status;
+    /// Runs a command. The grant `status` is enough unless it names znodes or resets statistics.
+    COMMAND = GET "/commands/{name}", Grant(ADMIN), Read;
+    /// Writes a snapshot of the znodes to disk.
+    SNAPSHOT = POST "/commands/snapshot", Grant(BACKUP), Change;
+}
+
 /// Builds the AdminServer routes. Taking a snapshot requires the same permission as taking a
 /// backup, because a snapshot contains all the data.
 pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
-    let snapshot = if may_back_up { post(take_snapshot) } else { post(refuse_backup) };
-    Router::new()
-        .route("/commands", get(async || commands::index()))
-        .route("/commands/snapshot", snapshot)
-        .route("/commands/{name}", get(give_command))
+    refuse_backup_unless(may_back_up, Router::new().serve(SNAPSHOT, take_snapshot))
+        .serve(INDEX, async || commands::index())
+        .serve(COMMAND, give_command)
 }
 
 /// The name of an AdminServer command.

@@ -86,8 +86,7 @@ pub const WEB: Web = Web {
     page: dashboard::PAGE,
     dashboard_routes: dashboard::routes,
     admin_routes: admin::routes,
-    admin_only_paths: &admin::RESETS,
-    rules: admin::RULES,
+    routes: &[admin::RESETS, admin::STATUS_COMMANDS, admin::ROUTES, dashboard::ROUTES],
     grants: &[
         GrantKind { name: GRANT, check_scope: Some(Scope::check_path) },
         GrantKind { name: READ_GRANT, check_scope: Some(Scope::check_path) },

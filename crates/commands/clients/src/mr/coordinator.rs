@@ -4,22 +4,25 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use quorate_cli::admin::{self, Address};
+use quorate_cli::admin::Address;
+use quorate_cli::api::NODE_STATUS;
 use quorate_cli::cluster::Readiness;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::Nodes;
-use quorate_cli::request::{self, RequestError};
+use quorate_cli::request::{self, RequestError, WithJson};
 use quorate_cli::target::{Survey, Target, service_variable};
 use quorate_cli::waiting::announce_if_slow;
 use quorate_contracts::Feature;
-use quorate_jobs::api::{AttemptStatus, JobSpec, JobState, JobStatus};
+use quorate_contracts::admin::{Call, ErrorCode};
+use quorate_jobs::api::{self, AttemptStatus, JobSpec, JobState, JobStatus};
 use quorate_jobs::{AttemptId, JobId};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::interrupt;
 
 const VARIABLE: &str = "QUORATE_JOBS";
+const CHECK: &str = "when `quorate status` shows a healthy cluster, check with `quorate mr list`";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to keep retrying a request. This allows enough time for the whole cluster to restart.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
@@ -32,6 +35,14 @@ pub(crate) struct Coordinator {
     nodes: Vec<Address>,
     /// The index of the node that responded most recently.
     current: Cell<Option<usize>>,
+}
+
+/// A part of a node's status.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Levels {
+    cluster_level: u32,
+    build_level: u32,
 }
 
 impl Coordinator {
@@ -63,11 +74,7 @@ impl Coordinator {
     }
 
     pub(super) fn submit(&self, spec: &JobSpec) -> Result<JobStatus, Failure> {
-        self.json(
-            "submit the job",
-            "POST /jobs",
-            &serde_json::to_vec(spec).expect("a job is valid JSON"),
-        )
+        self.call("submit the job", api::SUBMIT.json(spec))
     }
 
     /// Whether all workers read a job's options. If no node answers, the submission reports the
@@ -75,51 +82,46 @@ impl Coordinator {
     pub(super) fn is_upgraded(&self) -> bool {
         let started = Instant::now();
         loop {
-            let Ok(status) = self.call("read the status", "GET /status", &[], LEVEL_TIMEOUT) else {
+            let ask = |node: &Address| request::send(node, &NODE_STATUS.read_as(), REQUEST_TIMEOUT);
+            let Ok(Levels { cluster_level, build_level }) =
+                self.retry("read the status", LEVEL_TIMEOUT, ask)
+            else {
                 return true;
             };
-            let status: Value = serde_json::from_str(&status).unwrap_or_default();
-            let has_level =
-                |key| status[key].as_u64().is_some_and(|it| Feature::Workers.is_on(it as u32));
-            if has_level("cluster_level")
-                || !has_level("build_level")
-                || started.elapsed() > LEVEL_TIMEOUT
-            {
-                return has_level("cluster_level");
+            let is_on = Feature::Workers.is_on(cluster_level);
+            if is_on || !Feature::Workers.is_on(build_level) || started.elapsed() > LEVEL_TIMEOUT {
+                return is_on;
             }
             std::thread::sleep(RETRY_PAUSE);
         }
     }
 
     pub(super) fn list(&self) -> Result<Vec<JobStatus>, Failure> {
-        self.json("list the jobs", "GET /jobs", &[])
+        self.call("list the jobs", api::LIST)
     }
 
     pub(super) fn status(&self, job: JobId, wait_ms: u64) -> Result<JobStatus, Failure> {
-        self.json(
+        self.call(
             &format!("read the status of job {job}"),
-            &format!("GET /jobs/{job}?wait_ms={wait_ms}"),
-            &[],
+            api::JOB.at(job).query(&format!("wait_ms={wait_ms}")),
         )
     }
 
     pub(super) fn attempts(&self, job: JobId) -> Result<Vec<AttemptStatus>, Failure> {
-        self.json(
-            &format!("list the attempts of job {job}"),
-            &format!("GET /jobs/{job}/attempts"),
-            &[],
-        )
+        self.call(&format!("list the attempts of job {job}"), api::ATTEMPTS.at(job))
     }
 
     pub(super) fn kill(&self, job: JobId) -> Result<JobStatus, Failure> {
-        self.json(&format!("kill job {job}"), &format!("POST /jobs/{job}/kill"), &[])
+        self.call(&format!("kill job {job}"), api::KILL.at(job))
     }
 
     /// Fetches an attempt's log, which is stored only on the worker that ran the attempt. If that
     /// node is down, this fails without waiting for it to return.
     pub(super) fn log(&self, attempt: AttemptId) -> Result<String, Failure> {
-        let request = format!("GET /jobs/{}/logs/{attempt}", attempt.job);
-        self.call(&format!("read the log of {attempt}"), &request, &[], Duration::ZERO)
+        let request = api::LOG.at(attempt.job).at(attempt).request;
+        let fetch = |node: &Address| request::fetch(node, &request, REQUEST_TIMEOUT);
+        let log = self.retry(&format!("read the log of {attempt}"), Duration::ZERO, fetch)?;
+        Ok(String::from_utf8_lossy(&log).into_owned())
     }
 
     /// Waits until a job has ended, and shows each status update. Kills the job if the user presses
@@ -143,92 +145,62 @@ impl Coordinator {
         }
     }
 
-    fn json<T: DeserializeOwned>(
-        &self,
-        what: &str,
-        request: &str,
-        body: &[u8],
-    ) -> Result<T, Failure> {
-        let call = || self.call(what, request, body, RETRY_PERIOD);
-        let reply = announce_if_slow("the coordinator of the jobs to answer", call)?;
-        serde_json::from_str(&reply).map_err(|error| {
-            unreachable(what, &format!("the reply is not from the jobs API: {error}"))
+    fn call<R: DeserializeOwned>(&self, what: &str, call: Call<R>) -> Result<R, Failure> {
+        announce_if_slow("the coordinator of the jobs to answer", || {
+            self.retry(what, RETRY_PERIOD, |node| request::send(node, &call, REQUEST_TIMEOUT))
         })
     }
 
-    fn call(
+    fn retry<T>(
         &self,
         what: &str,
-        request: &str,
-        body: &[u8],
         period: Duration,
-    ) -> Result<String, Failure> {
+        attempt: impl Fn(&Address) -> Result<T, RequestError>,
+    ) -> Result<T, Failure> {
         let started = Instant::now();
-        let mut cause = String::new();
+        let mut last: Option<RequestError> = None;
         let mut is_reached = self.current.get().is_some();
         loop {
-            for at in (self.current.get().unwrap_or(0)..)
-                .take(self.nodes.len())
-                .map(|at| at % self.nodes.len())
-            {
-                let node = &self.nodes[at];
-                match exchange(node, request, body) {
-                    Ok((200..300, text)) => {
+            let in_turn = self.nodes.iter().enumerate().cycle();
+            for (at, node) in in_turn.skip(self.current.get().unwrap_or(0)).take(self.nodes.len()) {
+                let error = match attempt(node) {
+                    Ok(reply) => {
                         self.current.set(Some(at));
-                        return Ok(text);
+                        return Ok(reply);
                     }
-                    // A worker has no records of jobs.
-                    Ok((421, text)) => cause = format!("{node}: {}", explanation(421, &text)),
-                    Ok((code @ 400..500, text)) => return Err(refusal(what, code, &text)),
-                    Ok((code, text)) => {
-                        is_reached = true;
-                        cause = format!("{node}: {}", explanation(code, &text));
-                    }
-                    Err(error) => {
-                        is_reached = is_reached || error.kind() == Kind::Unknown;
-                        cause = error.to_string();
-                    }
+                    Err(error) => error,
+                };
+                is_reached |= error.is_sent && error.kind != Kind::Refused;
+                let error = error.after(last.as_ref());
+                if !error.is_transient() {
+                    return Err(refusal(what, &error));
                 }
-                if admin::is_parked(&cause) {
-                    break;
+                let error = last.insert(error.naming(node));
+                if error.code == Some(ErrorCode::Parked) {
+                    return Err(Failure::new(Kind::Unknown, what, error, CHECK));
                 }
             }
+            let cause = last.as_ref().map(ToString::to_string).unwrap_or_default();
             if !is_reached {
                 return Err(unreachable(what, &cause));
             }
-            if started.elapsed() >= period || admin::is_parked(&cause) {
-                let help =
-                    "when `quorate status` shows a healthy cluster, check with `quorate mr list`";
-                return Err(Failure::new(Kind::Unknown, what, cause, help));
+            if started.elapsed() >= period {
+                return Err(Failure::new(Kind::Unknown, what, cause, CHECK));
             }
             std::thread::sleep(RETRY_PAUSE);
         }
     }
 }
 
-fn exchange(node: &Address, request: &str, body: &[u8]) -> Result<(u16, String), RequestError> {
-    let (status, reply) = request::exchange(node, request, body, REQUEST_TIMEOUT)?;
-    Ok((status, String::from_utf8_lossy(&reply).into_owned()))
-}
-
-fn explanation(code: u16, body: &str) -> String {
-    let reply: Value = serde_json::from_str(body).unwrap_or_default();
-    match (reply["error"].as_str(), code) {
-        (Some(error), _) => error.to_owned(),
-        (None, 404) => "this port does not serve jobs".into(),
-        (None, _) => format!("HTTP status {code} {:.200}", body.trim()),
-    }
-}
-
-fn refusal(what: &str, code: u16, body: &str) -> Failure {
-    let help = match code {
-        401 | 403 => {
+fn refusal(what: &str, error: &RequestError) -> Failure {
+    let help = match error.status {
+        Some(401 | 403) => {
             "set QUORATE_ADMIN_TOKEN_FILE to a token that may make changes; see `quorate help credentials`"
         }
-        413 => "use fewer input files, or a larger --split-size",
+        Some(413) => "use fewer input files, or a larger --split-size",
         _ => "`quorate mr list` shows the cluster's jobs",
     };
-    Failure::new(Kind::Refused, what, explanation(code, body), help)
+    Failure::new(error.kind, what, error, help)
 }
 
 fn unreachable(what: &str, cause: &str) -> Failure {

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use quorate_cli::admin::Address;
-use quorate_cli::cluster::ask_admin;
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::{Api, Target, one_admin};
+use quorate_cli::{api, request};
 use quorate_client::{AclEntry, ClientError, Connection, ErrorCode, Stat};
 use quorate_zk::tree::{anyone, perms};
 
@@ -71,8 +71,7 @@ fn grants(servers: &[String]) -> Option<Vec<String>> {
         servers.iter().find(|server| own.contains(server))?;
     }
     let admin = Address::resolve(&one_admin(None).ok()?).ok()?;
-    let (_, body) = ask_admin(admin, "GET /grants", TIMEOUT).ok()?;
-    serde_json::from_str(&body).ok()
+    Some(request::send(&admin, &api::GRANTS, TIMEOUT).ok()?.into_iter().map(String::from).collect())
 }
 
 fn fill(

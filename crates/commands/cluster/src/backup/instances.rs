@@ -4,16 +4,17 @@
 //! one of its shards. A backup has all parts of an instance, or none. A shard whose snapshot is
 //! damaged comes back empty.
 
+use quorate_backup::Fault;
 use quorate_backup::INSTANCE_PREFIX as PREFIX;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_redis::Store;
-use serde_json::json;
+use quorate_server::RedisOptions;
+use quorate_server::redis_api::Listed;
 
-use super::nodes::RequestError;
 use super::options::{not_in_backup, unreadable};
 use super::restore::{Report, Restoring};
 use super::saved::state_of;
-use crate::instance::{DEFAULT, Input, Listed, Load, Loaded, Origin, Size, Visitor, instance_name};
+use crate::instance::{DEFAULT, Input, Load, Loaded, Origin, Size, Visitor, instance_name};
 
 impl Restoring {
     /// Restores every instance that the cluster lacks.
@@ -21,7 +22,7 @@ impl Restoring {
         let names = self.manifest.parts.iter().filter_map(|part| part.name.strip_prefix(PREFIX));
         let names = Vec::from_iter(names.filter(|name| !name.contains('/')));
         for name in &names {
-            if let Err(RequestError::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
+            if let Err(Fault::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
                 print_message(&format!("{PREFIX}{name}: {cause}"));
                 continue;
             }
@@ -61,14 +62,14 @@ impl Restoring {
 
     fn load_instance(&self, from: &str, to: &str, size: &Size) -> Result<Loaded, Failure> {
         let (mut options, parts) = if from == DEFAULT {
-            (json!({}), vec!["redis".to_owned()])
+            (RedisOptions::default(), vec!["redis".to_owned()])
         } else {
             let Listed { options, shards, .. } = self.saved_instance(from)?;
             (options, Vec::from_iter((0..shards).map(|shard| format!("{PREFIX}{from}/{shard}"))))
         };
         size.apply(&mut options);
         if from != to {
-            options["password"].take();
+            options.password = None;
         }
         let (parts, damaged) = self.split_off_damaged(parts)?;
         let store_of = |part: &str| state_of::<Store>(&self.repository, &self.manifest, part);
@@ -78,7 +79,7 @@ impl Restoring {
         let mut users = first.keyspace().changed_users();
         // A client may have replaced the operator's policy.
         if first.keyspace().policy_version() > 0 {
-            options["policy"] = json!(first.keyspace().setting("maxmemory-policy"));
+            options.policy = first.keyspace().setting("maxmemory-policy");
         }
         // The login to a named instance replaces that to the default one.
         if from == DEFAULT {
@@ -129,7 +130,9 @@ impl Restoring {
             self.manifest.part(&format!("{PREFIX}{name}")).ok_or_else(|| not_in_backup(name))?;
         let json =
             self.repository.joined(&part.pieces).and_then(|it| Ok(serde_json::from_slice(&it)?));
-        json.and_then(|json| Listed::parse(&json)).map_err(unreadable)
+        let listed: Listed = json.map_err(unreadable)?;
+        let empty = || unreadable(std::io::Error::other("the Redis instance has no shards"));
+        (listed.shards > 0).then_some(listed).ok_or_else(empty)
     }
 }
 

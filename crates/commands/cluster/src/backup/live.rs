@@ -1,25 +1,31 @@
 //! Lets `quorate_backup` read and restore a cluster through its admin ports.
 
-use std::io::{BufReader, Read};
+use std::io::{self, BufReader, Read};
 
+use axum::http::Method;
 use quorate_backup::{Fault, Instance, LiveCluster, RestoreTarget, WriteRequest};
 use quorate_cli::failure::print_message;
+use quorate_contracts::admin::Call;
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_files_service::{LoadError, load_snapshot};
 use quorate_http1::{Connection, Head};
+use quorate_management::api;
 use quorate_namespace::{ChunkId, Extent, Namespace};
+use quorate_server::{WEB, files_api, find_route};
+use serde::de::IgnoredAny;
+use serde_json::json;
 
-use super::nodes::{Cluster, RequestError, successful};
-use super::waiting::{self, TIMEOUT, request_snapshot};
+use super::FILES;
+use super::nodes::Cluster;
+use super::waiting::{self, TIMEOUT};
 
-impl From<RequestError> for Fault {
-    fn from(miss: RequestError) -> Self {
-        match miss {
-            RequestError::Transient(cause) => Self::Unavailable(cause),
-            RequestError::Refused(status, cause) => Self::Refused(status, cause),
-            RequestError::Local(failure) => Self::Unavailable(failure.cause().into()),
-        }
-    }
+/// The call for a part of a backup, which is named after its path in any service's routes.
+fn call_for<R>(method: Method, part: &str) -> Result<Call<R>, Fault> {
+    let path = format!("/backup/{part}");
+    let unknown = || Fault::Refused(404, format!("no service has the part {part}"));
+    let mut call = Call::new(*find_route(&method, &path, WEB).ok_or_else(unknown)?);
+    call.request.target = path.into();
+    Ok(call)
 }
 
 impl LiveCluster for Cluster {
@@ -28,13 +34,12 @@ impl LiveCluster for Cluster {
         part: &str,
         receive: &mut dyn FnMut(&mut dyn Read) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let folder = if part.contains('/') { "" } else { "services/" };
-        let request = format!("GET /backup/{folder}{part}");
-        self.members.retry(|node| {
-            let mut response = successful(request_snapshot(node, &request))?;
+        let call =
+            if part.contains('/') { call_for(Method::GET, part)? } else { api::SNAPSHOT.at(part) };
+        self.members.download(call, |mut response| {
             let received = if response.status == 204 { Ok(()) } else { receive(&mut response) };
             if let Err(Fault::Unavailable(cause)) = received {
-                return Err(RequestError::Transient(cause));
+                return Err(io::Error::other(cause));
             }
             if let Some(text) = response.header("quorate-omitted") {
                 print_message(&format!("{part}: {text}"));
@@ -44,12 +49,12 @@ impl LiveCluster for Cluster {
     }
 
     fn item_names(&self, service: &str) -> Result<Vec<String>, Fault> {
-        Ok(self.items(service)?)
+        self.members.ask(call_for(Method::GET, service)?)
     }
 
     fn redis_instances(&self) -> Result<Vec<Instance>, Fault> {
         let all = self.instances()?.into_iter().map(|it| Instance {
-            description: it.json().to_string().into(),
+            description: json!(it).to_string().into(),
             is_loading: it.is_loading(),
             shards: it.shards,
             name: it.name,
@@ -58,27 +63,25 @@ impl LiveCluster for Cluster {
     }
 
     fn lease(&self, backup: u64, below: ChunkId) -> Result<bool, Fault> {
-        let request = format!("POST /backup/files/lease/{backup}/{}", below.0);
-        Ok(self.members.call(&request, &[])?.is_some())
+        Ok(self.members.call(files_api::LEASE.at(backup).at(below.0))?.is_some())
     }
 
     fn mark(&self, backup: u64) -> Result<(), Fault> {
-        Ok(self.members.call(&format!("POST /backup/files/mark/{backup}"), &[]).map(drop)?)
+        self.members.call(files_api::MARK.at(backup)).map(drop)
     }
 
     fn read(&self, ranges: &[Extent]) -> Result<Vec<u8>, Fault> {
         let request = WireFormat::<Fixed>::encoded(&ranges.to_vec());
-        Ok(self.gateways.call("POST /backup/files/read", &request)?.unwrap_or_default())
+        Ok(self.gateways.call(files_api::READ.body(request))?.unwrap_or_default())
     }
 }
 
 impl RestoreTarget for Cluster {
     fn namespace(&self) -> Result<Namespace, Fault> {
-        self.members.retry(|node| {
-            let response = successful(request_snapshot(node, "GET /backup/services/files"))?;
+        self.members.download(api::SNAPSHOT.at(FILES), |response| {
             match load_snapshot(&mut BufReader::new(response)) {
                 Ok(state) => Ok(Ok(state.namespace().clone())),
-                Err(LoadError::Snapshot(error)) => Err(error.into()),
+                Err(LoadError::Snapshot(error)) => Err(error),
                 Err(LoadError::Scratch(error)) => Ok(Err(Fault::Scratch(error))),
             }
         })?
@@ -92,18 +95,19 @@ impl RestoreTarget for Cluster {
                 sent => connection.receive(sent),
             }
         };
-        Ok(self.gateways.retry(|node| {
-            let response = waiting::send(node, "POST /backup/files/write", TIMEOUT, &exchange);
-            if request.is_abandoned() { Ok(()) } else { successful(response).map(drop) }
-        })?)
+        let write = files_api::WRITE.request;
+        self.gateways.retry(&write, |node| {
+            let response = waiting::send(node, &write, TIMEOUT, &exchange);
+            if request.is_abandoned() { Ok(()) } else { response.map(drop) }
+        })
     }
 
     fn put_item(&self, name: &str, body: &[u8]) -> Result<(), Fault> {
-        Ok(self.members.call(&format!("PUT /backup/{name}"), body).map(drop)?)
+        self.members.ask::<IgnoredAny>(call_for(Method::PUT, name)?.body(body.into())).map(drop)
     }
 
     fn has_item(&self, name: &str) -> bool {
         let (service, item) = name.split_once('/').unwrap_or_default();
-        self.items(service).is_ok_and(|items| items.iter().any(|it| it == item))
+        self.item_names(service).is_ok_and(|items| items.iter().any(|it| it == item))
     }
 }

@@ -43,8 +43,9 @@ use quorate_cli::failure::{Done, Failure};
 use quorate_cli::units::parse_size;
 
 pub use new_cluster::{FirstStates, Source};
-pub(crate) use nodes::{Cluster, RequestError};
+pub(crate) use nodes::Cluster;
 use options::Location;
+pub(crate) use options::explain;
 pub use options::{Password, RevisionOptions, Without};
 pub use restore::Restore;
 pub(crate) use single_file::Contents;

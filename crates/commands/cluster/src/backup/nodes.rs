@@ -1,21 +1,26 @@
 //! Sends requests to the admin ports of a cluster, and moves on to another node if one fails.
 
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_cli::admin::{self, Address};
+use quorate_backup::Fault;
+use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_status_within;
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::request::{self, RequestError};
 use quorate_cli::target::{Survey, one_admin};
 use quorate_contracts::StateMachine;
+use quorate_contracts::admin::{Call, Need, Request};
 use quorate_http1::Response;
 use quorate_runtime::catalog::restore::read_snapshot;
+use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::TimeSource;
 use quorate_runtime::threads::sync::lock;
 use quorate_server::{FilesState, ServicesStatus};
+use serde::de::DeserializeOwned;
 
 use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
 
@@ -75,69 +80,22 @@ impl Cluster {
     }
 
     /// Downloads a snapshot, and loads it. A state that was never used is empty.
-    pub(crate) fn snapshot<S: StateMachine + Default>(
-        &self,
-        request: &str,
-    ) -> Result<S, RequestError> {
-        self.members.retry(|node| match successful(request_snapshot(node, request))? {
-            response if response.status == 204 => Ok(S::default()),
-            response => Ok(read_snapshot(&mut BufReader::with_capacity(1 << 18, response))?),
+    pub(crate) fn snapshot<S: StateMachine + Default>(&self, call: Call) -> Result<S, Fault> {
+        self.members.download(call, |response| match response.status {
+            204 => Ok(S::default()),
+            _ => read_snapshot(&mut BufReader::with_capacity(1 << 18, response)),
         })
     }
-
-    /// The names of a service's items.
-    pub(super) fn items(&self, service: &str) -> Result<Vec<String>, RequestError> {
-        let list = self.members.call(&format!("GET /backup/{service}"), &[])?.unwrap_or_default();
-        Ok(serde_json::from_slice(&list).map_err(io::Error::from)?)
-    }
 }
 
-/// Why an attempt has failed.
-pub(crate) enum RequestError {
-    /// Another attempt may succeed.
-    Transient(String),
-    /// The status and the cause of a refusal.
-    Refused(u16, String),
-    /// The cause lies on this machine.
-    Local(Failure),
-}
-
-impl From<io::Error> for RequestError {
-    fn from(error: io::Error) -> Self {
-        Self::Transient(error.to_string())
-    }
-}
-
-impl From<Failure> for RequestError {
-    fn from(failure: Failure) -> Self {
-        Self::Local(failure)
-    }
-}
-
-impl RequestError {
-    pub(crate) fn into_failure(self, what: &str) -> Failure {
-        match self {
-            Self::Transient(cause) => Failure::new(
-                Kind::Unreachable,
-                what,
-                cause,
-                "check `quorate status`, and repeat the command",
-            ),
-            Self::Refused(_, cause) => {
-                Failure::new(Kind::Refused, what, cause, "remove the cause, and repeat the command")
-            }
-            Self::Local(failure) => failure,
-        }
-    }
-}
-
-pub(super) fn successful(response: io::Result<Response>) -> Result<Response, RequestError> {
-    let response = response?;
-    let cause = |response: Response| response.text().map(|body| admin::text_of(&body, "error"));
-    match response.status {
-        200..300 => Ok(response),
-        421 | 500.. => Err(RequestError::Transient(cause(response)?)),
-        status => Err(RequestError::Refused(status, cause(response)?)),
+/// The fault of a request that is not repeated any more.
+fn fault_of(request: &Request, error: &RequestError) -> Fault {
+    // Whatever has become of a backup's leases and marks, the backup itself has failed.
+    let is_unknown = error.kind == Kind::Unknown && request.route.need != Need::Grant(BACKUP);
+    match error.status {
+        _ if is_unknown => Fault::Unknown(error.to_string()),
+        Some(status) if !error.is_transient() => Fault::Refused(status, error.to_string()),
+        _ => Fault::Unavailable(error.to_string()),
     }
 }
 
@@ -172,38 +130,60 @@ impl Nodes {
 
     pub(super) fn retry<T>(
         &self,
-        mut attempt: impl FnMut(Address) -> Result<T, RequestError>,
-    ) -> Result<T, RequestError> {
+        request: &Request,
+        mut attempt: impl FnMut(&Address) -> Result<T, RequestError>,
+    ) -> Result<T, Fault> {
+        let mut last = None;
         let mut deadline = None;
         let mut quiet_until = Some(Instant::now() + QUIET_FOR);
         loop {
             let (at, node) = self.choose();
-            let cause = match attempt(node.clone()) {
-                Err(RequestError::Transient(cause)) => cause,
-                result => return result,
+            let error = match attempt(&node) {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error.after(last.as_ref()),
             };
+            if !error.is_transient() {
+                return Err(fault_of(request, &error));
+            }
+            let error = last.insert(error.naming(&node));
             let now = Instant::now();
             lock(&self.all)[at].1 = now + AVOID_FOR;
             if now >= *deadline.get_or_insert(now + self.retry_for) {
-                return Err(RequestError::Transient(format!("{node}: {cause}")));
+                return Err(fault_of(request, error));
             }
             if quiet_until.take_if(|until| *until <= now).is_some() {
-                print_message(&format!("waiting for the cluster: {node}: {cause}"));
+                print_message(&format!("waiting for the cluster: {error}"));
             }
             std::thread::sleep(PAUSE);
         }
     }
 
     /// Returns the body of the reply, or `None` for status 204.
-    pub(crate) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
-        self.retry(|node| {
-            let sent = waiting::send(node, request, TIMEOUT, &|it, head| it.exchange(head, body));
-            let mut response = successful(sent)?;
-            let length = response.header("content-length").and_then(|it| it.parse().ok());
-            // Leave room for what the repository appends to a piece.
-            let mut bytes = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20) + 64);
-            response.read_to_end(&mut bytes)?;
-            Ok((response.status != 204).then_some(bytes))
+    pub(super) fn call(&self, Call { request, .. }: Call) -> Result<Option<Vec<u8>>, Fault> {
+        self.retry(&request, |node| fetch(node, &request))
+    }
+
+    pub(crate) fn ask<R: DeserializeOwned>(&self, call: Call<R>) -> Result<R, Fault> {
+        self.retry(&call.request, |node| {
+            request::decode(node, &call, &fetch(node, &call.request)?.unwrap_or_default())
         })
     }
+
+    /// Asks for a snapshot, and starts again if `read` fails.
+    pub(super) fn download<T>(
+        &self,
+        Call { request, .. }: Call,
+        mut read: impl FnMut(Response) -> io::Result<T>,
+    ) -> Result<T, Fault> {
+        self.retry(&request, |node| {
+            read(request_snapshot(node, &request)?)
+                .map_err(|error| RequestError::of_io(node, &request, true, &error))
+        })
+    }
+}
+
+fn fetch(node: &Address, request: &Request) -> Result<Option<Vec<u8>>, RequestError> {
+    let response =
+        waiting::send(node, request, TIMEOUT, &|it, head| it.exchange(head, &request.body))?;
+    (response.status != 204).then(|| request::read_body(node, request, response)).transpose()
 }

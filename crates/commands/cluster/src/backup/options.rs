@@ -13,7 +13,6 @@ use quorate_server::CATALOG;
 
 use super::RECORDS;
 use super::host::Host;
-use super::nodes::RequestError;
 
 #[derive(Args)]
 pub(super) struct Location {
@@ -149,10 +148,16 @@ pub(super) fn unreadable(error: io::Error) -> Failure {
 }
 
 /// `what` is the action that has failed, unless the fault names a more exact one.
-pub(super) fn explain(what: &str, fault: Fault) -> Failure {
+pub(crate) fn explain(what: &str, fault: Fault) -> Failure {
+    let repeat = "check `quorate status`, and repeat the command";
     match fault {
-        Fault::Unavailable(cause) => RequestError::Transient(cause).into_failure(what),
-        Fault::Refused(status, cause) => RequestError::Refused(status, cause).into_failure(what),
+        Fault::Unavailable(cause) => Failure::new(Kind::Unreachable, what, cause, repeat),
+        Fault::Unknown(cause) => {
+            Failure::new(Kind::Unknown, what, cause, format!("it may have taken effect; {repeat}"))
+        }
+        Fault::Refused(_, cause) => {
+            Failure::new(Kind::Refused, what, cause, "remove the cause, and repeat the command")
+        }
         Fault::Unreadable(error) => unreadable(error),
         Fault::Unwritable(error) => {
             let help =

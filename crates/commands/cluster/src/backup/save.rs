@@ -3,17 +3,19 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_backup::{Access, Manifest, Step};
+use quorate_backup::{Access, Fault, Manifest, Step};
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
+use quorate_management::api;
 use quorate_management::backups::INSIDE_CLUSTER;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
 use quorate_server::CATALOG;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
-use super::nodes::{Cluster, RequestError};
+use super::nodes::Cluster;
 use super::options::explain;
 use super::single_file::has_users;
 use super::{Backup, FILES, RECORDS, list};
@@ -40,9 +42,8 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let is_inside_cluster = backup.is_inside_cluster();
     backup.end();
     taken.map_err(|failure| explain(&failure.what, failure.fault))?;
-    let (mut json, text) = describe(&manifest, read, begun.elapsed());
-    json["is_inside_cluster"] = is_inside_cluster.into();
-    print(options.json, &json, &text);
+    let saved = Saved { listed: list::json(&manifest), read_bytes: read, is_inside_cluster };
+    print(options.json, &json!(saved), &describe(&manifest, read, begun.elapsed()));
     if is_inside_cluster {
         print_message(&format!("warning: {INSIDE_CLUSTER}"));
     }
@@ -64,11 +65,10 @@ fn steps(records: Option<&[u8]>) -> Vec<Step<'_>> {
 
 fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>, Failure> {
     let what = "back up the users and settings";
-    let file =
-        cluster.members.call("POST /backup/records", &[]).map_err(|it| it.into_failure(what))?;
+    let file = cluster.members.call(api::BEGIN_BACKUP).map_err(|it| explain(what, it))?;
     let records = from_backup(&mut file.as_deref().unwrap_or_default());
     let records =
-        records.map_err(|error| RequestError::from(error).into_failure(what))?.unwrap_or_default();
+        records.map_err(|error| explain(what, Fault::of_reply(error)))?.unwrap_or_default();
     let is_allowed = options.password.is_set() || options.unencrypted_secrets;
     if has_users(&records) && !is_allowed {
         let help = "encrypt the repository with --password-file, or add --unencrypted-secrets";
@@ -77,14 +77,20 @@ fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>,
     Ok(file)
 }
 
-fn describe(manifest: &Manifest, read: u64, took: Duration) -> (Value, String) {
-    let mut json = list::json(manifest);
-    json["read_bytes"] = read.into();
+/// What `--json` prints.
+#[derive(Serialize)]
+struct Saved {
+    #[serde(flatten)]
+    listed: Value,
+    read_bytes: u64,
+    is_inside_cluster: bool,
+}
+
+fn describe(manifest: &Manifest, read: u64, took: Duration) -> String {
     let [size, read, added] = [manifest.bytes(), read, manifest.added].map(bytes);
     let name = manifest.name();
     let took = duration(took.as_millis() as u64);
-    let text = format!("backup {name} holds {size}; read {read} and stored {added} in {took}");
-    (json, text)
+    format!("backup {name} holds {size}; read {read} and stored {added} in {took}")
 }
 
 /// Only a complete backup counts in the cluster's metrics.
@@ -93,12 +99,8 @@ fn conclude(cluster: &Cluster, manifest: &Manifest) -> Done {
         manifest.omitted.iter().for_each(|it| print_message(&format!("not saved: {it}")));
         return Done::No;
     }
-    if let Err(miss) = cluster.members.call("POST /backup/finished", &[]) {
-        let failure = miss.into_failure("");
-        print_message(&format!(
-            "the cluster's metrics do not show this backup: {}",
-            failure.cause()
-        ));
+    if let Err(fault) = cluster.members.call(api::FINISH_BACKUP) {
+        print_message(&format!("the cluster's metrics do not show this backup: {fault}"));
     }
     Done::Yes
 }

@@ -5,12 +5,13 @@ use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_cli::admin::{self, Address};
+use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_status_within;
 use quorate_cli::data_dir::create_private;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_etcd::store::Store;
+use quorate_management::api;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::restore::{read_state, voters_of};
 use quorate_runtime::catalog::{FirstState, RevisionGap};
@@ -86,7 +87,7 @@ pub(super) fn has_users(records: &Records) -> bool {
 /// Writes a backup and syncs it to disk.
 fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
     if let Ok(cluster) = Cluster::find(Some(admin)).map(Cluster::without_retries)
-        && let Ok(records) = cluster.members.call("GET /backup/records", &[])
+        && let Ok(records) = cluster.members.call(api::RECORDS)
     {
         return file_writer::collect(&cluster, records.as_deref(), path);
     }
@@ -99,10 +100,7 @@ fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
 
 /// A node of an older build sends only the whole file. Any other node says here why it refuses.
 fn fetch_whole(admin: Address, path: &Path) -> io::Result<()> {
-    let mut answer = request_snapshot(admin, "GET /backup")?;
-    if !answer.is_success() {
-        return Err(io::Error::other(admin::text_of(&answer.text()?, "error")));
-    }
+    let mut answer = request_snapshot(&admin, &api::WHOLE_BACKUP.request)?;
     let mut file = create_private(path)?;
     io::copy(&mut answer, &mut file)?;
     file.sync_all()
@@ -238,7 +236,9 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
 impl Restore {
     pub(super) fn restore_file(&self, from: &Path) -> Result<Done, Failure> {
         let backup = Contents::read(from)?;
-        let found = backup.json();
+        let zxid = format!("0x{:x}", backup.tree.last_zxid().0);
+        let revision = backup.store.as_ref().map(|store| store.revision().0);
+        let redis_keys = backup.redis.as_ref().map(count_keys);
         let read = backup.text();
         let sessions = backup.tree.sessions().len();
         let ephemerals = backup.tree.ephemerals();
@@ -253,7 +253,7 @@ impl Restore {
         (founded.cluster, ids) =
             self.create(&mut backup.into_first_states(self.revisions.gap()))?;
         let report = json!({
-            "backup_zxid": found["zxid"], "backup_revision": found["revision"], "redis_keys": found["redis_keys"],
+            "backup_zxid": zxid, "backup_revision": revision, "redis_keys": redis_keys,
             "dropped": {"sessions": sessions, "ephemerals": ephemerals}, "founded": founded.json(), "ids": ids,
         });
         let text = format!(

@@ -5,9 +5,12 @@ use std::fmt::{self, Debug, Formatter};
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 
-use quorate_cli::admin::{self, Address};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::print_message;
+use quorate_cli::request::{self, RequestError};
+use quorate_contracts::admin::Request;
 use quorate_http1::{Connection, Head, Response, Wire};
+use quorate_management::api::HEALTH;
 
 /// How long a connection may be idle before its node is probed, and how long the probe may take.
 pub(super) const IDLE: Duration = Duration::from_secs(10);
@@ -18,18 +21,21 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(620);
 /// How long such a node may pause within a reply.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn request_snapshot(node: Address, request: &str) -> io::Result<Response> {
+pub(super) fn request_snapshot(
+    node: &Address,
+    request: &Request,
+) -> Result<Response, RequestError> {
     send(node, request, SNAPSHOT_TIMEOUT, &|connection, head| connection.exchange(head, &[]))
 }
 
-/// Like [`admin::send_with`], but fails before the timeout if the node is silent.
+/// Like [`request::stream`], but fails before the timeout if the node is silent.
 pub(super) fn send(
-    node: Address,
-    request: &str,
+    node: &Address,
+    request: &Request,
     timeout: Duration,
     exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
-) -> io::Result<Response> {
-    admin::send_with(node.clone(), request, IDLE, &|connection, head| {
+) -> Result<Response, RequestError> {
+    request::stream(node, request, IDLE, &|connection, head| {
         let node = node.clone();
         let probe = Box::new(move || probe(&node));
         exchange(connection.wrapped(|wire| Probed { wire, timeout, probe }), head)
@@ -37,8 +43,12 @@ pub(super) fn send(
 }
 
 fn probe(node: &Address) -> bool {
-    let answer = admin::request(node.clone(), "GET /health", IDLE);
-    answer.inspect_err(|_| print_message(&format!("{node} has stopped answering"))).is_ok()
+    let answer = request::stream(node, &HEALTH.request, IDLE, &|it, head| it.exchange(head, &[]));
+    let is_silent = answer.is_err_and(|error| error.status.is_none());
+    if is_silent {
+        print_message(&format!("{node} has stopped answering"));
+    }
+    !is_silent
 }
 
 struct Probed {

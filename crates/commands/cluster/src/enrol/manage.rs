@@ -7,11 +7,15 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, print, print_message};
-use quorate_cli::request::{self, UNCHANGED};
+use quorate_cli::request::{self, UNCHANGED, WithJson};
 use quorate_cli::units::parse_duration;
 use quorate_cli::{target, terminal};
-use quorate_management::enrolment::JoinRole;
+use quorate_contracts::admin::Call;
+use quorate_management::api::KEPT_AUTHORITY;
+use quorate_management::enrolment::api::{self, ListedToken, RetireRequest, RotateRequest};
+use quorate_management::enrolment::{JoinRole, Terms};
 use quorate_server::unix_ms;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::read;
@@ -30,19 +34,17 @@ struct Voter {
 }
 
 impl Voter {
-    fn ask(&self, what: &str, request: &str, body: Option<Value>) -> Result<Value, Failure> {
+    fn ask<R: DeserializeOwned>(&self, what: &str, call: Call<R>) -> Result<R, Failure> {
         let address = Address::resolve(&target::one_admin(self.admin.as_deref())?)?;
-        let body = body.map(|it| it.to_string()).unwrap_or_default();
-        let is_of_tokens = request.contains("/invitations");
+        let is_of_tokens = call.request.target.starts_with("/invitations");
         let check = if is_of_tokens { "quorate invite --list" } else { "quorate authority show" };
-        request::send(&address, request, &body, TIMEOUT)
+        request::send(&address, &call, TIMEOUT)
             .map_err(|error| error.explain(what, UNCHANGED, check))
     }
 
     /// The id of the secret that opens the authority in backups, if they keep it.
     fn recovery_secret(&self) -> Option<String> {
-        let setting = self.ask("read the setting", "GET /backup/authority", None).ok()?;
-        Some(setting["secret_id"].as_str()?.into())
+        self.ask("read the setting", KEPT_AUTHORITY).ok()?.secret_id
     }
 }
 
@@ -95,27 +97,30 @@ impl Invite {
     pub fn run(self) -> Result<Done, Failure> {
         let Self { role, uses, expires, voter, .. } = &self;
         if let Some(id) = &self.revoke {
-            let answer =
-                voter.ask("revoke the token", &format!("DELETE /invitations/{id}"), None)?;
-            print(voter.json, &answer, &format!("token {id} is revoked"));
+            let answer = voter.ask("revoke the token", api::REVOKE.at(id))?;
+            print(voter.json, &json!(answer), &format!("token {id} is revoked"));
         } else if self.list {
-            let all = voter.ask("list the tokens", "GET /invitations", None)?;
-            let rows: String = all.as_array().into_iter().flatten().map(row).collect();
-            print(voter.json, &all, &format!("id            role    uses  expires in{rows}"));
+            let all = voter.ask("list the tokens", api::TOKENS)?;
+            let rows: String = all.iter().map(row).collect();
+            print(
+                voter.json,
+                &json!(all),
+                &format!("id            role    uses  expires in{rows}"),
+            );
         } else {
-            let terms = json!({ "role": role, "uses": uses, "valid_s": expires.as_secs() });
-            let answer = voter.ask("create a token", "POST /invitations", Some(terms))?;
-            print(voter.json, &answer, answer["token"].as_str().unwrap_or_default());
+            let terms = Terms { role: *role, uses: Some(*uses), valid_s: Some(expires.as_secs()) };
+            let answer = voter.ask("create a token", api::INVITE.json(&terms))?;
+            print(voter.json, &json!(answer), &answer.token);
         }
         Ok(Done::Yes)
     }
 }
 
-fn row(token: &Value) -> String {
-    let [id, role] = ["id", "role"].map(|key| token[key].as_str().unwrap_or_default());
-    let uses = token["uses"].as_u64().map_or("any".into(), |uses| uses.to_string());
+fn row(ListedToken { id, role, uses, expires_unix_s }: &ListedToken) -> String {
+    let role = format!("{role:?}").to_lowercase();
+    let uses = uses.map_or("any".into(), |uses| uses.to_string());
     let left = |at: u64| terminal::duration(at.saturating_mul(1_000).saturating_sub(unix_ms()));
-    let expires = token["expires_unix_s"].as_u64().map_or("never".into(), left);
+    let expires = expires_unix_s.map_or("never".into(), left);
     format!("\n{id:<13} {role:<7} {uses:<5} {expires}")
 }
 
@@ -186,17 +191,16 @@ impl Authority {
         let voter = &self.voter;
         match self.step {
             Step::Show => {
-                let answer = voter.ask("read the authority", "GET /authority", None)?;
-                let parts = ["ca", "parents"].map(|key| answer[key].as_str().unwrap_or_default());
-                print(voter.json, &answer, parts.concat().trim_end());
+                let answer = voter.ask("read the authority", api::AUTHORITY)?;
+                print(voter.json, &json!(answer), (answer.ca + &answer.parents).trim_end());
             }
             Step::Rotate(own) => {
-                let body = Some(json!({ "own": own.read()? }));
+                let body = RotateRequest { own: own.read()? };
                 let recovery_secret = voter.recovery_secret();
-                let answer = voter.ask("replace the authority", "POST /authority/rotate", body)?;
+                let answer = voter.ask("replace the authority", api::ROTATE.json(&body))?;
                 let next = "A new authority signs from now on. Give each user a new certificate with \
                             `quorate user renew`, and then run `quorate authority retire`.";
-                print(voter.json, &answer, next);
+                print(voter.json, &json!(answer), next);
                 if let Some(id) = recovery_secret {
                     print_message(&format!(
                         "note: the recovery secret {id} also opens the new authority in backups. If \
@@ -214,13 +218,13 @@ impl Authority {
                 }
             }
             Step::Abandon => {
-                let answer = voter.ask("abandon the rotation", "POST /authority/abandon", None)?;
-                print(voter.json, &answer, "The former authority signs again.");
+                let answer = voter.ask("abandon the rotation", api::ABANDON)?;
+                print(voter.json, &json!(answer), "The former authority signs again.");
             }
             Step::Retire { force } => {
-                let body = Some(json!({ "force": force }));
-                let answer = voter.ask("retire the authority", "POST /authority/retire", body)?;
-                print(voter.json, &answer, "The former authority is retired.");
+                let body = RetireRequest { force };
+                let answer = voter.ask("retire the authority", api::RETIRE.json(&body))?;
+                print(voter.json, &json!(answer), "The former authority is retired.");
             }
         }
         Ok(Done::Yes)

@@ -11,9 +11,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Args;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::request::fetch;
 use quorate_guests::{Content, Tree};
+use quorate_server::guests_api;
 
-use super::target::{self, Target};
+use super::target::{self, CALL_TIMEOUT, Target};
 
 #[derive(Args)]
 #[command(
@@ -41,10 +43,9 @@ fn source(text: &str) -> Result<(String, String), &'static str> {
 impl Copy {
     pub(super) fn run(self) -> Result<(), Failure> {
         let Self { source: (name, path), destination, nodes } = self;
+        let request = guests_api::FILES.at(&name).body(path.into()).request;
         let target = Target { name, nodes };
-        let (_, image) = target.retry("copy from", false, |node| {
-            target.fetch(node, ("POST", "/files"), path.as_bytes())
-        })?;
+        let (_, image) = target.retry("copy from", |node| fetch(node, &request, CALL_TIMEOUT))?;
         let tree = Tree::from_image(&image.into()).map_err(io::Error::other);
         tree.and_then(|tree| write(&tree, &destination)).map_err(|error| {
             Failure::new(

@@ -14,18 +14,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::nodes::{Nodes, denial};
+use quorate_cli::request;
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
 use quorate_cli::terminal::colours;
 use quorate_cli::terminal::harmless;
 use quorate_contracts::NodeId;
 use quorate_server::health::GuestSurvey;
-use quorate_server::{GuestsConfig, ServicesStatus};
+use quorate_server::{GuestsConfig, ServicesStatus, guests_api};
 use serde_json::{Value, json};
 
 use crate::cluster_of;
 use crate::guests::{survey, table, warnings};
-use target::{STATUS_TIMEOUT, Target, placement};
+use target::{CALL_TIMEOUT, STATUS_TIMEOUT, Target, placement};
 
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
@@ -114,7 +115,7 @@ impl Guest {
             Self::List { nodes, json } => list(&nodes, json)?,
             Self::Logs { target, follow } => logs(&target, follow)?,
             Self::Stop(target) => {
-                target.call("stop", ("DELETE", ""), &[])?;
+                target.call("stop", guests_api::STOP.at(&target.name))?;
                 print_result(&format!("{} is stopped", target.name));
             }
             Self::Move { target, to } => relocate(&target, NodeId(to))?,
@@ -156,21 +157,23 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
 /// Prints a guest's output. Recent output is repeated after switching to another node, because each
 /// node has its own output offsets.
 fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
-    let from_start = || target.call("read the logs of", ("GET", "/logs/0"), &[]);
+    let from = |offset: usize| guests_api::LOGS.at(&target.name).at(offset);
+    let from_start = || target.call("read the logs of", from(0));
     let (mut node, mut answer) = from_start()?;
     loop {
         let mut out = std::io::stdout();
-        let text = answer["text"].as_str().unwrap_or_default();
+        let text = answer.text.as_str();
         let text = if out.is_terminal() { harmless(text, false) } else { text.into() };
         let is_read = out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok();
-        let ended = answer["ended"]
-            .as_str()
+        let ended = answer
+            .ended
+            .as_ref()
             .inspect(|it| print_message(&format!("{} has ended: {it}", target.name)));
         if !follow || !is_read || ended.is_some() {
             return Ok(());
         }
         std::thread::sleep(FOLLOW_INTERVAL);
-        match target.ask(&node, ("GET", &format!("/logs/{}", answer["next"])), &[]) {
+        match request::send(&node, &from(answer.next), CALL_TIMEOUT) {
             Ok(next) => answer = next,
             Err(_) => (node, answer) = from_start()?,
         }
@@ -178,13 +181,13 @@ fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
 }
 
 fn relocate(target: &Target, to: NodeId) -> Result<(), Failure> {
-    target.call("move", ("POST", &format!("/move/{}", to.0)), &[])?;
+    target.call("move", guests_api::MOVE.at(&target.name).at(to.0))?;
     let moved = target.wait(MOVE_TIMEOUT, |guest, is_alone| {
         let is_protected = is_alone || guest.record.backup.is_some();
         (guest.record.primary == Some(to) && is_protected).then(|| placement(guest))
     })?;
     let Some(placement) = moved else {
-        target.call("move", ("DELETE", "/move"), &[])?;
+        target.call("move", guests_api::CANCEL_MOVE.at(&target.name))?;
         let cause = format!("the move to {to} did not finish within a minute, and was withdrawn");
         return Err(target.failure(Kind::Unknown, "move", &cause));
     };

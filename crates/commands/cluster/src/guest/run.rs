@@ -13,7 +13,7 @@ use quorate_guests::{
     Abi, Durability, EXITED_WELL, Hash, MODULE_BYTES_MAX, Options, ReplicaRole, Restart, Spec,
 };
 use quorate_server::health::GuestSurvey;
-use quorate_server::random_u64;
+use quorate_server::{guests_api, random_u64};
 use ring::digest::{SHA256, digest};
 
 use super::target::{Target, placement};
@@ -131,8 +131,8 @@ impl Run {
             spec.options = None;
             self.allow_old_format(&what)?;
         }
-        let (_, answer) =
-            self.target.call("run", ("PUT", ""), &[spec.encoded(), files].concat())?;
+        let call = guests_api::RUN.at(&self.target.name).body([spec.encoded(), files].concat());
+        let (_, answer) = self.target.call("run", call)?;
         let mut progress_at = Instant::now();
         let verdict = self.target.wait(START_TIMEOUT, |guest, is_alone| {
             if guest.reports.values().any(|report| report.role == ReplicaRole::Compiling) {
@@ -140,7 +140,7 @@ impl Run {
             }
             // Ignore records with a lower epoch, because they describe an earlier guest with the
             // same name.
-            let is_current = Some(guest.record.epoch) >= answer["epoch"].as_u64();
+            let is_current = Some(guest.record.epoch) >= answer.epoch;
             let is_settled = match guest.record.phase.as_deref() {
                 None => spec.options.is_none(),
                 Some(phase) => phase != "starting" || progress_at.elapsed() > LISTEN_TIMEOUT,

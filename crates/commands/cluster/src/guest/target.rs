@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_cli::admin::{self, Address};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::{Nodes, denial, is_led};
-use quorate_cli::request;
+use quorate_cli::request::{self, RequestError};
 use quorate_cli::waiting::{LoginWatch, announce_if_slow};
 use quorate_contracts::Feature;
+use quorate_contracts::admin::{Call, ErrorCode};
 use quorate_server::ServicesStatus;
 use quorate_server::health::GuestSurvey;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use crate::Row;
 use crate::guests::survey;
@@ -19,12 +20,9 @@ use crate::guests::survey;
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The request timeout. It allows time for an election, or for a new cluster to start the Raft
 /// group that manages guests.
-const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// An HTTP method, and a path relative to the guest's URL.
-type Request<'a> = (&'a str, &'a str);
 
 #[derive(Args)]
 pub(crate) struct Target {
@@ -74,13 +72,12 @@ impl Target {
     }
 
     /// Retries a request until a node gives a definite answer. Returns that node and its answer.
-    pub(super) fn call(
+    pub(super) fn call<R: DeserializeOwned>(
         &self,
         verb: &str,
-        request: Request<'_>,
-        body: &[u8],
-    ) -> Result<(Address, Value), Failure> {
-        self.retry(verb, request.0 != "GET", |node| self.ask(node, request, body))
+        call: Call<R>,
+    ) -> Result<(Address, R), Failure> {
+        self.retry(verb, |node| request::send(node, &call, CALL_TIMEOUT))
     }
 
     /// Whether the cluster may still have a member that knows only format 1 of the registry.
@@ -100,8 +97,7 @@ impl Target {
     pub(super) fn retry<T>(
         &self,
         verb: &str,
-        is_change: bool,
-        ask: impl Fn(&Address) -> Result<T, (Kind, String)>,
+        ask: impl Fn(&Address) -> Result<T, RequestError>,
     ) -> Result<(Address, T), Failure> {
         let mut rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
         let what = format!("{verb} the guest {}", self.name);
@@ -119,59 +115,23 @@ impl Target {
         let rows = rows.into_iter().filter(|row| is_host(row) == Some(has_hosts));
         let nodes: Vec<Address> = rows.filter_map(|row| row.admin).collect();
         let began = Instant::now();
-        let mut may_have_happened = false;
+        let mut last = None;
         for node in nodes.iter().cycle() {
-            let (kind, cause) = match ask(node) {
+            let error = match ask(node) {
                 Ok(answer) => return Ok((node.clone(), answer)),
                 Err(error) => error,
             };
-            may_have_happened |= kind == Kind::Unknown && is_change;
-            let may_retry =
-                matches!(kind, Kind::Unknown | Kind::Unreachable) && !admin::is_parked(&cause);
+            let may_retry = error.kind != Kind::Refused && error.code != Some(ErrorCode::Parked);
+            let error = error.after(last.as_ref());
             if !may_retry || began.elapsed() > CALL_TIMEOUT {
-                return Err(self.failure(
-                    if may_have_happened { Kind::Unknown } else { kind },
-                    verb,
-                    &cause,
-                ));
+                let is_off = (error.kind, error.status) == (Kind::Refused, Some(501));
+                let kind = if is_off { Kind::Config } else { error.kind };
+                return Err(self.failure(kind, verb, &error.to_string()));
             }
+            last = Some(error);
             std::thread::sleep(RETRY_INTERVAL);
         }
         Err(no_node(&what))
-    }
-
-    pub(super) fn ask(
-        &self,
-        node: &Address,
-        request: Request<'_>,
-        body: &[u8],
-    ) -> Result<Value, (Kind, String)> {
-        serde_json::from_slice(&self.fetch(node, request, body)?)
-            .map_err(|error| (Kind::Unknown, format!("{node}: {error}")))
-    }
-
-    pub(super) fn fetch(
-        &self,
-        node: &Address,
-        (method, path): Request<'_>,
-        body: &[u8],
-    ) -> Result<Vec<u8>, (Kind, String)> {
-        let request = format!("{method} /guests/{}{path}", self.name);
-        let (status, bytes) = request::exchange(node, &request, body, CALL_TIMEOUT)
-            .map_err(|error| (error.kind(), error.to_string()))?;
-        if (200..300).contains(&status) {
-            return Ok(bytes);
-        }
-        let answer: Value = serde_json::from_slice(&bytes)
-            .map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?;
-        let error = answer["error"].as_str().unwrap_or("the node refused the request");
-        let kind = match answer["code"].as_u64() {
-            Some(501) => Kind::Config,
-            Some(503) => Kind::Unreachable,
-            Some(504) => Kind::Unknown,
-            _ => Kind::Refused,
-        };
-        Err((kind, error.into()))
     }
 
     /// Polls the guest's status until `judge` returns a result. The second argument to `judge` is

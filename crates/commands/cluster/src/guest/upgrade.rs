@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::failure::{Failure, Kind, print_result};
+use quorate_server::guests_api;
 
 use super::run::{hash, read_module};
 use super::target::Target;
@@ -31,11 +32,8 @@ impl Upgrade {
         let target = &self.target;
         let name = &self.target.name;
         let (id, module) = read_module(&self.module)?;
-        target.call(
-            "upgrade",
-            ("PUT", &format!("/module/{id}")),
-            &[&hash(&module), &module[..]].concat(),
-        )?;
+        let body = [&hash(&module), &module[..]].concat();
+        target.call("upgrade", guests_api::UPGRADE.at(name).at(id).body(body))?;
         let finished = target.wait(TIMEOUT, |guest, _| {
             (guest.record.upgraded == Some(id)).then(|| guest.record.upgrade_error.clone())
         })?;

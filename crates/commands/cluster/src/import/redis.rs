@@ -13,7 +13,7 @@ use quorate_client::is_distrust;
 use quorate_keyspace::rdb::{Problem, ReadError, Reader, Record};
 use quorate_keyspace::{Caller, DATABASES, Reply, lookup};
 use quorate_redis::Store;
-use quorate_server::unix_ms;
+use quorate_server::{RedisOptions, unix_ms};
 use serde_json::json;
 
 use super::redis_instance::file_input;
@@ -117,7 +117,7 @@ impl Redis {
             Some(copy) => vec![copy.as_input(self.live.clone().unwrap_or_default())],
             None => self.from.iter().map(|path| file_input(path)).collect::<Result<_, _>>()?,
         };
-        let mut options = json!({});
+        let mut options = RedisOptions::default();
         self.size.apply(&mut options);
         let load = Load {
             name,

@@ -17,16 +17,18 @@ mod requests;
 mod size;
 
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::request::WithJson;
 use quorate_cli::terminal::bytes;
 use quorate_keyspace::Keyspace;
 use quorate_keyspace::rdb::{Record, Rewrite};
+use quorate_server::{RedisInstance, RedisOptions, redis_api};
 use serde_json::{Value, json};
 
-use crate::backup::{Cluster, RequestError};
+use crate::backup::{Cluster, explain};
 use crate::import::summary;
 use census::Census;
 use loader::Loader;
-pub(crate) use requests::{Listed, instance_name};
+pub(crate) use requests::instance_name;
 pub(crate) use size::Size;
 
 /// The name of the Redis that every cluster has.
@@ -51,7 +53,7 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Load<'a> {
     pub(crate) name: &'a str,
     /// The body of the request that creates it.
-    pub(crate) options: Value,
+    pub(crate) options: RedisOptions,
     /// Whether the operator has chosen the `maxmemory` in the options.
     pub(crate) is_memory_given: bool,
     pub(crate) inputs: Vec<Input<'a>>,
@@ -75,7 +77,7 @@ pub(crate) struct Loaded {
     name: String,
     census: Census,
     /// Its description by the admin port.
-    instance: Value,
+    instance: RedisInstance,
     /// Only a cluster without users has one.
     password: Option<String>,
     /// What the instance has refused apart from keys and libraries, each with the reason.
@@ -91,31 +93,31 @@ impl<'a> Input<'a> {
 impl Load<'_> {
     pub(crate) fn run(mut self, cluster: &Cluster) -> Result<Loaded, Failure> {
         let what = self.what();
-        cluster.check_name_is_free(self.name).map_err(|miss| miss.into_failure(&what))?;
+        let failed = |fault| explain(&what, fault);
+        cluster.check_name_is_free(self.name).map_err(failed)?;
         let mut loader = Loader::new(cluster, self.name)?;
         let census = Census::take(&self, cluster.time_ms().cast_signed())?;
         let needed = census.memory_needed(self.shards().unwrap_or(1));
         self.fit_memory(needed)?;
         self.fit_replicas(cluster);
         // Nothing may be evicted, so the policy comes last.
-        let policy = self.options["policy"].take();
-        self.options["loading"] = true.into();
-        let failed = |miss: RequestError| miss.into_failure(&what);
+        let policy = self.options.policy.take();
+        self.options.loading = Some(true);
         if let Some(unfinished) = cluster.delete_unfinished(self.name).map_err(failed)? {
-            loader.wait_until_deleted(unfinished.options["password"].as_str())?;
+            loader.wait_until_deleted(unfinished.options.password.as_deref())?;
         }
         let created = cluster.create_instance(self.name, &self.options).map_err(failed)?;
+        let change = |options| cluster.members.ask(redis_api::CHANGE.at(self.name).json(&options));
         let with_headroom = (needed + needed / 2).next_multiple_of(MIB);
-        if self.options["maxmemory"].is_null()
-            && created["instance"]["maxmemory"].as_u64() < Some(with_headroom)
-        {
-            let grown = cluster.change_instance(self.name, &json!({ "maxmemory": with_headroom }));
-            grown.map_err(|miss| loader.failure(Kind::Refused, failed(miss).cause()))?;
+        if self.options.maxmemory.is_none() && created.instance.maxmemory < with_headroom {
+            let grown =
+                change(RedisOptions { maxmemory: Some(with_headroom), ..Default::default() });
+            grown.map_err(failed).map_err(|it| loader.failure(it.kind(), it.cause()))?;
         }
-        let password = created["password"].as_str().map(str::to_owned);
+        let password = created.password;
         let left_out = self.fill(&mut loader, password.as_deref(), &census)?;
-        let opened = json!({ "loading": false, "policy": policy });
-        let instance = cluster.change_instance(self.name, &opened).map_err(failed)?;
+        let opened = RedisOptions { loading: Some(false), policy, ..Default::default() };
+        let instance = change(opened).map_err(failed)?.instance;
         Ok(Loaded { name: self.name.into(), census, instance, password, left_out })
     }
 
@@ -124,7 +126,7 @@ impl Load<'_> {
     }
 
     fn shards(&self) -> Option<u64> {
-        self.options["shards"].as_u64()
+        self.options.shards.map(|count| count as u64)
     }
 
     fn encoding_settings(&self) -> impl Iterator<Item = &(&'static str, String)> {
@@ -134,7 +136,7 @@ impl Load<'_> {
 
     /// Raises a saved `maxmemory` that does not hold the data, and refuses a given one.
     fn fit_memory(&mut self, needed: u64) -> Result<(), Failure> {
-        let Some(limit) = self.options["maxmemory"].as_u64().filter(|it| *it < needed) else {
+        let Some(limit) = self.options.maxmemory.filter(|it| *it < needed) else {
             return Ok(());
         };
         let raised = needed.next_multiple_of(MIB);
@@ -149,19 +151,19 @@ impl Load<'_> {
             self.name,
             raised / MIB
         ));
-        self.options["maxmemory"] = raised.into();
+        self.options.maxmemory = Some(raised);
         Ok(())
     }
 
     /// A backup can be restored into a smaller cluster.
     fn fit_replicas(&mut self, cluster: &Cluster) {
         let nodes = cluster.survey.cluster.members.len() + cluster.survey.cluster.workers.len();
-        if self.options["replicas"].as_u64() > Some(nodes as u64) {
+        if self.options.replicas > Some(nodes as u32) {
             print_message(&format!(
                 "{}: the replicas are lowered to {nodes}, the number of nodes",
                 self.name
             ));
-            self.options["replicas"] = nodes.into();
+            self.options.replicas = Some(nodes as u32);
         }
     }
 
@@ -237,7 +239,7 @@ impl Loaded {
             Some(password) => format!("log in as {name}, with the password {password}"),
             None => format!("users need the grant redis@{name}"),
         };
-        let memory = bytes(self.instance["maxmemory"].as_u64().unwrap_or_default());
+        let memory = bytes(self.instance.maxmemory);
         format!("{summary}\nloaded    instance {name}, with a maxmemory of {memory}; {login}")
     }
 }

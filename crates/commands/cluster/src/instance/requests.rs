@@ -1,40 +1,12 @@
-//! Lists, creates and changes Redis instances through the admin port.
+//! Lists, creates and deletes Redis instances through the admin port.
 
-use std::io;
-
-use serde_json::Value;
+use quorate_backup::Fault;
+use quorate_cli::request::WithJson;
+use quorate_server::RedisOptions;
+use quorate_server::redis_api::{self as api, InstanceReply, Listed};
 
 use super::DEFAULT;
-use crate::backup::{Cluster, RequestError};
-
-/// An instance as a backup sees it.
-#[derive(PartialEq)]
-pub(crate) struct Listed {
-    pub(crate) name: String,
-    /// The body of the request that creates it again.
-    pub(crate) options: Value,
-    /// The number of its snapshots.
-    pub(crate) shards: u64,
-}
-
-impl Listed {
-    pub(crate) fn parse(json: &Value) -> io::Result<Self> {
-        match (json["name"].as_str(), &json["options"], json["shards"].as_u64()) {
-            (Some(name), options @ Value::Object(_), Some(shards @ 1..)) => {
-                Ok(Self { name: name.into(), options: options.clone(), shards })
-            }
-            _ => Err(io::Error::other("the description of a Redis instance is incomplete")),
-        }
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        serde_json::json!({ "name": self.name, "options": self.options, "shards": self.shards })
-    }
-
-    pub(crate) fn is_loading(&self) -> bool {
-        self.options["loading"] == true
-    }
-}
+use crate::backup::Cluster;
 
 /// Parses the value of `--instance`, which becomes a part of URLs.
 pub(crate) fn instance_name(text: &str) -> Result<String, &'static str> {
@@ -45,58 +17,46 @@ pub(crate) fn instance_name(text: &str) -> Result<String, &'static str> {
 
 impl Cluster {
     /// The named instances. A cluster of an older build has none.
-    pub(crate) fn instances(&self) -> Result<Vec<Listed>, RequestError> {
-        let list = match self.json("GET /backup/redis", None) {
-            Err(RequestError::Refused(404, _)) => return Ok(Vec::new()),
-            list => list?,
-        };
-        let all =
-            list.as_array().ok_or_else(|| io::Error::other("the instances are not a list"))?;
-        Ok(all.iter().map(Listed::parse).collect::<Result<_, _>>()?)
+    pub(crate) fn instances(&self) -> Result<Vec<Listed>, Fault> {
+        match self.members.ask(api::BACKUP_LIST) {
+            Err(Fault::Refused(404, _)) => Ok(Vec::new()),
+            list => list,
+        }
     }
 
     /// Fails with status 409 if the name belongs to anything but an unfinished load.
-    pub(crate) fn check_name_is_free(&self, name: &str) -> Result<(), RequestError> {
+    pub(crate) fn check_name_is_free(&self, name: &str) -> Result<(), Fault> {
         let is_taken = |it: &Listed| it.name == name && !it.is_loading();
         if name == DEFAULT || self.instances()?.iter().any(is_taken) {
-            return Err(RequestError::Refused(409, "an instance with this name exists".into()));
+            return Err(Fault::Refused(409, "an instance with this name exists".into()));
         }
         Ok(())
     }
 
     /// Deletes what an unfinished load has left under this name, and returns it.
-    pub(super) fn delete_unfinished(&self, name: &str) -> Result<Option<Listed>, RequestError> {
+    pub(super) fn delete_unfinished(&self, name: &str) -> Result<Option<Listed>, Fault> {
         let found = self.instances()?.into_iter().find(|it| it.name == name && it.is_loading());
         let Some(instance) = found else { return Ok(None) };
-        match self.json(&format!("DELETE /redis/instances/{name}"), None) {
-            Ok(_) | Err(RequestError::Refused(404, _)) => Ok(Some(instance)),
-            Err(miss) => Err(miss),
+        let is_gone = || self.instances().is_ok_and(|all| all.iter().all(|it| it.name != name));
+        match self.members.ask(api::DELETE.at(name)) {
+            Ok(_) | Err(Fault::Refused(404, _)) => Ok(Some(instance)),
+            Err(Fault::Unknown(_)) if is_gone() => Ok(Some(instance)),
+            Err(fault) => Err(fault),
         }
     }
 
-    /// Returns the fields `instance` and `password`.
+    /// Creates an instance that is marked as loading. If the reply is lost, it looks for that.
     pub(super) fn create_instance(
         &self,
         name: &str,
-        options: &Value,
-    ) -> Result<Value, RequestError> {
-        self.json(&format!("POST /redis/instances/{name}"), Some(options))
-    }
-
-    /// Returns the instance's description.
-    pub(super) fn change_instance(
-        &self,
-        name: &str,
-        options: &Value,
-    ) -> Result<Value, RequestError> {
-        Ok(self.json(&format!("PATCH /redis/instances/{name}"), Some(options))?["instance"].take())
-    }
-
-    fn json(&self, request: &str, body: Option<&Value>) -> Result<Value, RequestError> {
-        let body = body.map(Value::to_string).unwrap_or_default();
-        let Some(reply) = self.members.call(request, body.as_bytes())? else {
-            return Ok(Value::Null);
-        };
-        Ok(serde_json::from_slice(&reply).map_err(io::Error::from)?)
+        options: &RedisOptions,
+    ) -> Result<InstanceReply, Fault> {
+        match self.members.ask(api::CREATE.at(name).json(options)) {
+            Err(unknown @ Fault::Unknown(_)) => {
+                let found = self.members.ask(api::PASSWORD.at(name)).ok();
+                found.filter(|it| it.instance.loading).ok_or(unknown)
+            }
+            created => created,
+        }
     }
 }

@@ -3,7 +3,7 @@
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::units::parse_size;
-use serde_json::Value;
+use quorate_server::RedisOptions;
 
 #[derive(Args, Default)]
 pub(crate) struct Size {
@@ -37,9 +37,8 @@ impl Size {
     }
 
     /// Overrides the options of the request that creates the instance.
-    pub(crate) fn apply(&self, options: &mut Value) {
-        for (field, value) in [("shards", self.shards), ("maxmemory", self.maxmemory)] {
-            value.inspect(|value| options[field] = (*value).into());
-        }
+    pub(crate) fn apply(&self, options: &mut RedisOptions) {
+        options.shards = self.shards.map(|count| count as usize).or(options.shards);
+        options.maxmemory = self.maxmemory.or(options.maxmemory);
     }
 }

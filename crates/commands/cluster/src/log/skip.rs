@@ -11,6 +11,7 @@ use quorate_cli::nodes::{Nodes, Row};
 use quorate_cli::operate::{Services, send_to_cluster};
 use quorate_cli::units;
 use quorate_contracts::{EntryId, LogIndex};
+use quorate_management::api;
 use quorate_management::offline::{SkipError, skip_system_entry};
 use quorate_management::roles::Skipped;
 use quorate_server::{DataDir, GroupStatus};
@@ -118,20 +119,18 @@ impl Skip {
     }
 
     fn online(&self, group: &str, index: u64, what: &str) -> Result<Done, Failure> {
-        let mut request = format!("POST /skip/{group}/{index}");
+        let mut call = api::SKIP.at(group).at(index);
         if !self.lose_writes_of.is_empty() {
             let ids = Vec::from_iter(self.lose_writes_of.iter().map(u64::to_string));
-            request += &format!("?lose_writes_of={}", ids.join(","));
+            call = call.query(&format!("lose_writes_of={}", ids.join(",")));
         }
         let help = "`quorate status` shows the state of each replica";
-        let body = send_to_cluster(&self.nodes, &request, what, help)?;
-        let skipped: Skipped = serde_json::from_str(&body)
-            .map_err(|error| Failure::new(Kind::Unknown, what, error, help))?;
+        let skipped = send_to_cluster(&self.nodes, call, what, help)?;
         let obstacle = self.wait(&skipped)?;
         let Skipped { group, term, .. } = &skipped;
         let state = obstacle.clone().unwrap_or_else(|| format!("{group} serves again"));
-        let mut object = json!(skipped);
-        object["serving"] = obstacle.is_none().into();
+        let object =
+            json!({ "group": group, "index": index, "term": term, "serving": obstacle.is_none() });
         let text = format!("skipped entry {index}@{term} of {group}: {LOSS}\n{state}");
         print(self.json, &object, &text);
         Ok(if obstacle.is_none() { Done::Yes } else { Done::No })

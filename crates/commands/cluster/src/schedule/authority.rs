@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::request;
+use quorate_cli::request::{self, WithJson};
+use quorate_management::api::{self, KeepRequest, KeptAuthority};
 use quorate_management::authority::RecoveryKey;
 use quorate_runtime::disk::write_privately;
 use quorate_server::absolute;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Voter;
 
@@ -71,38 +72,31 @@ fn create_secret(path: &Path) -> io::Result<()> {
 impl Authority {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
         let via = self.voter.address()?;
-        let answer: Value = match &self.action {
+        let answer = match &self.action {
             Action::Keep { recovery_secret_file, replace } => {
                 keep(via, recovery_secret_file, *replace)?
             }
-            Action::Omit => request::change(
-                via,
-                "omit the authority",
-                "DELETE /backup/authority",
-                &json!({}),
-                CHECK,
-            )?,
-            Action::Show => request::read(via, "read the setting", "GET /backup/authority")?,
+            Action::Omit => request::ask(&via, "omit the authority", api::OMIT_AUTHORITY, CHECK)?,
+            Action::Show => request::ask(&via, "read the setting", api::KEPT_AUTHORITY, CHECK)?,
         };
-        let text = match answer["secret_id"].as_str() {
+        let text = match &answer.secret_id {
             Some(id) => format!("Backups keep the authority, sealed to the recovery secret {id}."),
             None => "Backups leave the authority out.".into(),
         };
-        print(self.voter.json, &answer, &text);
+        print(self.voter.json, &json!(answer), &text);
         Ok(Done::Yes)
     }
 }
 
-fn keep(via: Address, path: &Path, may_replace: bool) -> Result<Value, Failure> {
+fn keep(via: Address, path: &Path, may_replace: bool) -> Result<KeptAuthority, Failure> {
     let what = "keep the authority";
-    let setting = match request::read::<Value>(via.clone(), what, "GET /backup/authority") {
+    let in_use = match request::ask(&via, what, api::KEPT_AUTHORITY, CHECK) {
         // The change is refused too, and its refusal names the right grant.
-        Err(failure) if failure.is_failed_login() => Value::Null,
-        setting => setting?,
+        Err(failure) if failure.is_failed_login() => None,
+        setting => setting?.secret_id,
     };
     let given = path.exists().then(|| read_recovery_secret(path)).transpose()?;
-    let replaced = setting["secret_id"].as_str();
-    let replaced = replaced.filter(|id| given.as_ref().is_none_or(|key| key.id() != *id));
+    let replaced = in_use.as_deref().filter(|id| given.as_ref().is_none_or(|key| key.id() != *id));
     // The node checks this too, but by then a useless secret would be in the file.
     if let Some(id) = replaced.filter(|_| !may_replace) {
         let cause = format!(
@@ -113,8 +107,8 @@ fn keep(via: Address, path: &Path, may_replace: bool) -> Result<Value, Failure> 
         return Err(Failure::new(Kind::Refused, what, cause, help));
     }
     let key = given.map_or_else(|| secret_in(path), Ok)?;
-    let route = format!("PUT /backup/authority{}", if may_replace { "?replace=true" } else { "" });
-    let answer = request::change(via, what, &route, &json!({ "key": key }), CHECK)?;
+    let call = api::KEEP_AUTHORITY.query(if may_replace { "replace=true" } else { "" });
+    let answer = request::ask(&via, what, call.json(&KeepRequest { key }), CHECK)?;
     if let Some(id) = replaced {
         print_message(&format!(
             "note: the recovery secret {id} is replaced. Earlier backups still need it"

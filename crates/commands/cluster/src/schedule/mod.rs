@@ -18,13 +18,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::request;
+use quorate_cli::request::{self, WithJson};
 use quorate_cli::target::one_admin;
-use serde_json::{Value, json};
+use quorate_contracts::admin::Call;
+use quorate_management::api::{self, Scheduled};
+use serde_json::json;
 
 pub(crate) use authority::Authority;
 pub use authority::read_recovery_secret;
-use show::Described;
 
 const CHECK: &str = "quorate backup schedule show";
 const POLL: Duration = Duration::from_millis(500);
@@ -101,23 +102,18 @@ impl Schedule {
                 if let Some(s3) = &schedule_request.s3 {
                     set::refuse_own_s3(&s3.endpoint, self.voter.address()?)?;
                 }
-                let schedule_request = json!(schedule_request);
-                self.begin(
-                    self.change("schedule backups", "PUT /backup/schedule", &schedule_request)?,
-                    *wait,
-                )
+                let call = api::SET_SCHEDULE.json(&schedule_request);
+                self.begin(self.ask("schedule backups", call)?, *wait)
             }
             Action::Show => self.print(&self.read()?),
             Action::Run { wait } => {
-                let request = "POST /backup/schedule/run";
-                self.begin(self.change("ask for a backup", request, &json!({}))?, *wait)
+                self.begin(self.ask("ask for a backup", api::RUN_SCHEDULE)?, *wait)
             }
             Action::Remove => {
-                let none =
-                    self.change("remove the schedule", "DELETE /backup/schedule", &json!({}))?;
+                let none = self.ask("remove the schedule", api::REMOVE_SCHEDULE)?;
                 print(
                     self.voter.json,
-                    &none,
+                    &json!(none),
                     "The schedule is removed. The repository keeps its backups.",
                 );
                 Ok(Done::Yes)
@@ -126,24 +122,24 @@ impl Schedule {
         }
     }
 
-    fn read(&self) -> Result<Value, Failure> {
-        request::read(self.voter.address()?, "read the schedule", "GET /backup/schedule")
+    fn read(&self) -> Result<Option<Scheduled>, Failure> {
+        self.ask("read the schedule", api::SCHEDULE)
     }
 
-    fn change(&self, what: &str, request: &str, body: &Value) -> Result<Value, Failure> {
-        request::change(self.voter.address()?, what, request, body, CHECK)
+    fn ask(&self, what: &str, call: Call<Option<Scheduled>>) -> Result<Option<Scheduled>, Failure> {
+        request::ask(&self.voter.address()?, what, call, CHECK)
     }
 
-    fn print(&self, schedule: &Value) -> Result<Done, Failure> {
+    fn print(&self, schedule: &Option<Scheduled>) -> Result<Done, Failure> {
         let none = "No backups are scheduled; `quorate backup schedule set` changes that.";
-        let text = Described::of(schedule).map_or(none.into(), |it| it.text());
-        print(self.voter.json, schedule, &text);
+        let text = schedule.as_ref().map_or(none.into(), show::text);
+        print(self.voter.json, &json!(schedule), &text);
         Ok(Done::Yes)
     }
 
     /// Prints a schedule whose next run has been asked for, or waits for that run.
-    fn begin(&self, schedule: Value, wait: bool) -> Result<Done, Failure> {
-        let Some(asked) = Described::of(&schedule).filter(|_| wait) else {
+    fn begin(&self, schedule: Option<Scheduled>, wait: bool) -> Result<Done, Failure> {
+        let Some(asked) = schedule.as_ref().filter(|_| wait) else {
             return self.print(&schedule);
         };
         print_message("waiting for the run; it goes on if you interrupt this command");
@@ -158,7 +154,7 @@ impl Schedule {
                 read => read?,
             };
             misses = 0;
-            let Some(now) = Described::of(&schedule) else {
+            let Some(now) = schedule.as_ref() else {
                 let cause = "the schedule has been removed";
                 return Err(Failure::new(Kind::Refused, "wait for the run", cause, "set it again"));
             };

@@ -8,10 +8,11 @@ mod workers;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_cli::cluster::ask_admin;
 use quorate_cli::failure::{Done, Failure};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::request;
 use quorate_cli::terminal::{Pace, View as _, watch};
+use quorate_management::api;
 use quorate_server::ServicesStatus;
 
 use crate::Row;
@@ -70,9 +71,7 @@ fn look(nodes: &Nodes) -> Result<Vec<Sample>, Failure> {
 
 fn with_clients(row: Row) -> Sample {
     let asked = row.admin.clone().filter(|_| row.status.is_some() && !row.is_worker);
-    let answer = asked.and_then(|at| ask_admin(at, "GET /dashboard/clients", TIMEOUT).ok());
-    let clients: Option<Clients> =
-        answer.filter(|(good, _)| *good).and_then(|(_, body)| serde_json::from_str(&body).ok());
+    let clients = asked.and_then(|at| request::send(&at, &api::CLIENTS.read_as(), TIMEOUT).ok());
     let Clients { clients, clients_total } = clients.unwrap_or_default();
     let clients = clients.into_iter().map(|client| (client.address(), client)).collect();
     let node = row.name();

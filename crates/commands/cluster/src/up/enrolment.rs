@@ -98,12 +98,15 @@ impl<'a> Enrolment<'a> {
         };
         let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
         let old: Value = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
-        if old["node"] != node.id.0 {
-            return Err(invalid(format!("it is that of node {}, not {}", old["node"], node.id.0)));
+        let config = crate::serve::read_config(&path)?;
+        if config.node != node.id {
+            return Err(invalid(format!(
+                "it is that of node {}, not {}",
+                config.node.0, node.id.0
+            )));
         }
-        crate::serve::read_config(&path)?;
         let mut new = old.clone();
-        if old["budget"]["nodes_per_host"] != self.nodes {
+        if config.budget.nodes_per_host != Some(self.nodes as u64) {
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
             new["budget"]["nodes_per_host"] = json!(self.nodes);
             if let Some(jobs) = new.get_mut("jobs") {

@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_cli::cluster::{ClusterFile, ask_admin, node_data};
+use quorate_cli::cluster::{ClusterFile, node_data};
 use quorate_cli::failure::print_message;
-use quorate_cli::operate::RoleList;
+use quorate_cli::request;
+use quorate_management::api;
 use quorate_server::DataDir;
 
 const EVERY: Duration = Duration::from_millis(500);
@@ -30,8 +31,8 @@ impl RoleWatch {
             .members()
             .filter(|node| stored(node.id).is_some_and(|it| it.version.0 > self.version));
         let lists = informed.filter_map(|node| {
-            let (_, body) = ask_admin(node.admin, "GET /roles", EVERY).ok()?;
-            serde_json::from_str::<RoleList>(&body).ok().filter(|list| list.table_version > 0)
+            let list = request::send(&node.admin.into(), &api::ROLES, EVERY);
+            list.ok().filter(|list| list.table_version > 0)
         });
         let list = lists.max_by_key(|list| list.roster_version)?;
         let update = |cluster: &mut ClusterFile| {

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::admin::{Address, silent_last};
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::request::WithJson;
 use quorate_cli::waiting::LoginWatch;
 use quorate_contracts::NodeId;
+use quorate_management::api;
 use quorate_management::roles::{End, RestartProgress, RestartRequest};
-use serde_json::{Value, json};
 
 use super::by_hand::{check_downtime, order};
 use super::{POLL, STOPPED, Survey, Upgrade, print_return, request, run_command};
@@ -34,9 +35,7 @@ impl Upgrade {
             allow_downtime: self.allow_downtime,
             by_command: self.run.is_some(),
         };
-        let begun: Value =
-            request(&first.via, "POST /restarts", &json!(restart_request).to_string(), WHAT)?;
-        let id = begun["id"].as_u64().unwrap_or_default();
+        let id = request(&first.via, api::BEGIN_RESTARTS.json(&restart_request), WHAT)?.id;
         let admins = first.admins();
         let mut shown = Shown::default();
         let mut changed_at = Instant::now();
@@ -94,9 +93,7 @@ impl Upgrade {
     ) -> Result<(), Failure> {
         let Some(command) = &self.run else { return Ok(()) };
         run_command(command, survey, node, &format!("restart {node}")).inspect_err(|_| {
-            admins
-                .iter()
-                .find(|admin| request::<Value>(admin, "DELETE /restarts", "", WHAT).is_ok());
+            admins.iter().find(|admin| request(admin, api::CANCEL_RESTARTS, WHAT).is_ok());
         })
     }
 }
@@ -121,7 +118,7 @@ impl Shown {
 fn progress_of(admins: &[Address], id: u64) -> Result<RestartProgress, Failure> {
     let mut worst = Failure::new(Kind::Unknown, WHAT, "no node knows the restart yet", "wait");
     for admin in &silent_last(admins) {
-        match request::<RestartProgress>(admin, "GET /restarts", "", WHAT) {
+        match request(admin, api::RESTART_PROGRESS, WHAT) {
             Ok(progress) if progress.restart.as_ref().is_some_and(|it| it.id >= id) => {
                 return Ok(progress);
             }

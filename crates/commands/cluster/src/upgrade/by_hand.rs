@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind, print_message};
-use quorate_cli::request::{self, RequestError};
+use quorate_cli::request;
 use quorate_cli::waiting::LoginWatch;
 use quorate_contracts::NodeId;
+use quorate_management::api;
 use quorate_management::roles::Restarter;
 use quorate_server::NodeStatus;
 use quorate_server::health::assess_gathered;
-use serde_json::Value;
 
 use super::{POLL, STOPPED, Survey, Upgrade, hold, print_return, run_command};
 
@@ -111,13 +111,14 @@ fn ask_to_restart(survey: &Survey, id: NodeId, what: &str) -> Result<(), Failure
     let failed = |kind, cause: String| Failure::new(kind, what, cause, USE_RUN);
     let admin = survey.admin_of(id);
     let admin = admin.ok_or_else(|| failed(Kind::Unreachable, "it has no admin port".into()))?;
-    match request::send::<Value>(&admin, &format!("POST /restart/{}", id.0), "", Restarter::TIMEOUT)
-    {
+    match request::send(&admin, &api::RESTART.at(id.0), Restarter::TIMEOUT) {
         Ok(_) => Ok(()),
-        Err(RequestError::Refused(404, _)) => {
+        Err(error) if error.status == Some(404) => {
             Err(failed(Kind::Refused, "its build cannot restart itself".into()))
         }
-        Err(RequestError::Unavailable(cause)) => Err(failed(Kind::Unreachable, cause)),
+        Err(error) if !error.is_sent && !error.is_failed_login => {
+            Err(failed(error.kind, error.to_string()))
+        }
         Err(error) => Err(error.explain(what, STOPPED, "quorate status")),
     }
 }

@@ -8,6 +8,7 @@ use quorate_cli::data_dir::{as_owner_of, unwritable};
 use quorate_cli::failure::{Failure, Kind, print_result};
 use quorate_cli::target::Target;
 use quorate_contracts::{Feature, NodeId};
+use quorate_management::api;
 use quorate_management::level::HOLD_FILE;
 use quorate_management::roles::Level;
 use quorate_runtime::disk::write_atomically;
@@ -27,7 +28,7 @@ fn controller(survey: &Survey) -> Option<Address> {
 /// Holds the level. Returns false if no member can do that yet.
 pub(super) fn set(survey: &Survey) -> Result<bool, Failure> {
     let Some(admin) = controller(survey) else { return Ok(false) };
-    let Level { level, .. } = request(&admin, "POST /level/hold", "", WHAT)?;
+    let Level { level, .. } = request(&admin, api::HOLD_LEVEL, WHAT)?;
     print_result(&format!("level {level} is held until `quorate upgrade --finish`"));
     Ok(true)
 }
@@ -68,7 +69,7 @@ pub(super) fn unsupported() -> Failure {
 
 pub(super) fn finish(survey: &Survey) -> Result<(), Failure> {
     let admin = controller(survey).unwrap_or_else(|| survey.via.clone());
-    let Level { level, .. } = request(&admin, "POST /level/finish", "", "finish the upgrade")?;
+    let Level { level, .. } = request(&admin, api::FINISH_UPGRADE, "finish the upgrade")?;
     print_result(&format!("the upgrade is finished, and the cluster has level {level}"));
     Ok(())
 }

@@ -20,11 +20,12 @@ use quorate_cli::nodes::Nodes;
 use quorate_cli::request::{UNCHANGED, send};
 use quorate_cli::target;
 use quorate_cli::units;
+use quorate_contracts::admin::Call;
 use quorate_contracts::{Feature, NodeId};
+use quorate_management::api;
 use quorate_management::roles::Operation;
 use quorate_server::{ServicesStatus, host_of};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 type Survey = target::Survey<ServicesStatus>;
 
@@ -84,9 +85,7 @@ impl Upgrade {
             return hold::finish(&survey).map(|()| Done::Yes);
         }
         if self.cancel {
-            let answer: Value =
-                request(&survey.via, "DELETE /restarts", "", "cancel the restarts")?;
-            print_result(answer["done"].as_str().unwrap_or_default());
+            print_result(&request(&survey.via, api::CANCEL_RESTARTS, "cancel the restarts")?.done);
             return Ok(Done::Yes);
         }
         let is_held = self.hold && hold::set(&survey)?;
@@ -104,13 +103,8 @@ impl Upgrade {
 }
 
 /// Sends a request for the controller. `what` names it in an error message.
-fn request<T: DeserializeOwned>(
-    to: &Address,
-    request: &str,
-    body: &str,
-    what: &str,
-) -> Result<T, Failure> {
-    send(to, request, body, Operation::TIMEOUT + POLL * 4)
+fn request<T: DeserializeOwned>(to: &Address, call: Call<T>, what: &str) -> Result<T, Failure> {
+    send(to, &call, Operation::TIMEOUT + POLL * 4)
         .map_err(|error| error.explain_new_route(what, UNCHANGED, "quorate status"))
 }
 

@@ -9,8 +9,8 @@ use quorate_cli::request;
 use quorate_cli::target::{Survey, Target};
 use quorate_cli::user_folder::Ports;
 use quorate_contracts::Feature;
+use quorate_contracts::admin::Call;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,10 +54,9 @@ impl Connection {
     pub(super) fn send<T: DeserializeOwned>(
         &self,
         what: &str,
-        request: &str,
-        body: &Value,
+        call: Call<T>,
     ) -> Result<T, Failure> {
-        request::send(&self.via, request, &body.to_string(), TIMEOUT)
+        request::send(&self.via, &call, TIMEOUT)
             .map_err(|error| error.explain(what, "see `quorate user --help`", "quorate user list"))
     }
 }

@@ -1,7 +1,7 @@
 //! `quorate user key`: further access keys of a user, so that each application can have its own.
 
 use clap::Subcommand;
-use serde::{Deserialize, Serialize};
+use quorate_management::api::users::{self as api, AddedKey};
 use serde_json::json;
 
 use super::connection::Connection;
@@ -34,20 +34,13 @@ fn id(text: &str) -> Result<String, &'static str> {
     is_id.then(|| text.into()).ok_or("an id has only letters and digits")
 }
 
-#[derive(Serialize, Deserialize)]
-struct Added {
-    access_key: String,
-    secret_key: String,
-}
-
 impl Verb {
     pub(super) fn run(&self, cluster: &Connection) -> Output {
         match self {
             Self::Add { name } => {
                 let what = format!("add an access key for {name}");
-                let key: Added =
-                    cluster.send(&what, &format!("POST /users/{name}/keys"), &json!({}))?;
-                let Added { access_key, secret_key } = &key;
+                let key = cluster.send(&what, api::ADD_KEY.at(name))?;
+                let AddedKey { access_key, secret_key } = &key;
                 let text = format!(
                     "export AWS_ACCESS_KEY_ID={access_key}\nexport AWS_SECRET_ACCESS_KEY={secret_key}"
                 );
@@ -55,7 +48,7 @@ impl Verb {
             }
             Self::Remove { name, id } => {
                 let what = format!("remove the access key {id}");
-                change(cluster, &what, &format!("DELETE /users/{name}/keys/{id}"), json!({}))?;
+                change(cluster, &what, api::REMOVE_KEY.at(name).at(id))?;
                 Ok((json!({ "removed": id }), format!("removed the access key {id} of {name}")))
             }
         }

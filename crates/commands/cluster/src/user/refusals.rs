@@ -2,24 +2,16 @@
 
 use quorate_cli::failure::print_message;
 use quorate_cli::terminal::{Table, colours, left, printable, right, second};
-use quorate_contracts::NodeId;
+use quorate_management::api::users::REFUSALS;
 use quorate_runtime::cluster::users::Refusal;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Output;
 use super::connection::Connection;
 
-#[derive(Serialize, Deserialize)]
-struct Listed {
-    /// The newest first.
-    refusals: Vec<Refusal>,
-    unanswered: Vec<NodeId>,
-}
-
 pub(super) fn show(cluster: &Connection, name: &str) -> Output {
     let what = format!("list the refusals of {name}");
-    let listed: Listed = cluster.send(&what, &format!("GET /users/{name}/refusals"), &json!({}))?;
+    let listed = cluster.send(&what, REFUSALS.at(name))?;
     for node in &listed.unanswered {
         print_message(&format!(
             "warning: the refusals of {node} are missing: it is down, or has an older build"

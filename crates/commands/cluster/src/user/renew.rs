@@ -3,21 +3,14 @@
 use std::path::Path;
 
 use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::request::WithJson;
 use quorate_cli::user_folder::UserFolder;
-use quorate_runtime::cluster::records::Issued;
+use quorate_management::api::users::{self as api, Renewed, UserRequest};
 use quorate_runtime::cluster::users::digest;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::connection::Connection;
 use super::{Issue, Output, change};
-
-#[derive(Deserialize)]
-struct Renewed {
-    /// The credential that the certificate belongs to.
-    id: String,
-    issued: Issued,
-}
 
 impl Issue {
     /// The cluster counts on the new certificate only once it is on disk. Until then it goes on
@@ -32,15 +25,15 @@ impl Issue {
             );
             Failure::new(Kind::Usage, &what, format!("{}: {error}", path.display()), help)
         })?;
-        let body = json!({ "days": days, "token_sha256": digest(token.as_bytes()) });
-        let Renewed { id, issued } =
-            cluster.send(&what, &format!("POST /users/{name}/renew"), &body)?;
+        let token_sha256 = digest(token.as_bytes());
+        let body = UserRequest { days: Some(*days), token_sha256, ..Default::default() };
+        let Renewed { id, issued } = cluster.send(&what, api::RENEW.at(name).json(&body))?;
         folder.renew(&issued, &cluster.ports).map_err(|error| {
             let what = format!("write {}", path.display());
             Failure::new(Kind::Data, what, error, "the token stays valid; run the command again")
         })?;
-        let body = json!({ "id": id, "certificate_sha256": issued.fingerprint });
-        let user = change(cluster, &what, &format!("POST /users/{name}/renewed"), body)?.user;
+        let body = UserRequest { id, certificate_sha256: issued.fingerprint, ..Default::default() };
+        let user = change(cluster, &what, api::RENEWED.at(name).json(&body))?.user;
         let text = format!(
             "The folder {} has a new certificate of {name} for {days} days, and the current CAs and addresses.\n\
              The token and the S3 keys are unchanged. Let clients load the certificate before the previous one expires.",

@@ -4,26 +4,20 @@
 use std::path::Path;
 
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::request::WithJson;
 use quorate_cli::user_folder::UserFolder;
+use quorate_management::api::users::{self as api, UserRequest};
 use quorate_runtime::cluster::users::digest;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::connection::Connection;
 use super::{Described, Issue, Output, change};
 
 /// The digest of the token in a user's folder, which shows that this credential has reached a disk.
-/// Older builds are not told, since some refuse the field.
-pub(super) fn held_token(cluster: &Connection, path: &Path, name: &str) -> Option<String> {
-    let (_, token) = UserFolder::open(path, name).ok()?;
-    cluster.confirms_rotations.then(|| digest(token.as_bytes()))
-}
-
-/// Adds a [`held_token`] to a request's body.
-pub(super) fn with_token(mut body: Value, held: Option<&str>) -> Value {
-    if let Some(held) = held {
-        body["token_sha256"] = held.into();
-    }
-    body
+/// It is empty without a folder, and for older builds, since some refuse the field.
+pub(super) fn held_token(cluster: &Connection, path: &Path, name: &str) -> String {
+    let folder = UserFolder::open(path, name).ok().filter(|_| cluster.confirms_rotations);
+    folder.map(|(_, token)| digest(token.as_bytes())).unwrap_or_default()
 }
 
 /// Says that the credential `id` is on disk. If no answer comes, the old and the new one both work,
@@ -32,13 +26,13 @@ pub(super) fn confirm(
     cluster: &Connection,
     name: &str,
     id: &str,
-    held: Option<&str>,
+    held: String,
 ) -> Result<Option<Described>, Failure> {
     let what = format!("confirm the new credentials of {name}");
-    let request = format!("POST /users/{name}/rotated");
-    let attempt = || change(cluster, &what, &request, with_token(json!({ "id": id }), held));
+    let body = UserRequest { id: id.into(), token_sha256: held, ..Default::default() };
+    let attempt = || change(cluster, &what, api::ROTATED.at(name).json(&body));
     match attempt().or_else(|_| attempt()) {
-        Ok(changed) => Ok(changed.user),
+        Ok(changed) => Ok(Some(changed.user)),
         Err(failure) if failure.kind() == Kind::Refused => Err(failure),
         Err(failure) => {
             print_message(&format!(
@@ -53,7 +47,7 @@ pub(super) fn confirm(
 
 /// Ends all credentials but the one that has just been written.
 pub(super) fn end_others(cluster: &Connection, name: &str, id: &str) -> Result<Described, Failure> {
-    keep(cluster, name, json!({ "id": id })).map_err(|failure| {
+    keep(cluster, name, UserRequest { id: id.into(), ..Default::default() }).map_err(|failure| {
         if failure.kind() == Kind::Refused {
             return failure;
         }
@@ -66,9 +60,8 @@ fn ending(name: &str) -> String {
     format!("end the old credentials of {name}")
 }
 
-fn keep(cluster: &Connection, name: &str, body: Value) -> Result<Described, Failure> {
-    let changed = change(cluster, &ending(name), &format!("POST /users/{name}/keep"), body)?;
-    Ok(changed.user.unwrap_or_default())
+fn keep(cluster: &Connection, name: &str, body: UserRequest) -> Result<Described, Failure> {
+    Ok(change(cluster, &ending(name), api::KEEP.at(name).json(&body))?.user)
 }
 
 impl Issue {
@@ -77,7 +70,7 @@ impl Issue {
         let name = &self.name;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));
         let held = held_token(cluster, path, name);
-        let user = keep(cluster, name, with_token(json!({}), held.as_deref()))?;
+        let user = keep(cluster, name, UserRequest { token_sha256: held, ..Default::default() })?;
         Ok((json!(user), format!("only the newest credentials of {name} are valid")))
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_client::through;
 use quorate_http1::{Connection, Head, connect};
+use quorate_management::api::HEALTH;
 use quorate_runtime::disk::DataDir;
 use serde::Deserialize;
 
@@ -124,7 +125,7 @@ fn explain_unusable(config: &Path) -> Option<Failure> {
 fn answers_plainly(admin: SocketAddr) -> bool {
     let ask = || {
         let stream = through(None, "", connect(admin, PROBE_TIMEOUT, PROBE_TIMEOUT)?)?;
-        Connection::new(stream)?.exchange(Head::new("GET /health", admin), &[])
+        Connection::new(stream)?.exchange(Head::new(HEALTH.request.line(), admin), &[])
     };
     ask().is_ok()
 }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_management::api;
 use quorate_management::calls::ClusterStatus;
 use quorate_runtime::config::address::host_of;
 use quorate_runtime::status::{ClientPort, NodeStatus};
@@ -14,7 +15,7 @@ use super::{Target, learn_voters};
 use crate::admin::{self, Address};
 use crate::failure::{Failure, Kind};
 use crate::operate::Services;
-use crate::request::{self, RequestError};
+use crate::request;
 use crate::servers::Endpoints;
 
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -69,7 +70,7 @@ impl<S: Default + DeserializeOwned> Survey<S> {
         let mut causes = Vec::new();
         let mut cut_off: Option<Self> = None;
         for via in admin::silent_last(admins) {
-            let error = match request::send(&via, "GET /cluster", "", TIMEOUT) {
+            let error = match request::send(&via, &api::CLUSTER.read_as(), TIMEOUT) {
                 Ok(cluster) => {
                     let survey = Self { via, cluster };
                     // The usual ports of this machine may belong to several clusters.
@@ -85,21 +86,17 @@ impl<S: Default + DeserializeOwned> Survey<S> {
                 }
                 Err(error) => error,
             };
-            let cause = match &error {
-                RequestError::Refused(status, _) if !matches!(status, 401 | 403) => {
-                    "it is not a Quorate admin port".to_owned()
-                }
-                _ => error.to_string(),
-            };
-            let place = format!("{via}: ");
-            causes.push(if cause.starts_with(&place) { cause } else { place + &cause });
+            causes.push(match error.kind == Kind::Refused && !error.is_failed_login {
+                true => format!("{via}: it is not a Quorate admin port"),
+                false => error.clone().naming(&via).to_string(),
+            });
             errors.push(error);
         }
         let help = "is that the admin port of a running node? a cluster that asks for credentials needs a user's folder in --cluster";
-        let is_refused = errors.iter().any(|it| matches!(it, RequestError::Refused(401 | 403, _)));
+        let is_refused = errors.iter().any(|it| it.kind == Kind::Refused && it.is_failed_login);
         let kind = if is_refused { Kind::Refused } else { Kind::Unreachable };
         let failure = Failure::new(kind, "reach the cluster", causes.join("; "), help);
-        cut_off.ok_or(failure.with_failed_login(errors.iter().any(RequestError::is_failed_login)))
+        cut_off.ok_or(failure.with_failed_login(errors.iter().any(|it| it.is_failed_login)))
     }
 }
 

@@ -1,15 +1,16 @@
 //! Keeps the admin addresses in a user's folder current, so that it outlives any one host.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use quorate_contracts::NodeId;
 use quorate_management::calls::ClusterStatus;
 use quorate_runtime::status::NodeStatus;
-use serde_json::Value;
+use serde_json::json;
 
 use super::{Target, USER_FILE, is_reachable};
 use crate::admin::Address;
+use crate::user_folder::UserFile;
 
 /// Records the voters that `via` has reported. A folder that cannot be written stays as it is.
 pub(crate) fn learn_voters<S>(via: &Address, cluster: &ClusterStatus<NodeStatus<S>>) {
@@ -59,18 +60,18 @@ fn addresses<S>(
 /// Replaces the list in one step. The file keeps its other fields, its owner and its mode.
 fn rewrite(path: &Path, change: impl FnOnce(&[String]) -> Vec<String>) -> io::Result<()> {
     let old = path.symlink_metadata()?;
-    let mut user: Value = serde_json::from_slice(&fs::read(path)?)?;
-    let known: Vec<String> = serde_json::from_value(user["admin"].clone())?;
-    let admins = change(&known);
-    if admins == known || !old.is_file() || old.permissions().readonly() {
+    let mut user = UserFile::read(path)?;
+    let admins = change(&user.admin);
+    if admins == user.admin || !old.is_file() || old.permissions().readonly() {
         return Ok(());
     }
-    user["admin"] = admins.into();
-    crate::user_file::replace(path, &format!("{user:#}\n"))
+    user.admin = admins;
+    crate::user_file::replace(path, &format!("{:#}\n", json!(user)))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use quorate_management::calls::{MemberListed, WorkerListed};
@@ -120,8 +121,9 @@ mod tests {
             fs::write(&path, r#"{"name": "ann", "admin": ["a:1"]}"#).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
             rewrite(&path, |_| vec!["b:1".into()]).unwrap();
-            let user: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-            assert_eq!(user, serde_json::json!({ "name": "ann", "admin": [expected] }));
+            let user: serde_json::Value =
+                serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+            assert_eq!(user, json!({ "name": "ann", "admin": [expected] }));
             assert_eq!(path.metadata().unwrap().mode() & 0o777, mode);
             fs::remove_file(&path).unwrap();
         }

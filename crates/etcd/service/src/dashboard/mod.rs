@@ -14,12 +14,12 @@ mod watches;
 use axum::Router;
 use axum::extract::{Extension, Path, RawQuery, State};
 use axum::response::Response;
-use axum::routing::get;
-use quorate_admin::{Dashboard, Page, Unavailable};
+use quorate_admin::{Dashboard, Page, Serve, Unavailable};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
 use quorate_runtime::catalog::query::{PendingQuery, Query, Watched};
+use quorate_runtime::cluster::users::ADMIN;
 use quorate_runtime::config::Caller;
 use serde_json::Value;
 
@@ -34,14 +34,24 @@ pub(super) const PAGE: Page = Page {
     script: include_str!("keys.js"),
 };
 
+quorate_contracts::admin_routes! {
+    pub(crate) const ROUTES;
+    ALL_KEYS = GET "/dashboard/keys/{revision}/", Grant(ADMIN), Read;
+    KEYS = GET "/dashboard/keys/{revision}/{*prefix}", Grant(ADMIN), Read;
+    KEY = GET "/dashboard/key/{revision}/{*key}", Grant(ADMIN), Read;
+    ALL_WATCHES = GET "/dashboard/watches/keys/", Grant(ADMIN), Read;
+    /// Each node's watcher count and up to 100 watchers, or null if it is down.
+    WATCHES = GET "/dashboard/watches/keys/{*prefix}", Grant(ADMIN), Read;
+}
+
 /// The routes that supply the page's data.
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
-        .route("/dashboard/keys/{revision}/", get(give_all_keys))
-        .route("/dashboard/keys/{revision}/{*prefix}", get(give_keys))
-        .route("/dashboard/key/{revision}/{*key}", get(give_key))
-        .route("/dashboard/watches/keys/", get(give_all_watches))
-        .route("/dashboard/watches/keys/{*prefix}", get(give_watches))
+        .serve(ALL_KEYS, give_all_keys)
+        .serve(KEYS, give_keys)
+        .serve(KEY, give_key)
+        .serve(ALL_WATCHES, give_all_watches)
+        .serve(WATCHES, give_watches)
 }
 
 /// A dashboard query specific to this service.

@@ -11,14 +11,14 @@
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{FromRequestParts, Path, Request};
+use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, extract::ConnectInfo};
 use bytes::Bytes;
-use quorate_admin::{AuditDetail, Dashboard, Peer, Unavailable, error_response, json_response};
+use quorate_admin::{
+    AuditDetail, Dashboard, Peer, Serve, Unavailable, error_response, json_response,
+};
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::cluster::users::Login;
 use quorate_runtime::config::Caller;
@@ -26,6 +26,7 @@ use quorate_runtime::os::unix_ms;
 use quorate_s3::{LINK_SECONDS_MAX, Served, encode, presign};
 use serde_json::json;
 
+use crate::api;
 use crate::file_system::FileSystem;
 use crate::http::s3::{DashboardUser, GRANT};
 
@@ -44,10 +45,12 @@ type Answer = Result<Response, Unavailable>;
 
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
-        .route("/dashboard/s3/", get(list_buckets))
-        .route("/dashboard/s3/{target}", get(pass_on).put(pass_on).delete(pass_on))
-        .route("/dashboard/s3/{target}/size", get(size))
-        .route("/dashboard/s3/{target}/link/{seconds}", post(link))
+        .serve(api::BUCKETS, list_buckets)
+        .serve(api::S3_GET, pass_on)
+        .serve(api::S3_PUT, pass_on)
+        .serve(api::S3_DELETE, pass_on)
+        .serve(api::S3_SIZE, size)
+        .serve(api::S3_LINK, link)
 }
 
 /// A caller who may use S3.

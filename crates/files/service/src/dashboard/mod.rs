@@ -7,21 +7,19 @@ use axum::Router;
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use bytes::Bytes;
-use quorate_admin::{Dashboard, Unavailable, error_response};
+use quorate_admin::{Dashboard, Serve, Unavailable, error_response};
 use quorate_runtime::config::Caller;
 
 use super::adapter::GROUP;
 use super::queries::HandleRequest;
+use crate::api;
 
 /// The health request, which is the only request that does not reveal file names or contents.
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
 
 pub(super) fn routes() -> Router<Dashboard> {
-    buckets::routes()
-        .route("/dashboard/webhdfs/v1/", get(read))
-        .route("/dashboard/webhdfs/v1/{*path}", get(read))
+    buckets::routes().serve(api::ROOT, read).serve(api::FILE, read)
 }
 
 async fn read(

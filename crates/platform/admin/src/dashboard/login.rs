@@ -6,13 +6,6 @@
 //! and the status. Data and changes also take the session's key, which the page keeps where only its
 //! origin can read it. A download cannot send that header. So the page first asks for the same URL
 //! with the key and `x-quorate-ticket`, and gets a *ticket* that opens this URL for a minute.
-//!
-//! | path | response |
-//! | --- | --- |
-//! | `/dashboard/login` | the login page |
-//! | `POST /dashboard/links` | JSON: a code that can be exchanged for a session once |
-//! | `POST /dashboard/session` | a session's cookie and key, for a token, a certificate or a code |
-//! | `POST /dashboard/logout` | ends the session |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +15,8 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
 use quorate_contracts::Time;
+use quorate_management::api::{LOGIN_LINK, LoginLink};
 use quorate_runtime::config::{Caller, NodeConfig};
 use quorate_runtime::os::boot_clock;
 use quorate_runtime::os::random_u64;
@@ -31,10 +24,10 @@ use quorate_runtime::threads::sync::{Mutex, lock};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use super::assets;
 use super::sessions::{Digest, Sessions};
+use super::{api, assets};
 use crate::rules::{is_read, is_status};
-use crate::{Peer, Web, error_response, json_response};
+use crate::{Answer, ApiError, Json, Peer, Serve, Web, json_response};
 
 const LINK_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
@@ -114,19 +107,16 @@ impl Logins {
 
     /// The routes that need an authorized caller.
     pub(crate) fn routes(self: Arc<Self>) -> Router {
-        Router::new()
-            .route("/dashboard/links", post(make_link))
-            .route("/dashboard/session", post(log_in))
-            .with_state(self)
+        Router::new().serve(LOGIN_LINK, make_link).serve(api::LOG_IN, log_in).with_state(self)
     }
 
     /// The routes that a browser needs before it has logged in, or after its credential is revoked.
     pub(crate) fn public_routes(self: Arc<Self>) -> Router {
         Router::new()
-            .route("/dashboard/login", get(async || assets::give("login.html", &[])))
-            .route("/dashboard/login.js", get(async || assets::give("login.js", &[])))
-            .route("/dashboard/style.css", get(async || assets::give("style.css", &[])))
-            .route("/dashboard/logout", post(log_out))
+            .serve(api::LOGIN_PAGE, async || assets::give("login.html", &[]))
+            .serve(api::LOGIN_SCRIPT, async || assets::give("login.js", &[]))
+            .serve(api::STYLE, async || assets::give("style.css", &[]))
+            .serve(api::LOG_OUT, log_out)
             .with_state(self)
     }
 
@@ -201,12 +191,12 @@ fn digest_of(secret: &[u8]) -> Digest {
     digest(&SHA256, secret).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-type Refusal = (StatusCode, &'static str);
-
-fn new_secret() -> Result<String, Refusal> {
+fn new_secret() -> Result<String, ApiError> {
     let parts = (0..4).map(|_| random_u64().map(|part| format!("{part:016x}")));
     let secret: Result<String, _> = parts.collect();
-    secret.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers"))
+    secret.map_err(|_| {
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers")
+    })
 }
 
 /// Calls `entry` with the request's credential, and stores the result under a new secret. Returns
@@ -215,34 +205,30 @@ fn remember<T>(
     table: &Mutex<Sessions<T>>,
     request: &Request,
     entry: impl FnOnce(Credential) -> T,
-) -> Result<[String; 2], Refusal> {
+) -> Result<[String; 2], ApiError> {
     let (Some(credential), Some(caller)) =
         (Credential::of(request), request.extensions().get::<Caller>())
     else {
-        return Err((StatusCode::UNAUTHORIZED, "logging in needs a token or a certificate"));
+        return Err(ApiError::new(
+            StatusCode::UNAUTHORIZED,
+            "logging in needs a token or a certificate",
+        ));
     };
     let secret = new_secret()?;
     lock(table).insert(boot_clock(), digest_of(secret.as_bytes()), &caller.name, entry(credential));
     Ok([secret, caller.name.clone()])
 }
 
-async fn make_link(State(logins): State<Arc<Logins>>, request: Request) -> Response {
-    match remember(&logins.links, &request, |credential| credential) {
-        Ok([code, user]) => {
-            let link = json!({ "code": code, "user": user, "seconds": LINK_LIFETIME.as_secs() });
-            json_response(StatusCode::OK, link)
-        }
-        Err((status, cause)) => error_response(status, cause),
-    }
+async fn make_link(State(logins): State<Arc<Logins>>, request: Request) -> Answer<LoginLink> {
+    let [code, user] = remember(&logins.links, &request, |credential| credential)?;
+    Ok(Json(LoginLink { code, user, seconds: LINK_LIFETIME.as_secs() }))
 }
 
-async fn log_in(State(logins): State<Arc<Logins>>, request: Request) -> Response {
-    let started = new_secret().and_then(|key| {
-        let with_key = |credential| (credential, digest_of(key.as_bytes()));
-        let [secret, _] = remember(&logins.sessions, &request, with_key)?;
-        Ok(logins.set_cookie(&secret, SESSION_LIFETIME, json!({ "key": key })))
-    });
-    started.unwrap_or_else(|(status, cause)| error_response(status, cause))
+async fn log_in(State(logins): State<Arc<Logins>>, request: Request) -> Result<Response, ApiError> {
+    let key = new_secret()?;
+    let with_key = |credential| (credential, digest_of(key.as_bytes()));
+    let [secret, _] = remember(&logins.sessions, &request, with_key)?;
+    Ok(logins.set_cookie(&secret, SESSION_LIFETIME, json!({ "key": key })))
 }
 
 async fn log_out(State(logins): State<Arc<Logins>>, headers: HeaderMap) -> Response {

@@ -2,25 +2,15 @@
 //! clients, and it can play back simulated runs. It is written in plain HTML, CSS and JavaScript,
 //! all embedded in the binary.
 //!
-//! | path | response |
-//! | --- | --- |
-//! | `/`, `/dashboard` | the dashboard |
-//! | `/dashboard/player` | the trace player (`docs/testing/trace.md`), which opens files on the user's machine |
-//! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
-//! | `/dashboard/stream` | server-sent events: the members' status and time series (`broadcast`, `state`) |
-//! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes |
-//! | `/dashboard/audit/...`, `/dashboard/history/...`, `/dashboard/settings` | JSON: the audit logs, a day of figures, and all settings (`records`) |
-//! | others | service-specific data (`Web::dashboard_routes`) |
-//! | `/dashboard/me` | JSON: the user, and what they may do |
-//! | `/dashboard/login`, `/dashboard/links`, `/dashboard/session` | the login (`login`) |
-//! | `/dashboard/sign-in` | redirects an admin to the dashboard, and other browsers to the login |
-//! | `POST /dashboard/edits` | edits a service's data, if `dashboard_edits` allows it |
+//! `api` declares the routes, and `assets` has the static files. `broadcast` and `state` send the
+//! members' status and time series as server-sent events.
 //!
 //! The pages' actions use the routes that the command line uses. Of znodes and keys, the dashboard
 //! shows only world-readable data, because its users have not authenticated with the services.
 //! Data written by clients is sent to the browser as JSON and inserted into the page as
 //! plain text. The Content Security Policy allows only the scripts that are embedded in the binary.
 
+pub(crate) mod api;
 mod assets;
 mod broadcast;
 pub(crate) mod login;
@@ -36,9 +26,9 @@ use axum::Router;
 use axum::extract::{ConnectInfo, Extension, Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_contracts::GroupId;
+use quorate_management::api::CLIENTS;
 use quorate_runtime::catalog::edits::{Author, EditError};
 use quorate_runtime::catalog::query::{Query, Watched};
 use quorate_runtime::cluster::users::{ADMIN, STATUS};
@@ -46,7 +36,7 @@ use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web, error_response, json_response};
+use crate::{AdminHandle, Peer, Serve, TIMEOUT, Unavailable, Web, error_response, json_response};
 use broadcast::Broadcaster;
 
 pub use assets::{Page, give as dashboard_file};
@@ -89,19 +79,16 @@ pub(crate) fn router(
     let of_services = web.iter().map(|web| (web.dashboard_routes)());
     of_services
         .fold(records::routes(), Router::merge)
-        .route("/", get(async move || assets::give("index.html", web)))
-        .route("/dashboard", get(async move || assets::give("index.html", web)))
-        .route("/dashboard/player", get(async move || assets::give("player.html", web)))
-        .route("/dashboard/stream", get(give_stream))
-        .route("/dashboard/clients", get(give_clients))
-        .route("/dashboard/clients/all", get(give_all_clients))
-        .route(
-            "/dashboard/{file}",
-            get(async move |Path(file): Path<String>| assets::give(&file, web)),
-        )
-        .route("/dashboard/me", get(give_rights))
-        .route("/dashboard/sign-in", get(async || Redirect::to("/")))
-        .route("/dashboard/edits", post(make_edit))
+        .serve(api::ROOT, async move || assets::give("index.html", web))
+        .serve(api::INDEX, async move || assets::give("index.html", web))
+        .serve(api::PLAYER, async move || assets::give("player.html", web))
+        .serve(api::FILE, async move |Path(file): Path<String>| assets::give(&file, web))
+        .serve(api::STREAM, give_stream)
+        .serve(CLIENTS, give_clients)
+        .serve(api::ALL_CLIENTS, give_all_clients)
+        .serve(api::RIGHTS, give_rights)
+        .serve(api::SIGN_IN, async || Redirect::to("/"))
+        .serve(api::EDIT, make_edit)
         .with_state(Dashboard {
             admin,
             broadcaster,

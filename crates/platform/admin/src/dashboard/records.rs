@@ -4,7 +4,6 @@ use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::get;
 use percent_encoding::percent_decode_str;
 use quorate_management::calls::Range;
 use quorate_management::settings;
@@ -12,8 +11,8 @@ use quorate_runtime::cluster::users::AuditSearch;
 use serde_json::json;
 use std::time::Duration;
 
-use super::Dashboard;
-use crate::{TIMEOUT, Unavailable, error_response, json_response};
+use super::{Dashboard, api};
+use crate::{Serve, TIMEOUT, Unavailable, error_response, json_response};
 
 /// Nodes that do not answer are waited for in batches.
 const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,9 +22,9 @@ type Answer = Result<Response, Unavailable>;
 
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
-        .route("/dashboard/audit/{through_ms}", get(audit))
-        .route("/dashboard/history/{step_ms}/{steps}", get(history))
-        .route("/dashboard/settings", get(described_settings))
+        .serve(api::AUDIT, audit)
+        .serve(api::HISTORY, history)
+        .serve(api::SETTINGS, described_settings)
 }
 
 /// The whole query is the text to search for.

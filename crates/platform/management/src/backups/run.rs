@@ -3,6 +3,7 @@
 //! The secrets are in a folder of the data directory, which tasks cannot read, and in the child's
 //! environment. They are never on its command line.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -17,7 +18,8 @@ use quorate_runtime::config::NodeConfig;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::disk::write_privately;
 use quorate_runtime::threads::tasks::spawn_blocking;
-use serde_json::Value;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::process::Command;
 
 use super::INSIDE_CLUSTER;
@@ -46,6 +48,23 @@ struct Steps {
     /// The arguments that all steps have.
     arguments: Vec<OsString>,
     variables: Vec<(&'static str, OsString)>,
+}
+
+/// What `quorate backup --json` prints.
+#[derive(Deserialize)]
+struct Saved {
+    id: String,
+    omitted: Vec<String>,
+    is_inside_cluster: bool,
+}
+
+/// What `quorate backup verify --json` prints.
+#[derive(Deserialize)]
+struct Verified {
+    bad_files: Vec<String>,
+    new_damage: Vec<String>,
+    /// By the backups' ids.
+    lost: BTreeMap<String, IgnoredAny>,
 }
 
 impl Site {
@@ -125,36 +144,37 @@ impl Steps {
         let Schedule { repository, keep, limit_rate, has_stored, runs, .. } = &self.schedule;
         // Otherwise a host that lacks the mount would begin a new repository on its own disk.
         if *has_stored && repository.starts_with('/') {
-            let listed = self.take(&["list".into()]).await;
+            let listed = self.take::<IgnoredAny>(&["list".into()]).await;
             listed.map_err(|cause| format!("{cause}; is it mounted on this host?"))?;
         }
         let rate = Vec::from_iter(limit_rate.map(|rate| format!("--limit-rate={rate}")));
-        let saved = self.take(&rate).await?;
-        *backup = saved["id"].as_str().map(str::to_owned);
+        let saved: Saved = self.take(&rate).await?;
+        *backup = Some(saved.id.clone());
         let mut verify = vec!["verify".into(), "--repair".into()];
         verify.extend(last_verified(runs).map(|id| format!("--since={id}")));
-        let found = self.take(&verify).await?;
-        if let Some(damage) = unhealed_damage(&found, backup.as_deref().unwrap_or_default()) {
+        let found: Verified = self.take(&verify).await?;
+        if let Some(damage) = unhealed_damage(&found, &saved.id) {
             return Err(format!("the repository is damaged, so nothing was pruned: {damage}"));
         }
-        if let Some(damage) = summary(&found["bad_files"]) {
+        if let Some(damage) = summary(&found.bad_files) {
             tracing::warn!(?damage, "older backups stay damaged; see `quorate backup verify`");
         }
         let rules = keep.rules().into_iter().filter(|(_, count)| *count > 0);
         let rules = rules.map(|(name, count)| format!("--keep-{name}={count}"));
-        self.take(&Vec::from_iter(std::iter::once("prune".into()).chain(rules))).await?;
-        if saved["is_inside_cluster"] == true {
+        self.take::<IgnoredAny>(&Vec::from_iter(std::iter::once("prune".into()).chain(rules)))
+            .await?;
+        if saved.is_inside_cluster {
             // Only the first run fails, because each repetition would save the repository once more.
             if !has_stored {
                 return Err(INSIDE_CLUSTER.into());
             }
             tracing::warn!("{INSIDE_CLUSTER}");
         }
-        summary(&saved["omitted"]).map_or(Ok(()), |it| Err(format!("{LACKS} {it}")))
+        summary(&saved.omitted).map_or(Ok(()), |it| Err(format!("{LACKS} {it}")))
     }
 
     /// Runs `quorate backup` with these words, and returns its JSON.
-    async fn take(&self, words: &[String]) -> Result<Value, String> {
+    async fn take<T: DeserializeOwned>(&self, words: &[String]) -> Result<T, String> {
         // This path works even after an upgrade has replaced the program's file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("quorate").args(["backup", "schedule", "step"]);
@@ -180,12 +200,12 @@ fn last_verified(runs: &[Run]) -> Option<&str> {
 
 /// Damage that fails a run, so that the next one follows soon and stores the data again. Known
 /// damage of older backups does not: repetitions cannot heal it, and would displace whole backups.
-fn unhealed_damage(found: &Value, backup: &str) -> Option<String> {
-    summary(&found[if found["lost"][backup].is_null() { "new_damage" } else { "bad_files" }])
+fn unhealed_damage(found: &Verified, backup: &str) -> Option<String> {
+    summary(if found.lost.contains_key(backup) { &found.bad_files } else { &found.new_damage })
 }
 
 /// A command that exits with 1 and prints JSON has run to its end, and its JSON says what is wrong.
-fn result_of(Output { status, stdout, stderr }: &Output) -> Result<Value, String> {
+fn result_of<T: DeserializeOwned>(Output { status, stdout, stderr }: &Output) -> Result<T, String> {
     let json = serde_json::from_slice(stdout).ok().filter(|_| matches!(status.code(), Some(0 | 1)));
     json.ok_or_else(|| {
         failure_in(&String::from_utf8_lossy(stderr))
@@ -200,9 +220,8 @@ fn failure_in(errors: &str) -> Option<String> {
 }
 
 /// The first of a list of texts, and how many more there are.
-fn summary(list: &Value) -> Option<String> {
-    let (first, others) = list.as_array()?.split_first()?;
-    let first = first.as_str().unwrap_or_default();
+fn summary(list: &[String]) -> Option<String> {
+    let (first, others) = list.split_first()?;
     Some(if others.is_empty() {
         first.into()
     } else {
@@ -216,7 +235,7 @@ mod tests {
     use std::process::ExitStatus;
 
     use quorate_contracts::NodeId;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -229,6 +248,7 @@ mod tests {
         ] {
             let lost = json!({ loser: ["etcd"] });
             let found = json!({ "bad_files": ["piece"], "new_damage": new_damage, "lost": lost });
+            let found = serde_json::from_value(found).unwrap();
             assert_eq!(unhealed_damage(&found, "own").as_deref(), expected);
         }
     }
@@ -262,7 +282,11 @@ mod tests {
             (9, "{}", "", Err("the backup's process has ended with signal: 9 (SIGKILL)")),
         ] {
             let status = ExitStatus::from_raw(wait_status);
-            let found = result_of(&Output { status, stdout: stdout.into(), stderr: stderr.into() });
+            let found = result_of::<Value>(&Output {
+                status,
+                stdout: stdout.into(),
+                stderr: stderr.into(),
+            });
             assert_eq!(found.map(|it| it.to_string()).as_deref().map_err(|it| &**it), expected);
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_contracts::admin::{Call, ErrorReply};
 use quorate_controller::RunId;
 use quorate_http1::{Connection, Head, connect};
 use quorate_runtime::config::address::host_of;
@@ -18,11 +19,13 @@ use rustls::{
     StreamOwned,
 };
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::EnrolError::{Denied, Refused, Unavailable};
 use super::admission::{join_statement, move_statement, renew_statement};
-use super::{Applicant, EnrolError, JoinRequest, RenewRequest, Renewed, Replaces, Token, Welcome};
+use super::{
+    Applicant, EnrolError, JoinRequest, RenewRequest, Renewed, Replaces, Token, Welcome, api,
+};
 use crate::addresses::Claim;
 use crate::authority::NodeKey;
 
@@ -46,12 +49,11 @@ pub fn join(
     };
     let unverified = builder()?.dangerous().with_custom_certificate_verifier(Arc::new(Unverified));
     let stream = dial(address)?;
-    let request = format!("GET /authority?token={}", token.id());
+    let call = api::AUTHORITY.query(&format!("token={}", token.id()));
     let applicant = describe(stream.local_addr()?.ip());
-    let offer: Value = ask(stream, address, unverified.with_no_client_auth().into(), &request, "")?;
-    let text = |key: &str| offer[key].as_str().unwrap_or_default();
+    let offer = ask(stream, address, unverified.with_no_client_auth().into(), call)?;
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(token.vouches_for(text("ca"), text("proof")));
+    roots.add_parsable_certificates(token.vouches_for(&offer.ca, &offer.proof.unwrap_or_default()));
     if roots.is_empty() {
         return Err(Denied(
             "the server does not have the authority that the token names, so the secret was not sent"
@@ -62,7 +64,10 @@ pub fn join(
     let secret = token.secret.clone();
     let body = json!(JoinRequest { secret, applicant: applicant.clone(), replaces, signature });
     let verified = builder()?.with_root_certificates(roots).with_no_client_auth().into();
-    Ok((applicant, ask(dial(address)?, address, verified, "POST /join", &body.to_string())?))
+    Ok((
+        applicant,
+        ask(dial(address)?, address, verified, api::JOIN.body(body.to_string().into()))?,
+    ))
 }
 
 pub(super) fn renew_request(
@@ -81,7 +86,7 @@ pub(super) fn renew(
     tls: Arc<ClientConfig>,
     request: &RenewRequest,
 ) -> Result<Renewed, EnrolError> {
-    ask(dial(address)?, address, tls, "POST /renew", &json!(request).to_string())
+    ask(dial(address)?, address, tls, api::RENEW.body(json!(request).to_string().into()))
 }
 
 fn dial(address: &str) -> Result<TcpStream, EnrolError> {
@@ -96,15 +101,14 @@ fn ask<T: DeserializeOwned>(
     stream: TcpStream,
     address: &str,
     tls: Arc<ClientConfig>,
-    request: &str,
-    body: &str,
+    call: Call<T>,
 ) -> Result<T, EnrolError> {
     let name = ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)?;
     let exchange = || {
-        let head = Head::new(request, stream.peer_addr()?).with("Connection", "close");
+        let head = Head::new(call.request.line(), stream.peer_addr()?).with("Connection", "close");
         let tls = ClientConnection::new(tls, name).map_err(io::Error::other)?;
         let connection = Connection::over(stream, |it| Ok(Box::new(StreamOwned::new(tls, it))))?;
-        let answer = connection.exchange(head, body.as_bytes())?;
+        let answer = connection.exchange(head, &call.request.body)?;
         let mut text = Vec::new();
         let status = answer.status;
         answer.take(ANSWER_BYTES_MAX).read_to_end(&mut text).map(|_| (status, text))
@@ -113,8 +117,8 @@ fn ask<T: DeserializeOwned>(
     if status == 200 {
         return serde_json::from_slice(&text).map_err(unavailable);
     }
-    let json: Value = serde_json::from_slice(&text).unwrap_or_default();
-    let cause = json["error"].as_str().map_or_else(|| format!("HTTP status {status}"), Into::into);
+    let reply = serde_json::from_slice::<ErrorReply>(&text);
+    let cause = reply.map_or_else(|_| format!("HTTP status {status}"), |it| it.error);
     Err(match status {
         401 | 403 => Denied(cause),
         400..500 => Refused(cause),

@@ -3,8 +3,8 @@
 use quorate_contracts::Feature;
 use quorate_controller::joining::Invitation;
 use quorate_runtime::cluster::records::{RecordError, Records, Section};
-use serde_json::{Value, json};
 
+use super::api::{ListedToken, NewToken, PublicAuthority, Revoked};
 use super::token::prove;
 use super::{EnrolError, Enrolment, Terms, Token, unix_s};
 use crate::authority::Trust;
@@ -13,16 +13,16 @@ use crate::authority::Trust;
 const ADDRESSES_MAX: usize = 3;
 
 /// The answer to `GET /authority`: the CAs, and a proof for the holder of the token with this id.
-pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Value> {
+pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<PublicAuthority> {
     let Trust { clients, parents, generation, .. } = Trust::read(records)?;
     let invitation = token.and_then(|id| Invitation::read(records, id).ok()?);
     let proof = invitation.map(|it| prove(&it.key, &clients));
-    Some(json!({ "ca": clients, "parents": parents, "generation": generation, "proof": proof }))
+    Some(PublicAuthority { ca: clients, parents, generation, proof })
 }
 
 impl Enrolment {
     /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
-    pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<Value, EnrolError> {
+    pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<NewToken, EnrolError> {
         let inviter = inviter.filter(|_| self.roles.node.level.has(Feature::Safeguards));
         let (_, authority) = self.authority()?;
         let now_s = unix_s();
@@ -32,25 +32,30 @@ impl Enrolment {
             Ok((Invitation::create(records, &token.key(), terms, inviter, now_s), ()))
         };
         self.records.update(plan).await?;
-        Ok(json!({ "token": token.text(), "id": token.id() }))
+        Ok(NewToken { token: token.text(), id: token.id() })
     }
 
     /// Lists the tokens that can still be used.
-    pub fn invitations(&self) -> Result<Value, EnrolError> {
+    pub fn invitations(&self) -> Result<Vec<ListedToken>, EnrolError> {
         let (records, _) = self.authority()?;
         let now_s = unix_s();
-        let describe = |(id, it): (&str, Invitation)| json!({ "id": id, "role": it.role, "uses": it.uses, "expires_unix_s": it.expires_unix_s });
+        let describe = |(id, it): (&str, Invitation)| ListedToken {
+            id: id.into(),
+            role: it.role,
+            uses: it.uses,
+            expires_unix_s: it.expires_unix_s,
+        };
         Ok(Invitation::valid(&records, now_s).map(describe).collect())
     }
 
     /// Revokes a token. The nodes that have used it stay.
-    pub async fn revoke_invitation(&self, id: &str) -> Result<Value, EnrolError> {
+    pub async fn revoke_invitation(&self, id: &str) -> Result<Revoked, EnrolError> {
         self.authority()?;
         let plan = |records: &Records| match records.get(Section::TOKENS, id) {
             Some(_) => Ok((vec![records.delete(Section::TOKENS, id)], ())),
             None => Err(RecordError::Refused("the cluster has no token with this id".into())),
         };
         self.records.update(plan).await?;
-        Ok(json!({ "revoked": id }))
+        Ok(Revoked { revoked: id.into() })
     }
 }

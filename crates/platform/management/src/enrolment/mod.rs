@@ -12,6 +12,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | here | a running node's part, and the messages |
+//! | `api` | the routes |
 //! | `token`, `invitations` | a token's text, and the operations on tokens |
 //! | `founding` | the first node's data directory |
 //! | `client` | the requests of a node that joins or renews |
@@ -23,6 +24,7 @@
 
 mod admission;
 mod announcing;
+pub mod api;
 mod client;
 mod founding;
 mod host_folder;

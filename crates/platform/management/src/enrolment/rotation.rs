@@ -5,15 +5,15 @@ use quorate_controller::hosts;
 use quorate_controller::joining::Enrolled;
 use quorate_controller::rotation::may_retire;
 use quorate_roster::{RecordEdit, Records};
-use serde_json::{Value, json};
 
 use super::EnrolError::Refused;
+use super::api::Generation;
 use super::{EnrolError, Enrolment};
 use crate::authority::{Authority, Signer};
 
 impl Enrolment {
     /// Creates new CAs, which sign from now on. An operator may bring the one for the client ports.
-    pub async fn rotate(&self, own: Option<Signer>) -> Result<Value, EnrolError> {
+    pub async fn rotate(&self, own: Option<Signer>) -> Result<Generation, EnrolError> {
         let (records, authority) = self.authority()?;
         let new = authority.rotated(own)?;
         for (node, enrolled) in Enrolled::all(&records) {
@@ -24,13 +24,13 @@ impl Enrolment {
     }
 
     /// Lets the former CAs sign again.
-    pub async fn abandon(&self) -> Result<Value, EnrolError> {
+    pub async fn abandon(&self) -> Result<Generation, EnrolError> {
         let (records, authority) = self.authority()?;
         self.replace_authority(&records, &authority.abandoned(&records)?, Vec::new()).await
     }
 
     /// Ends the trust in the former CAs. Without `force`, nodes and users must have renewed.
-    pub async fn retire(&self, force: bool) -> Result<Value, EnrolError> {
+    pub async fn retire(&self, force: bool) -> Result<Generation, EnrolError> {
         let (records, authority) = self.authority()?;
         if !authority.is_rotating() {
             return Err(Refused("there is no former authority".into()));
@@ -48,8 +48,8 @@ impl Enrolment {
         records: &Records,
         new: &Authority,
         further: Vec<RecordEdit>,
-    ) -> Result<Value, EnrolError> {
+    ) -> Result<Generation, EnrolError> {
         self.records.commit([new.edits(records), further].concat()).await?;
-        Ok(json!({ "generation": new.trust.generation, "fingerprint": new.fingerprint() }))
+        Ok(Generation { generation: new.trust.generation, fingerprint: new.fingerprint() })
     }
 }

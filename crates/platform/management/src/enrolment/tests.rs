@@ -58,7 +58,7 @@ fn a_token_vouches_only_for_its_own_cluster() {
     other.accept(&guess, ONCE).unwrap();
     let offer = |cluster: &Founding, token: &Token| {
         let offer = describe_authority(&cluster.records, Some(&token.id())).unwrap();
-        ["ca", "proof"].map(|key| offer[key].as_str().unwrap_or_default().to_owned())
+        [offer.ca, offer.proof.unwrap_or_default()]
     };
     let [foreign, guessed] = offer(&other, &guess);
     for token in [&printed, &shared] {

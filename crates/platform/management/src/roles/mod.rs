@@ -44,7 +44,9 @@ use crate::level::HOLD_FILE;
 use crate::malformed::check_edits;
 use crate::settings::Settings;
 
-pub use operations::{Operation, OperationError, RestartProgress, RoleList};
+pub use operations::{
+    Completed, Operation, OperationError, RestartBegun, RestartProgress, RoleList,
+};
 pub use quorate_controller::draining::DrainProgress;
 pub use quorate_controller::levels::Level;
 pub use quorate_controller::restarts::{End, Restart, RestartRequest};

@@ -82,6 +82,20 @@ wire_format!(enum Operation {
     10 => Skip(wish),
 });
 
+/// The reply to a change that has no other result.
+#[derive(Serialize, Deserialize)]
+pub struct Completed {
+    /// What has happened, for people.
+    pub done: String,
+}
+
+/// The reply to [`Operation::Restart`].
+#[derive(Serialize, Deserialize)]
+pub struct RestartBegun {
+    /// The id of the [`Restart`].
+    pub id: u64,
+}
+
 /// The state of the present or the last rolling restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestartProgress {
@@ -183,7 +197,7 @@ impl Roles {
                 let change = restarts::stop(self.knowledge().view(), "it was cancelled");
                 let change = change.ok_or_else(|| Refused("no restart is under way".into()))?;
                 self.propose(change).await?;
-                Ok(json!({ "done": "no further node is restarted" }))
+                Ok(json!(Completed { done: "no further node is restarted".into() }))
             }
             Operation::Skip(ref wish) => Ok(json!(self.skip(wish).await?)),
             Operation::HoldLevel => {
@@ -206,12 +220,12 @@ impl Roles {
         let dismissal = dismissal(self.knowledge().view(), node);
         if let Some(change) = dismissal {
             self.propose(change).await?;
-            return Ok(json!({ "done": format!("node {} is removed", node.0) }));
+            return Ok(json!(Completed { done: format!("node {} is removed", node.0) }));
         }
         let progress = self.require_progress(node).await?;
         self.propose(progress.removal(force)?).await?;
         let next = if progress.up { "; stop it" } else { "" };
-        Ok(json!({ "done": format!("node {} is removed{next}", node.0) }))
+        Ok(json!(Completed { done: format!("node {} is removed{next}", node.0) }))
     }
 
     async fn demote(&self, node: NodeId) -> Result<Value, Attempt> {
@@ -230,7 +244,7 @@ impl Roles {
                 return Err(Unknown("the demotion has begun, but is not finished".into()).into());
             }
         }
-        Ok(json!({ "done": format!("node {} is a worker", node.0) }))
+        Ok(json!(Completed { done: format!("node {} is a worker", node.0) }))
     }
 
     async fn begin_restart(&self, wish: &str) -> Result<Value, Attempt> {
@@ -240,7 +254,7 @@ impl Roles {
         if let Some(change) = change {
             self.propose(change).await?;
         }
-        Ok(json!({ "id": id }))
+        Ok(json!(RestartBegun { id }))
     }
 
     async fn restart_progress(&self) -> RestartProgress {

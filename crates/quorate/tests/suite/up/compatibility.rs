@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
 
-use quorate_server::ServeConfig;
+use quorate_server::{ServeConfig, WEB, all_routes};
 use serde_json::Value;
 
 use super::cluster::{Cluster, Directory, until};
@@ -34,32 +33,14 @@ fn every_released_configuration_key_is_accepted() {
     }
 }
 
-/// Finds the routes by searching the source of the admin port and the services for string literals passed to `.route(`.
+/// Routes below `/dashboard/` are internal, and the list has one line for those of a guest.
 #[test]
 fn released_admin_routes_are_stable() {
-    let mut found = BTreeSet::new();
-    for system in Path::new(env!("CARGO_MANIFEST_DIR")).join("..").read_dir().unwrap() {
-        let system = system.unwrap().path();
-        for folder in ["admin/src", "service/src"] {
-            add_routes(&mut found, &system.join(folder));
-        }
-    }
-    list::check("routes.txt", found);
-}
-
-fn add_routes(found: &mut BTreeSet<String>, path: &Path) {
-    if path.is_dir() {
-        let entries = std::fs::read_dir(path).unwrap();
-        entries.for_each(|entry| add_routes(found, &entry.unwrap().path()));
-    } else if path.extension().is_some_and(|end| end == "rs") {
-        let text = std::fs::read_to_string(path).unwrap();
-        let routes = text
-            .split(".route(")
-            .skip(1)
-            .filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next());
-        // Routes below `/dashboard/` are internal.
-        found.extend(routes.filter(|route| !route.starts_with("/dashboard/")).map(str::to_owned));
-    }
+    let paths = all_routes(WEB).filter(|route| !route.summary.is_empty()).map(|route| route.path);
+    let paths = paths.filter(|path| !path.starts_with("/dashboard/"));
+    let line =
+        |path: &str| if path.starts_with("/guests/") { "/guests/{*rest}" } else { path }.into();
+    list::check("routes.txt", paths.map(line).collect());
 }
 
 const SETTINGS: &str = r#"

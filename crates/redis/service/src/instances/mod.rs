@@ -4,9 +4,10 @@
 //! | --- | --- |
 //! | here | an instance's stored settings, its memory, and the settings of its processes |
 //! | `options` | checks what an operator asks for, and creates or changes an instance |
-//! | `routes` | the admin port's routes |
+//! | `api`, `routes` | the admin port's routes, and their handlers |
 //! | `status` | the replicas' status and metrics |
 
+pub mod api;
 mod options;
 mod routes;
 mod status;
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::ProcessLimits;
 use crate::replica::{InstanceSettings, KnownMaster, Settings};
 pub use options::{Described, DescribedShard, Options};
-pub(crate) use routes::{Manager, RULES, routes};
+pub(crate) use routes::{Manager, routes};
 pub use status::InstanceStatus;
 pub(crate) use status::add_metrics;
 

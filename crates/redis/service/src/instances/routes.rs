@@ -1,39 +1,27 @@
-//! The admin port's routes for instances. Bodies are JSON.
-//!
-//! | request | body | effect |
-//! | --- | --- | --- |
-//! | `GET /redis/instances` | | lists the instances |
-//! | `POST /redis/instances/NAME` | [`Options`] | creates one, and answers with it and its password |
-//! | `PATCH /redis/instances/NAME` | [`Options`] | changes one |
-//! | `DELETE /redis/instances/NAME` | | deletes one, with its data |
-//! | `GET /redis/instances/NAME/password` | | answers as `POST` has |
-//! | `GET /backup/redis` | | lists the instances, with the options that create them again |
-//! | `GET /backup/redis/NAME/SHARD` | | sends a snapshot |
+//! Answers the admin port's requests about instances.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::http::StatusCode;
+use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{
-    AdminHandle, Need, Rule, error_response, json_response, refuse_backup_unless, send_backup,
+    AdminHandle, Answer, ApiError, Json, Serve, refuse_backup_unless, send_backup,
 };
 use quorate_chain::{Instance, Instances};
+use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::{Feature, hex};
 use quorate_redis::DEFAULT_INSTANCE;
 use quorate_runtime::chains::InstanceChains;
 use quorate_runtime::cluster::level::ClusterLevel;
-use quorate_runtime::cluster::records::{MalformedRecord, RecordError};
-use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
-use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
+use super::api::{self, InstanceReply, Listed};
 use super::options::missing;
 use super::{Described, Options, Stored};
 use crate::process::secret_bytes;
@@ -43,8 +31,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 const START_POLL: Duration = Duration::from_millis(50);
 const PASSWORD_BYTES: usize = 20;
 
-pub(crate) const RULES: &[Rule] =
-    &[Rule::status("/redis/instances"), Rule::get("/backup/redis*", Need::Grant(BACKUP))];
+type Admin = State<AdminHandle>;
 
 /// Manages the instances on the control thread.
 pub(crate) struct Manager {
@@ -55,116 +42,89 @@ pub(crate) struct Manager {
     pub(crate) master_name: String,
 }
 
-struct Error(StatusCode, String);
-
-type Answer = Result<Response, Error>;
-
-impl IntoResponse for Error {
-    fn into_response(self) -> Response {
-        error_response(self.0, &self.1)
-    }
-}
-
-impl From<RecordError> for Error {
-    fn from(error: RecordError) -> Self {
-        let is_unknown = matches!(error, RecordError::Unknown(_));
-        Self(
-            if is_unknown { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::CONFLICT },
-            error.to_string(),
-        )
-    }
-}
-
-impl From<MalformedRecord> for Error {
-    fn from(record: MalformedRecord) -> Self {
-        refused(record)
-    }
-}
-
-fn invalid(cause: impl ToString) -> Error {
-    Error(StatusCode::BAD_REQUEST, cause.to_string())
-}
-
-fn refused(cause: impl ToString) -> Error {
-    Error(StatusCode::CONFLICT, cause.to_string())
-}
-
 /// A port that serves no backups shows no password and deletes no data either.
 pub(crate) fn routes(may_back_up: bool) -> Router<AdminHandle> {
     let guarded = Router::new()
-        .route("/redis/instances/{name}", post(create).patch(change).delete(delete))
-        .route("/redis/instances/{name}/password", get(password))
-        .route("/backup/redis", get(list_for_backup))
-        .route("/backup/redis/{name}/{shard}", get(back_up));
-    refuse_backup_unless(may_back_up, guarded).route("/redis/instances", get(list))
+        .serve(api::CREATE, create)
+        .serve(api::CHANGE, change)
+        .serve(api::DELETE, delete)
+        .serve(api::PASSWORD, password)
+        .serve(api::BACKUP_LIST, list_for_backup)
+        .serve(api::SNAPSHOT, back_up);
+    refuse_backup_unless(may_back_up, guarded).serve(api::LIST, list)
 }
 
 /// Runs a task on the control thread.
-async fn ask<F: Future<Output = Answer> + 'static>(
+async fn ask<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + 'static>(
     admin: &AdminHandle,
     task: impl FnOnce(Rc<Manager>) -> F + Send + 'static,
-) -> Answer {
-    let unavailable = |cause: &str| Error(StatusCode::SERVICE_UNAVAILABLE, cause.into());
+) -> Result<T, ApiError> {
+    let unavailable = |cause: &str| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, cause);
     let manager = admin.export::<Remote<Manager>>().await;
     let manager =
         manager.map_err(|_| unavailable("Redis is off on this node, or the node is stopping"))?;
     manager.ask(task).await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
 }
 
-fn private(body: Value) -> Response {
-    ([(header::CACHE_CONTROL, "no-store")], json_response(StatusCode::OK, body)).into_response()
-}
-
-fn describe(name: &str, instance: &Instance) -> Answer {
+fn describe(name: &str, instance: &Instance) -> Answer<InstanceReply> {
     let password = Stored::of(name, instance)?.password;
-    Ok(private(json!({ "instance": Described::new(name, instance)?, "password": password })))
+    Ok(Json(InstanceReply { instance: Described::new(name, instance)?, password }))
 }
 
 /// Looks up an instance whose record and settings can be read.
-fn find(instances: &Instances, name: &str) -> Result<Instance, Error> {
-    let instance =
-        instances.get(name)?.ok_or_else(|| Error(StatusCode::NOT_FOUND, missing(name)))?;
+fn find(instances: &Instances, name: &str) -> Result<Instance, ApiError> {
+    let instance = instances.get(name)?.ok_or_else(|| {
+        ApiError::new(StatusCode::NOT_FOUND, missing(name)).with_code(Some(ErrorCode::NoInstance))
+    })?;
     Stored::of(name, instance)?;
     Ok(instance.clone())
 }
 
-fn read_options(name: &str, body: &[u8]) -> Result<Options, Error> {
+fn read_options(name: &str, body: &[u8]) -> Result<Options, ApiError> {
     if name == DEFAULT_INSTANCE {
-        return Err(invalid(
+        return Err(ApiError::invalid(
             "every cluster has the instance `default`; `quorate config` changes it",
         ));
     }
     let options =
         if body.is_empty() { Ok(Options::default()) } else { serde_json::from_slice(body) };
-    let options = options.map_err(invalid)?;
-    options.check(name).map(|()| options).map_err(invalid)
+    let options = options.map_err(ApiError::invalid)?;
+    options.check(name).map(|()| options).map_err(ApiError::invalid)
 }
 
-async fn list(State(admin): State<AdminHandle>) -> Answer {
+async fn list(State(admin): Admin) -> Answer<Vec<Described>> {
     let instances = Instances::read_all(&admin.records().current())?;
     let all = instances.live.iter().map(|(name, instance)| Described::new(name, instance));
-    Ok(json_response(StatusCode::OK, json!(all.collect::<Result<Vec<_>, _>>()?)))
+    Ok(Json(all.collect::<Result<_, _>>()?))
 }
 
-async fn list_for_backup(State(admin): State<AdminHandle>) -> Answer {
+async fn list_for_backup(State(admin): Admin) -> Answer<Vec<Listed>> {
     let mut all = Vec::new();
     for (name, instance) in Instances::read_all(&admin.records().current())?.live {
         let options = Options::of(&name, &instance)?;
-        all.push(json!({ "name": name, "options": options, "shards": instance.shards.len() }));
+        all.push(Listed { name, options, shards: instance.shards.len() as u64 });
     }
-    Ok(private(all.into()))
+    Ok(Json(all))
 }
 
-async fn password(State(admin): State<AdminHandle>, Path(name): Path<String>) -> Answer {
+async fn password(State(admin): Admin, Path(name): Path<String>) -> Answer<InstanceReply> {
     describe(&name, &find(&Instances::read(&admin.records().current()), &name)?)
 }
 
-async fn create(State(admin): State<AdminHandle>, Path(name): Path<String>, body: Bytes) -> Answer {
+async fn create(
+    State(admin): Admin,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Answer<InstanceReply> {
     let options = read_options(&name, &body)?;
     ask(&admin, async move |manager| manager.create(&name, options).await).await
 }
 
-async fn change(State(admin): State<AdminHandle>, Path(name): Path<String>, body: Bytes) -> Answer {
+async fn change(
+    State(admin): Admin,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Answer<InstanceReply> {
     let options = read_options(&name, &body)?;
     ask(&admin, async move |manager| {
         find(&manager.chains.current(), &name)?;
@@ -178,7 +138,7 @@ async fn change(State(admin): State<AdminHandle>, Path(name): Path<String>, body
     .await
 }
 
-async fn delete(State(admin): State<AdminHandle>, Path(name): Path<String>) -> Answer {
+async fn delete(State(admin): Admin, Path(name): Path<String>) -> Answer<InstanceReply> {
     read_options(&name, &[])?;
     ask(&admin, async move |manager| {
         find(&manager.chains.current(), &name)?;
@@ -187,19 +147,22 @@ async fn delete(State(admin): State<AdminHandle>, Path(name): Path<String>) -> A
             .change(|instances, _| instances.delete(&name).ok_or_else(|| missing(&name)));
         let instance = Described::new(&name, &deleted.await?)?;
         tracing::info!(name, "deleted a Redis instance");
-        Ok(json_response(StatusCode::OK, json!({ "instance": instance })))
+        Ok(Json(InstanceReply { instance, password: None }))
     })
     .await
 }
 
 async fn back_up(
-    State(admin): State<AdminHandle>,
+    State(admin): Admin,
     Path((name, shard)): Path<(String, usize)>,
-) -> Answer {
+) -> Result<Response, ApiError> {
     ask(&admin, async move |manager| {
         let instance = find(&manager.chains.current(), &name)?;
         if shard >= instance.shards.len() {
-            return Err(Error(StatusCode::NOT_FOUND, format!("{name} has no shard {shard}")));
+            return Err(ApiError::new(
+                StatusCode::NOT_FOUND,
+                format!("{name} has no shard {shard}"),
+            ));
         }
         Ok(send_backup(manager.chains.back_up(&instance.chain(&name, shard)).await.map(Some)))
     })
@@ -207,9 +170,11 @@ async fn back_up(
 }
 
 impl Manager {
-    async fn create(&self, name: &str, mut options: Options) -> Answer {
+    async fn create(&self, name: &str, mut options: Options) -> Answer<InstanceReply> {
         if name == self.master_name {
-            return Err(refused(format!("Sentinel clients know the instance `default` as {name}")));
+            return Err(ApiError::conflict(format!(
+                "Sentinel clients know the instance `default` as {name}"
+            )));
         }
         let has_started = async {
             self.level.reached(Feature::Instances).await;
@@ -219,7 +184,7 @@ impl Manager {
         };
         _ = timeout(START_TIMEOUT, has_started).await;
         if !self.level.has(Feature::Instances) {
-            return Err(refused(format!(
+            return Err(ApiError::conflict(format!(
                 "instances need level {}, and the cluster has level {}; finish its upgrade first",
                 Feature::Instances.level(),
                 self.level.get()
@@ -228,11 +193,14 @@ impl Manager {
         let random = || secret_bytes(PASSWORD_BYTES).map(|bytes| hex(&bytes));
         options.password = match self.has_users {
             true => None,
-            false => {
-                Some(options.password.or_else(random).ok_or_else(|| refused("no random numbers"))?)
-            }
+            false => Some(
+                options
+                    .password
+                    .or_else(random)
+                    .ok_or_else(|| ApiError::conflict("no random numbers"))?,
+            ),
         };
-        let id = random_u64().map_err(refused)? as u32;
+        let id = random_u64().map_err(ApiError::conflict)? as u32;
         self.chains
             .change(|instances, cluster| options.create(name, id, instances, cluster))
             .await?;

@@ -11,10 +11,10 @@ mod znodes;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use axum::routing::get;
-use quorate_admin::{Dashboard, Page, Unavailable};
+use quorate_admin::{Dashboard, Page, Serve, Unavailable};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_runtime::catalog::query::{ListClients, ListSessions, PendingQuery, Query, Watched};
+use quorate_runtime::cluster::users::ADMIN;
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;
@@ -29,13 +29,22 @@ pub(super) const PAGE: Page = Page {
     script: include_str!("znodes.js"),
 };
 
+quorate_contracts::admin_routes! {
+    pub(crate) const ROUTES;
+    ROOT = GET "/dashboard/znodes/", Grant(ADMIN), Read;
+    ZNODE = GET "/dashboard/znodes/{*path}", Grant(ADMIN), Read;
+    ROOT_WATCHES = GET "/dashboard/watches/znodes/", Grant(ADMIN), Read;
+    /// Each node's watcher count and up to 100 watchers, or null if it is down.
+    WATCHES = GET "/dashboard/watches/znodes/{*path}", Grant(ADMIN), Read;
+}
+
 /// The routes that supply the page's data.
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
-        .route("/dashboard/znodes/", get(give_znode))
-        .route("/dashboard/znodes/{*path}", get(give_znode))
-        .route("/dashboard/watches/znodes/", get(give_watches))
-        .route("/dashboard/watches/znodes/{*path}", get(give_watches))
+        .serve(ROOT, give_znode)
+        .serve(ZNODE, give_znode)
+        .serve(ROOT_WATCHES, give_watches)
+        .serve(WATCHES, give_watches)
 }
 
 /// A query for the znode at this path.

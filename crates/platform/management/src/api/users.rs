@@ -1,0 +1,101 @@
+//! The routes that manage users. Those that need no grant are for admins, and for the named user.
+
+use quorate_contracts::{NodeId, admin_routes};
+use quorate_runtime::cluster::records::Issued;
+use quorate_runtime::cluster::users::{ADMIN, Grant, Refusal, Secrets};
+use serde::{Deserialize, Serialize};
+
+admin_routes! {
+    pub const ROUTES;
+    /// The users, without secrets.
+    LIST = GET "/users", Grant(ADMIN), Read, () => Vec<Described>;
+    /// Adds a user with `grants` and a certificate for `days`, and answers with the secrets.
+    ADD = POST "/users/{name}", Grant(ADMIN), Change, UserRequest => Changed;
+    /// Removes a user, and answers with what the user had.
+    REMOVE = DELETE "/users/{name}", Grant(ADMIN), Change, () => Removed;
+    /// Adds `grants`.
+    GRANT = POST "/users/{name}/grant", Grant(ADMIN), Change, UserRequest => Changed;
+    /// Takes `grants` away.
+    REVOKE = POST "/users/{name}/revoke", Grant(ADMIN), Change, UserRequest => Changed;
+    /// Adds a credential for `days`, and answers with its secrets. With `?confirm=true`, it ends no
+    /// other before `rotated` or `keep`.
+    ROTATE = POST "/users/{name}/rotate", User, Change, UserRequest => Changed;
+    /// Says that the credential `id` is stored, in place of the one with `token_sha256`.
+    ROTATED = POST "/users/{name}/rotated", User, Change, UserRequest => Changed;
+    /// Ends all credentials but `id`, or but the newest, which must be confirmed or have `token_sha256`.
+    KEEP = POST "/users/{name}/keep", User, Change, UserRequest => Changed;
+    /// Adds a certificate for `days` to the credential with `token_sha256`, and answers with it.
+    RENEW = POST "/users/{name}/renew", User, Change, UserRequest => Renewed;
+    /// Says that the certificate with `certificate_sha256` of the credential `id` is stored.
+    RENEWED = POST "/users/{name}/renewed", User, Change, UserRequest => Changed;
+    /// Adds a further access key, and answers with it.
+    ADD_KEY = POST "/users/{name}/keys", Grant(ADMIN), Change, () => AddedKey;
+    /// Ends a further access key.
+    REMOVE_KEY = DELETE "/users/{name}/keys/{id}", Grant(ADMIN), Change, () => Changed;
+    /// What the nodes have lately refused the user, newest first.
+    REFUSALS = GET "/users/{name}/refusals", User, Read, () => RefusalList;
+}
+
+/// Empty digests are not sent, because older builds refuse fields that they do not know.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct UserRequest {
+    pub grants: Vec<Grant>,
+    pub days: Option<u64>,
+    pub id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub token_sha256: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub certificate_sha256: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Described {
+    pub name: String,
+    pub grants: Vec<Grant>,
+    /// Oldest first.
+    pub credentials: Vec<Validity>,
+    /// The ids of the further access keys.
+    #[serde(default)]
+    pub access_keys: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Validity {
+    pub id: String,
+    pub expires_unix_s: u64,
+    #[serde(default)]
+    pub is_unconfirmed: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Changed {
+    pub user: Described,
+    pub secrets: Option<Secrets>,
+    pub warning: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Removed {
+    pub removed: Option<Described>,
+    pub warning: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Renewed {
+    /// The credential that the certificate belongs to.
+    pub id: String,
+    pub issued: Issued,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct AddedKey {
+    pub access_key: String,
+    pub secret_key: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct RefusalList {
+    pub refusals: Vec<Refusal>,
+    pub unanswered: Vec<NodeId>,
+}

@@ -1,0 +1,51 @@
+//! Declares the admin port's routes for instances.
+
+use quorate_runtime::cluster::users::{ADMIN, BACKUP, STATUS};
+use serde::{Deserialize, Serialize};
+
+use super::{Described, Options};
+
+quorate_contracts::admin_routes! {
+    pub const ROUTES;
+    /// The named Redis instances and their shards.
+    LIST = GET "/redis/instances", Grant(STATUS), Status, () => Vec<Described>;
+    /// Creates an instance. It takes `maxmemory` in bytes, `policy`, `durability`, `replicas` and `shards`.
+    CREATE = POST "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
+    /// Changes `maxmemory`, `policy` or `replicas`.
+    CHANGE = PATCH "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
+    /// Deletes an instance with its data.
+    DELETE = DELETE "/redis/instances/{name}", Grant(ADMIN), Change, () => InstanceReply;
+    /// An instance with its password.
+    PASSWORD = GET "/redis/instances/{name}/password", Grant(ADMIN), Secret, () => InstanceReply;
+    /// The instances, with the options that create them again.
+    BACKUP_LIST = GET "/backup/redis", Grant(BACKUP), Secret, () => Vec<Listed>;
+    /// A snapshot of a shard.
+    SNAPSHOT = GET "/backup/redis/{name}/{shard}", Grant(BACKUP), Secret;
+}
+
+/// The reply to a request about one instance.
+#[derive(Serialize, Deserialize)]
+pub struct InstanceReply {
+    /// The instance.
+    pub instance: Described,
+    /// A cluster with users has none.
+    pub password: Option<String>,
+}
+
+/// An instance as a backup sees it. Its JSON is a stored format.
+#[derive(Serialize, Deserialize)]
+pub struct Listed {
+    /// Its name.
+    pub name: String,
+    /// The options that create it again.
+    pub options: Options,
+    /// The number of its snapshots.
+    pub shards: u64,
+}
+
+impl Listed {
+    /// See [`Options::loading`].
+    pub fn is_loading(&self) -> bool {
+        self.options.loading == Some(true)
+    }
+}
