@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from tests.harness import Node, background
 
 
-def traffic(*ends: ssl.SSLSocket) -> Iterator[tuple[ssl.SSLSocket, bytes]]:
+def traffic(*ends: socket.socket) -> Iterator[tuple[socket.socket, bytes]]:
     """What arrives at either end, until one of them closes."""
     while True:
         source = select.select(ends, [], [])[0][0]
