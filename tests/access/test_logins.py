@@ -104,9 +104,10 @@ def test_the_named_grants_allow_what_was_refused(shared, admin):
     wait_until("the refused logins", lambda: advice(after=CLOSED) == whole)
     grant("zookeeper:/ray", "etcd:/ray/", "redis:ray:*", "files:/ray", "s3:ray")
     scoped = {("zookeeper", "zookeeper:/app"), ("etcd", "etcd:/app/x"), ("redis", "redis:app:*"), ("webhdfs", "files:/app"), ("s3", "s3:pages")}
-    wait_until("the refused requests", lambda: advice(after=REFUSED) == whole | scoped)
     with session(ray) as client:
         assert [create(client, "/app/a") for _ in range(5)] == [NO_AUTH] * 5
+    assert status_at(ray, "webhdfs", "GET /webhdfs/v1/app/x?op=GETFILESTATUS", at=2) == 403
+    wait_until("the refused requests", lambda: advice(after=REFUSED) == whole | scoped | {("zookeeper", "zookeeper:/app/x")})
     assert "create /app/a" in ray.quorate("user refusals ray")
     assert shared[1].log.read().count("create /app/a") in (1, 2)
     ray.fails("quorate user refusals admin", "need the grant `admin`")

@@ -16,10 +16,10 @@ def test_open_connections_end(shared, change, status):
     assert b" 200 " in ask(watch, http_request("POST /v3/watch", {"create_request": KEY}))
     assert b" 200 " in ask(stream, http_request("GET /dashboard/stream"))
     with user.but(token="").webhdfs() as files:
-        files.ask("LISTSTATUS", "/app")
+        files.ask("GETFILESTATUS", "/app")
         shared.quorate(f"user {change}")
         # A request that arrives before the connection is closed is refused.
-        assert ask(files.connection.sock, http_request("GET /webhdfs/v1/app?op=LISTSTATUS"))[9:12] in (b"", b"403")
+        assert ask(files.connection.sock, http_request("GET /webhdfs/v1/app?op=GETFILESTATUS"))[9:12] in (b"", b"403")
     # Without pings, the session would also end by its timeout.
     wait_until_closed(znodes, PING)
     for connection in (watch, stream, *subscribers):

@@ -66,7 +66,7 @@ def test_top_shows_what_a_client_does(shared, admin):
             view.shows("by waiting requests")
             view.press("\x03")  # Ctrl-C
         etcd.get("x")
-        _, last = map(json.loads, admin.quorate("top --rounds 2 --json").splitlines())
+        _, last = map(json.loads, admin.quorate("top --rounds 2 --json").strip().split("\n\n"))
         assert ("etcd", "{}:{}".format(*etcd.connection.sock.getsockname())) in [(it["service"], it["address"]) for it in last["clients"]]
         assert any(it["requests_per_s"] for it in last["nodes"]) and any(it["requests_per_s"] for it in last["clients"] if it["session"] == session)
 

@@ -42,7 +42,9 @@ def test_a_replica_that_returns_fetches_only_what_it_has_missed():
     with Cluster(config=SMALL_LOGS) as cluster:
         fill(start_chain(cluster)[0], range(keys := KEYS))
         for fault in (faults.cut, faults.killed, faults.stopped):
-            victim, other, tail = wait_for_chain(cluster)
+            head, middle, tail = wait_for_chain(cluster)
+            # A head that is cut off may execute entries that the chain never gets, and then needs a copy.
+            victim, other = (middle, head) if fault is faults.cut else (head, middle)
             with step(fault.__name__):
                 with fault(victim):
                     fill(other, range(keys, keys := keys + 1_000))
