@@ -64,7 +64,7 @@ ROWS = [
     ("POST /restarts", "upgrade --only 3 --run true", UNKNOWN),
     ("DELETE /restarts", "upgrade --cancel", UNKNOWN),
     ("POST /restart/{id}", "upgrade --only 3", UNKNOWN),
-    ("POST /join", "join $(quorate invite --role worker) --dir new --advertise 10.77.0.200 --no-start; cat new/quorate.toml", "node = 4"),
+    ("POST /join", "join $(quorate invite --role worker) --dir new --advertise 10.77.0.200 --port-offset 1 --no-start; cat new/quorate.toml", "node = 4"),
     ("POST /remove/{id}", "node remove 4", UNKNOWN),
     ("POST /authority/rotate", "authority rotate", UNKNOWN),
     ("POST /authority/abandon", "authority abandon", UNKNOWN),
