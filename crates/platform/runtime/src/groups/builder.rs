@@ -154,7 +154,7 @@ impl<'c> GroupBuilder<'c> {
         let thread_name = format!("{} group", self.service).leak();
         let group_waker = self.group_waker(id);
         let (sender, summary, report) =
-            thread::spawn(thread_name, group_waker, self.batches.clone(), self.uptime, create)?;
+            thread::start(thread_name, group_waker, self.batches.clone(), self.uptime, create)?;
         let local_report = self.local_report.take();
         self.add(ThreadProxy::new(id, self.config.node, summary, sender, report, local_report));
         Ok(())

@@ -88,7 +88,7 @@ struct GroupDriver<S: RaftService, F> {
 
 /// Starts a thread that creates a group, and runs it until the [`Sender`] is dropped. Also returns the
 /// group's first summary and report.
-pub(super) fn spawn<S: RaftService + 'static, F: Inspect<S> + 'static>(
+pub(super) fn start<S: RaftService + 'static, F: Inspect<S> + 'static>(
     name: &'static str,
     group_waker: GroupWaker,
     control: Mailbox<Box<Batch>>,
