@@ -1,4 +1,4 @@
-//! Restores a backup with the library, into a cluster whose requests break off and are repeated.
+//! Restores a backup with the library, while requests fail and are retried.
 
 use std::io::Write;
 use std::sync::Mutex;

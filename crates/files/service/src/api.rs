@@ -15,7 +15,7 @@ quorate_contracts::admin_routes! {
     /// Applies a restore's edits in order. Each is `size 4, replication 2, length 8`, the edit, its bytes.
     WRITE = POST "/backup/files/write", Grant(ADMIN), Change, Raw => Raw;
 
-    // The handler shows only the health to those who are not admins.
+    // Non-admins see only the health.
     ROOT = GET "/dashboard/webhdfs/v1/", Grant(STATUS), Read;
     FILE = GET "/dashboard/webhdfs/v1/{*path}", Grant(ADMIN), Read;
     // The handlers also check the user's grants for S3.

@@ -69,7 +69,7 @@ impl Request {
 /// A body that is passed on as bytes. All others are JSON.
 pub enum Raw {}
 
-/// A request whose reply is an `R`. It can be sent once it lacks no body `B`.
+/// A request with the reply type `R`. If `B` is not `()`, add a body of that type before sending.
 pub struct Call<R = Raw, B = ()> {
     /// What is sent.
     pub request: Request,
@@ -77,7 +77,7 @@ pub struct Call<R = Raw, B = ()> {
 }
 
 impl<R, B> Call<R, B> {
-    /// A call whose path still lacks its parameters.
+    /// Creates a call. [`Self::at`] fills in the path's parameters.
     pub const fn new(route: Route) -> Self {
         let target = Cow::Borrowed(route.path);
         Self { request: Request { route, target, body: Vec::new() }, types: PhantomData }
