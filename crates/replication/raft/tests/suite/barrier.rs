@@ -4,14 +4,13 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process,
-    RaftService, Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput,
-    SnapshotMeta, Term, Time, WireFormat,
+    Entry, EntryId, EntryKind, Input, LogIndex, NoState, NodeId, Output, Process, RaftService,
+    Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, Term,
+    Time, WireFormat,
 };
-use quorate_raft::{
-    Attempt, Body, Config, Membership, Message, Replica, ReplicaMessage, ReplicaReply,
-    ReplicaRequest,
-};
+use quorate_raft::{Attempt, Body, Config, Membership, Replica, ReplicaMessage, ReplicaReply};
+
+use crate::support::{received, request};
 
 /// A service that requests read barriers and reports the notifications that it receives.
 #[derive(Debug)]
@@ -98,12 +97,7 @@ impl Follower {
     }
 
     fn receive(&mut self, now_ms: u64, body: Body) -> &[String] {
-        let message = ReplicaMessage::Raft(Message {
-            term: Term(1),
-            incarnation: Incarnation::FOUNDER,
-            body,
-        });
-        self.step(now_ms, Input::Received { from: LEADER, message })
+        self.step(now_ms, received(LEADER, Term(1), body))
     }
 }
 
@@ -123,7 +117,7 @@ fn a_follower_reads_once_it_has_applied_what_the_leader_had_committed() {
     let mut follower = Follower::new();
     let noop = |index| entry(index, EntryKind::Noop, Bytes::new());
     follower.receive(1, append(0, vec![noop(1), noop(2), noop(3)], 1));
-    assert!(follower.step(2, Input::Requested(ReplicaRequest::Client(7))).is_empty());
+    assert!(follower.step(2, request(7)).is_empty());
     let attempt = follower.asked.expect("the leader is asked for an index");
     assert!(follower.receive(3, Body::ReadAnswer { attempt, index: LogIndex(3) }).is_empty());
     assert!(follower.receive(4, append(3, Vec::new(), 2)).is_empty(), "only 2 is applied");
@@ -135,7 +129,7 @@ fn a_follower_reads_once_it_has_applied_what_the_leader_had_committed() {
 fn a_barrier_without_an_answer_is_refused() {
     let mut follower = Follower::new();
     follower.receive(1, append(0, Vec::new(), 0));
-    follower.step(2, Input::Requested(ReplicaRequest::Client(7)));
+    follower.step(2, request(7));
     let attempt = follower.asked.expect("the leader is asked for an index");
     let other = Attempt(attempt.0.wrapping_add(1));
     assert!(

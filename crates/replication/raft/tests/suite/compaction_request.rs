@@ -1,50 +1,21 @@
 //! Tests that a group releases old entries that pin the shared log, taking a snapshot if necessary (RAFT-18, RAFT-23).
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal, RaftService,
-    Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta,
+    Input, LogIndex, NoState, NodeId, Output, Process, Recovered, SnapshotInput, SnapshotMeta,
     SnapshotOutput, Time,
 };
-use quorate_raft::{Body, Config, Limits, Message, Replica, ReplicaMessage, ReplicaRequest};
+use quorate_raft::{Body, Config, Limits, Replica, ReplicaRequest};
 
-/// A service that proposes one command for each client request.
-struct Proposer;
-
-impl Service for Proposer {
-    type Machine = NoState;
-    type Message = Infallible;
-    type Request = u64;
-    type Reply = Infallible;
-
-    fn deadline(&self) -> Option<(Time, &'static str)> {
-        None
-    }
-
-    fn step(
-        &mut self,
-        _: Time,
-        input: ServiceInput<'_, Self>,
-        _: &NoState,
-        out: &mut Vec<ServiceOutput<Self>>,
-    ) {
-        if let ServiceInput::Requested(number) = input {
-            let proposal = Proposal::encode(ME, RequestId(number), |out| out.u64(number));
-            out.push(ServiceOutput::Propose(proposal));
-        }
-    }
-}
-
-impl RaftService for Proposer {}
+use crate::support::{Proposer, received, request};
 
 const ME: NodeId = NodeId(1);
 const LEARNER: NodeId = NodeId(2);
 
 /// A single-server group whose disk operations complete immediately.
 struct SingleServer {
-    replica: Replica<Proposer>,
+    replica: Replica<Proposer<NoState>>,
     now: Time,
     /// The snapshots that have been started.
     begun: Vec<SnapshotMeta>,
@@ -59,14 +30,12 @@ impl SingleServer {
     }
 
     fn begin(config: Config, entries: u64) -> Self {
-        let replica = Replica::new(config, Recovered::default(), NoState, Proposer, 1);
+        let replica = Replica::new(config, Recovered::default(), NoState, Proposer::unlimited(), 1);
         let mut alone = Self { replica, now: Time::ZERO, begun: Vec::new(), full: false };
         while !alone.replica.raft().is_leader() {
             alone.rest();
         }
-        let first = alone.replica.applied().index.0;
-        (first..entries)
-            .for_each(|number| alone.step(Input::Requested(ReplicaRequest::Client(number))));
+        alone.write(entries - alone.replica.applied().index.0);
         alone.rest();
         assert_eq!(alone.replica.applied().index, LogIndex(entries));
         alone
@@ -83,19 +52,16 @@ impl SingleServer {
 
     fn acknowledge_as_learner(&mut self, matched: u64) {
         let body = Body::Accepted { matched: LogIndex(matched), round: 1 };
-        let term = self.replica.raft().term();
-        let message =
-            ReplicaMessage::Raft(Message { term, incarnation: Incarnation::FOUNDER, body });
-        self.step(Input::Received { from: LEARNER, message });
+        self.step(received(LEARNER, self.replica.raft().term(), body));
     }
 
     fn write(&mut self, entries: u64) {
         for number in 0..entries {
-            self.step(Input::Requested(ReplicaRequest::Client(number)));
+            self.step(request(vec![number.to_be_bytes().to_vec()]));
         }
     }
 
-    fn step(&mut self, input: Input<Replica<Proposer>>) {
+    fn step(&mut self, input: Input<Replica<Proposer<NoState>>>) {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {
             let mut out = Vec::new();
@@ -107,7 +73,10 @@ impl SingleServer {
         }
     }
 
-    fn disk(&mut self, output: Output<Replica<Proposer>>) -> Option<Input<Replica<Proposer>>> {
+    fn disk(
+        &mut self,
+        output: Output<Replica<Proposer<NoState>>>,
+    ) -> Option<Input<Replica<Proposer<NoState>>>> {
         let event = match output {
             Output::Persist { mark, .. } => return Some(Input::Persisted { mark }),
             Output::Snapshot(SnapshotOutput::Begin { meta }) => {
@@ -167,7 +136,7 @@ fn a_snapshot_waits_until_the_compaction_index_is_applied() {
     let mut group = SingleServer::with(50);
     group.handle_compaction_request(52);
     assert_eq!((group.begun.len(), group.base()), (0, 0));
-    (0..2).for_each(|number| group.step(Input::Requested(ReplicaRequest::Client(number))));
+    group.write(2);
     group.rest();
     assert_eq!((group.begun.len(), group.base()), (1, 52));
 }

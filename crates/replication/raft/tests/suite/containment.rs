@@ -6,11 +6,12 @@ use std::panic::resume_unwind;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Proposal,
-    RaftService, Recovered, RequestId, Service, ServiceInput, ServiceOutput, Snapshottable,
-    StateMachine, Term, Time,
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered,
+    Snapshottable, StateMachine, Term, Time,
 };
 use quorate_raft::{Config, Outage, Replica, ReplicaRequest, Skip};
+
+use crate::support::{Proposer, request};
 
 const ME: NodeId = NodeId(1);
 /// The second command. The first entry is the leader's no-op.
@@ -52,55 +53,24 @@ impl Snapshottable for Letters {
     }
 }
 
-/// Proposes each letter of a request.
-struct Writer;
-
-impl Service for Writer {
-    type Machine = Letters;
-    type Message = Infallible;
-    type Request = &'static str;
-    type Reply = Infallible;
-
-    fn deadline(&self) -> Option<(Time, &'static str)> {
-        None
-    }
-
-    fn step(
-        &mut self,
-        _: Time,
-        input: ServiceInput<'_, Self>,
-        _: &Letters,
-        out: &mut Vec<ServiceOutput<Self>>,
-    ) {
-        let ServiceInput::Requested(text) = input else { return };
-        let proposal = |letter| Proposal::encode(ME, RequestId(0), |out| out.u8(letter));
-        out.extend(text.bytes().map(proposal).map(ServiceOutput::Propose));
-    }
-}
-
-impl RaftService for Writer {
-    fn restarted(&self, _: u64) -> Option<Self> {
-        Some(Self)
-    }
-}
-
 struct Server {
-    replica: Replica<Writer>,
+    replica: Replica<Proposer<Letters>>,
     now: Time,
 }
 
 impl Server {
     fn after(text: &'static str, contains_panics: bool) -> Self {
         let config = Config { contains_panics, ..Config::new(ME, [ME]) };
-        let replica = Replica::new(config, Recovered::default(), Letters::default(), Writer, 1);
+        let service = Proposer::unlimited();
+        let replica = Replica::new(config, Recovered::default(), Letters::default(), service, 1);
         let mut server = Self { replica, now: Time::ZERO };
         server.run(Input::Wake);
-        server.run(Input::Requested(ReplicaRequest::Client(text)));
+        server.run(request(text.bytes().map(|letter| vec![letter]).collect::<Vec<_>>()));
         server
     }
 
     /// Passes an input, and lets two seconds pass with a disk that syncs at once.
-    fn run(&mut self, input: Input<Replica<Writer>>) {
+    fn run(&mut self, input: Input<Replica<Proposer<Letters>>>) {
         let mut out = Vec::new();
         self.replica.step(self.now, input, &mut out);
         for _ in 0..200 {

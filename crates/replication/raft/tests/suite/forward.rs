@@ -4,10 +4,12 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    DiskSpace, EntryId, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal,
-    RaftService, Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+    DiskSpace, EntryId, Input, LogIndex, NoState, NodeId, Output, Process, Proposal, RaftService,
+    Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
 };
-use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
+use quorate_raft::{Body, Config, Replica, ReplicaMessage};
+
+use crate::support::{received, request};
 
 /// A service that proposes numbers, proposes them again after each leader change and records
 /// refusals. It treats even numbers as vital commands.
@@ -67,13 +69,17 @@ fn leads(leader: u64, term: u64) -> Input<Replica<Reproposer>> {
         commit: LogIndex::ZERO,
         round: 1,
     };
-    let message =
-        ReplicaMessage::Raft(Message { term: Term(term), incarnation: Incarnation::FOUNDER, body });
-    Input::Received { from: NodeId(leader), message }
+    received(NodeId(leader), Term(term), body)
 }
 
-/// The recipient and proposal ids of each `Forward` message.
-fn forwarded(out: Vec<Output<Replica<Reproposer>>>) -> Vec<(NodeId, Vec<u64>)> {
+/// Runs one step, and returns the recipient and proposal ids of each `Forward` message.
+fn step(
+    replica: &mut Replica<Reproposer>,
+    now: Time,
+    input: Input<Replica<Reproposer>>,
+) -> Vec<(NodeId, Vec<u64>)> {
+    let mut out = Vec::new();
+    replica.step(now, input, &mut out);
     let ids = |proposals: Vec<bytes::Bytes>| {
         proposals.into_iter().filter_map(Proposal::from_data).map(|p| p.id().0).collect()
     };
@@ -93,21 +99,13 @@ fn forwarded(out: Vec<Output<Replica<Reproposer>>>) -> Vec<(NodeId, Vec<u64>)> {
 fn forwarded_proposals_stay_in_order_across_a_leader_change() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
-    let mut step = |input| {
-        let mut out = Vec::new();
-        replica.step(Time::ZERO, input, &mut out);
-        forwarded(out)
-    };
+    let mut step = |input| step(&mut replica, Time::ZERO, input);
     step(leads(1, 1));
-    step(Input::Requested(ReplicaRequest::Client(1)));
+    step(request(1));
     assert_eq!(step(Input::Wake), [(NodeId(1), vec![1])]);
-    step(Input::Requested(ReplicaRequest::Client(2)));
+    step(request(2));
     step(leads(3, 2));
     assert_eq!(step(Input::Wake), [(NodeId(3), vec![1, 2])]);
-}
-
-fn request(number: u64) -> Input<Replica<Reproposer>> {
-    Input::Requested(ReplicaRequest::Client(number))
 }
 
 /// RPC-7: a large batch is split into several messages. An oversized frame would cause the
@@ -117,11 +115,7 @@ fn a_large_batch_is_forwarded_in_several_messages() {
     let mut config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     config.limits.append_bytes = 50;
     let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
-    let mut step = |input| {
-        let mut out = Vec::new();
-        replica.step(Time::ZERO, input, &mut out);
-        forwarded(out)
-    };
+    let mut step = |input| step(&mut replica, Time::ZERO, input);
     step(leads(1, 1));
     (1..=5).for_each(|number| drop(step(request(number))));
     let to = |numbers: &[u64]| (NodeId(1), numbers.to_vec());
@@ -135,11 +129,6 @@ fn only_vital_proposals_are_forwarded_while_the_leaders_disk_is_full() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
     let mut now = Time::ZERO;
-    let step = |replica: &mut Replica<Reproposer>, now, input| {
-        let mut out = Vec::new();
-        replica.step(now, input, &mut out);
-        forwarded(out)
-    };
     step(&mut replica, now, leads(1, 1));
     step(&mut replica, now, request(1));
     assert_eq!(step(&mut replica, now, Input::Wake), [(NodeId(1), vec![1])]);

@@ -5,11 +5,13 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, RaftService,
-    Recovered, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, SnapshotOutput,
-    Snapshottable, StateMachine, Term, Time, WireFormat,
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered,
+    SnapshotInput, SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine, Term, Time,
+    WireFormat,
 };
 use quorate_raft::{Config, Limits, Membership, Replica};
+
+use crate::support::Proposer;
 
 /// A state machine that holds a string and ignores commands.
 #[derive(Debug, Default)]
@@ -47,32 +49,6 @@ impl Snapshottable for Text {
     }
 }
 
-/// A service that does nothing.
-#[derive(Debug)]
-struct Silent;
-
-impl Service for Silent {
-    type Machine = Text;
-    type Message = Infallible;
-    type Request = Infallible;
-    type Reply = Infallible;
-
-    fn deadline(&self) -> Option<(Time, &'static str)> {
-        None
-    }
-
-    fn step(
-        &mut self,
-        _: Time,
-        _: ServiceInput<'_, Self>,
-        _: &Text,
-        _: &mut Vec<ServiceOutput<Self>>,
-    ) {
-    }
-}
-
-impl RaftService for Silent {}
-
 const ME: NodeId = NodeId(2);
 
 fn snapshot(index: u64) -> SnapshotMeta {
@@ -82,7 +58,7 @@ fn snapshot(index: u64) -> SnapshotMeta {
 
 /// A server that loads a snapshot at startup, three bytes at a time.
 struct Server {
-    replica: Replica<Silent>,
+    replica: Replica<Proposer<Text>>,
     now: Time,
 }
 
@@ -95,12 +71,12 @@ impl Server {
         let last = snapshot.last;
         let recovered =
             Recovered { base, last, snapshot: Some((snapshot, 7)), ..Recovered::default() };
-        let replica = Replica::new(config, recovered, Text::default(), Silent, 1);
+        let replica = Replica::new(config, recovered, Text::default(), Proposer::unlimited(), 1);
         Self { replica, now: Time::ZERO }
     }
 
     /// Runs a step and returns the number of snapshot load requests.
-    fn step(&mut self, input: Input<Replica<Silent>>) -> usize {
+    fn step(&mut self, input: Input<Replica<Proposer<Text>>>) -> usize {
         let mut out = Vec::new();
         self.replica.step(self.now, input, &mut out);
         out.iter().filter(|o| matches!(o, Output::Snapshot(SnapshotOutput::Load))).count()

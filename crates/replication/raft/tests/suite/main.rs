@@ -9,3 +9,4 @@ mod golden;
 mod loading;
 mod memory;
 mod own_disk;
+mod support;

@@ -5,14 +5,13 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, EntryId, Incarnation, Input, LogIndex, Memory, NodeId, Output, Process, Progress,
-    Proposal, RaftService, Recovered, RequestId, Service, ServiceInput, ServiceOutput,
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered,
     SnapshotInput, SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine, Term, Time,
     WireFormat,
 };
-use quorate_raft::{
-    Body, Config, Membership, Message, Outage, Replica, ReplicaMessage, ReplicaRequest,
-};
+use quorate_raft::{Body, Config, Membership, Outage, Replica, ReplicaRequest};
+
+use crate::support::{Proposer, received, request};
 
 const ME: NodeId = NodeId(1);
 const DATA_BYTES: u64 = 1_000;
@@ -68,48 +67,9 @@ impl Snapshottable for Counter {
     }
 }
 
-/// Proposes as many commands as a request says.
-struct Writer {
-    limit_bytes: u64,
-}
-
-impl Service for Writer {
-    type Machine = Counter;
-    type Message = Infallible;
-    type Request = usize;
-    type Reply = Infallible;
-
-    fn deadline(&self) -> Option<(Time, &'static str)> {
-        None
-    }
-
-    fn step(
-        &mut self,
-        _: Time,
-        input: ServiceInput<'_, Self>,
-        _: &Counter,
-        out: &mut Vec<ServiceOutput<Self>>,
-    ) {
-        let ServiceInput::Requested(count) = input else { return };
-        let proposal = |_| ServiceOutput::Propose(Proposal::encode(ME, RequestId(0), |_| {}));
-        out.extend((0..count).map(proposal));
-    }
-}
-
-impl RaftService for Writer {
-    fn restarted(&self, _: u64) -> Option<Self> {
-        Some(Self { ..*self })
-    }
-
-    fn memory(&self, counter: &Counter) -> Memory {
-        let used_bytes = DATA_BYTES + counter.kept_bytes.unwrap_or(0);
-        Memory { used_bytes, limit_bytes: self.limit_bytes }
-    }
-}
-
 /// A single voter. Log writes complete immediately; the test completes each snapshot write.
 struct Server {
-    replica: Replica<Writer>,
+    replica: Replica<Proposer<Counter>>,
     now: Time,
     /// Where the snapshot's unfinished write ends.
     writing: Option<u64>,
@@ -118,7 +78,8 @@ struct Server {
 impl Server {
     fn new(limit_bytes: u64) -> Self {
         let config = Config { contains_panics: true, ..Config::new(ME, [ME]) };
-        let service = Writer { limit_bytes };
+        let used_bytes = |counter: &Counter| DATA_BYTES + counter.kept_bytes.unwrap_or(0);
+        let service = Proposer::<Counter> { used_bytes, limit_bytes };
         let replica = Replica::new(config, Recovered::default(), Counter::default(), service, 1);
         let mut server = Self { replica, now: Time::ZERO, writing: None };
         while !server.replica.is_serving() {
@@ -128,7 +89,7 @@ impl Server {
     }
 
     /// Passes an input, and lets three milliseconds pass. Returns the number of applied commands.
-    fn run(&mut self, input: Input<Replica<Writer>>) -> u64 {
+    fn run(&mut self, input: Input<Replica<Proposer<Counter>>>) -> u64 {
         let mut out = Vec::new();
         self.replica.step(self.now, input, &mut out);
         for _ in 0..3 {
@@ -151,7 +112,7 @@ impl Server {
 
     fn write_during_a_snapshot(&mut self, commands: usize) -> u64 {
         self.run(Input::Requested(ReplicaRequest::TakeSnapshot));
-        self.run(Input::Requested(ReplicaRequest::Client(commands)))
+        self.run(request(vec![Vec::<u8>::new(); commands]))
     }
 
     fn finish_slice(&mut self) -> u64 {
@@ -198,12 +159,11 @@ fn the_old_state_serves_during_a_load_only_if_both_states_fit() {
         let meta =
             SnapshotMeta { last, membership: Membership::of_voters([ME, NodeId(2)]).to_bytes() };
         let mut server = Server::new(limit_bytes);
-        server.run(Input::Requested(ReplicaRequest::Client(2)));
+        server.run(request(vec![Vec::<u8>::new(); 2]));
         let bytes = vec![0; DATA_BYTES as usize].into();
         let body =
             Body::InstallSnapshot { meta: meta.clone(), offset: 0, bytes, done: true, round: 1 };
-        let message = Message { term: Term(9), incarnation: Incarnation::FOUNDER, body };
-        server.run(Input::Received { from: NodeId(2), message: ReplicaMessage::Raft(message) });
+        server.run(received(NodeId(2), Term(9), body));
         server.finish_slice();
         let finished = SnapshotInput::Finished { meta: meta.clone(), bytes: DATA_BYTES };
         server.run(Input::Snapshot(finished));
