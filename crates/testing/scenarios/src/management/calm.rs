@@ -14,7 +14,6 @@ use super::host::{DAY_S, Trust};
 use super::site::{Knowledge, Then};
 use super::{OPERATION_EVERY, Run};
 use crate::Failure;
-use crate::ledger::LedgerRequest;
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// Pauses and late proposals end within this time.
@@ -62,7 +61,7 @@ impl Run {
     }
 
     pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
-        self.site.cluster.servers.annotate(None, || "the faults stop".into());
+        self.site.cluster.annotate(None, || "the faults stop".into());
         self.site.end_faults();
         self.operator.joiners.clear();
         let placement = self.site.newest().placement;
@@ -241,10 +240,10 @@ impl Run {
         self.run_until("all groups agree", |run| Ok(run.site.cluster.agreement().err()))?;
         let voters = self.site.cluster.newest().voters();
         let voter = voters.first().copied().unwrap_or(NodeId(1));
-        self.site.cluster.ask(0, voter, LedgerRequest::Write(LAST))?;
+        self.site.cluster.write(voter, LAST)?;
         self.run_until("progress", |run| {
-            Ok((!run.written.contains(&LAST)).then(|| format!("{voter} cannot write")))
+            Ok((!run.site.cluster.has_written(LAST)).then(|| format!("{voter} cannot write")))
         })?;
-        self.site.cluster.holds(0, voter, &self.written)
+        self.site.cluster.check_ledgers(voter)
     }
 }

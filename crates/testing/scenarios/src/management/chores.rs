@@ -64,7 +64,7 @@ impl Site {
     fn admin_ports(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let host = &self.hosts[&node];
         let is_open = move |(id, other): &(&NodeId, &Host)| {
-            let is_cut = self.cluster.servers.is_cut(node, **id) && !host.blocked.contains(id);
+            let is_cut = self.cluster.is_cut(node, **id) && !host.blocked.contains(id);
             self.is_awake(**id)
                 && !other.is_worker
                 && !is_cut
@@ -170,7 +170,7 @@ impl Site {
         let mut heard = self.heard(node);
         heard.insert(node);
         self.checks.note_heard(self.cluster.now(), node, &heard);
-        let now = self.cluster.servers.clock(node);
+        let now = self.cluster.clock(node);
         let host = self.host(node);
         if let Some(process) = &mut host.process {
             process.silences.record(now, &host.placement.roster, &heard);
@@ -220,12 +220,12 @@ impl Site {
         }
         let roster = self.hosts[&node].placement.roster.clone();
         if roster.members.contains_key(&node) {
-            self.cluster.annotate(node, || "restarts as a member".into());
+            self.cluster.annotate(Some(node), || "restarts as a member".into());
             self.crash(node);
             self.host(node).is_worker = false;
-            self.cluster.servers.upgrade(node);
+            self.cluster.upgrade(node);
             self.start(node);
-            self.cluster.servers.take_roster(node, roster)?;
+            self.cluster.take_roster(node, roster)?;
         }
         Ok(())
     }
@@ -244,9 +244,9 @@ impl Site {
             let what = format!("{node} becomes a worker, but is a voter of group {group}");
             return Err(Failure::safety("no voter discards its log", what));
         }
-        self.cluster.annotate(node, || "restarts as a worker".into());
+        self.cluster.annotate(Some(node), || "restarts as a worker".into());
         self.crash(node);
-        self.cluster.servers.replace(node);
+        self.cluster.replace(node);
         let host = self.host(node);
         host.is_worker = true;
         host.credential = None;

@@ -12,7 +12,7 @@ use crate::Failure;
 impl Site {
     pub(super) fn lead(&mut self, node: NodeId) -> Result<(), Failure> {
         let known = self.knowledge(node);
-        let now = self.cluster.servers.clock(node);
+        let now = self.cluster.clock(node);
         let delay = self.delay;
         let leads = self.cluster.leads(node);
         let is_busy = self.is_busy(node);
@@ -50,7 +50,7 @@ impl Site {
         let Some(process) = host.process.as_mut().filter(|it| it.run == run) else { return Ok(()) };
         if !host.has_broken_file {
             process.stops_at.get_or_insert(stops_at);
-            self.cluster.annotate(node, || "agrees to restart".into());
+            self.cluster.annotate(Some(node), || "agrees to restart".into());
         } else if let Some(change) = restarts::stop(self.knowledge(leader).view(), "a broken file")
         {
             self.submit(leader, change)?;
@@ -72,12 +72,12 @@ impl Site {
 
     pub(super) fn give_up_leadership(&mut self, node: NodeId) -> Result<(), Failure> {
         for group in self.groups_led(node) {
-            let Some(raft) = self.cluster.servers.raft(group, node) else { continue };
+            let Some(raft) = self.cluster.raft(group, node) else { continue };
             let followers = raft.followers().into_iter().map(|it| (it.node, it.matched));
             let fit =
                 |(id, _): &(NodeId, _)| raft.membership().is_voter(*id) && self.hears(node, *id);
             if let Some(to) = successor(&self.hosts[&node].placement, node, followers.filter(fit)) {
-                self.cluster.servers.transfer_in(group, node, Some(to))?;
+                self.cluster.transfer_in(group, node, Some(to))?;
             }
         }
         Ok(())

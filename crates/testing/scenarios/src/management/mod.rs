@@ -21,13 +21,11 @@ mod operator;
 mod silent_voter;
 mod site;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_controller::joining::Replaces;
 
-use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{self, Action, TICK};
 use crate::roster::FOUNDERS;
@@ -82,7 +80,6 @@ struct Run {
     builds: [u32; 2],
     /// The number of voters that the operator has set.
     voters: Option<usize>,
-    written: BTreeSet<u64>,
 }
 
 impl Run {
@@ -103,18 +100,14 @@ impl Run {
             false => [CONTROLLER; 2],
         };
         let operator = Operator::new(builds[0]);
-        Self { script, site, operator, kinds, builds, voters: None, written: BTreeSet::new() }
+        Self { script, site, operator, kinds, builds, voters: None }
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
         let cluster = &mut self.site.cluster;
         cluster.run_for(TICK)?;
-        cluster.take_outcomes();
-        for (_, reply) in cluster.take_ledger_replies() {
-            if let LedgerReply::Written { value, .. } = reply {
-                self.written.insert(value);
-            }
-        }
+        cluster.take_changes();
+        cluster.take_ledger_replies();
         self.site.tick()
     }
 
@@ -128,10 +121,10 @@ impl Run {
 
     /// Brings the cluster to where `init` and two joins would have left it.
     fn bootstrap(&mut self) -> Result<(), Failure> {
-        self.site.cluster.servers.make_network(Default::default());
+        self.site.cluster.make_network(Default::default());
         for node in self.site.ids() {
             self.site.crash(node);
-            self.site.cluster.servers.upgrade(node);
+            self.site.cluster.upgrade(node);
             self.site.host(node).installed = self.builds[0];
             self.site.host(node).level = self.builds[0];
             self.site.start(node);
@@ -150,25 +143,17 @@ impl Run {
             self.site.hosts.values_mut().for_each(|host| host.has_hold_file = true);
             self.site.checks.held = Some(OLD_BUILD);
         }
-        self.site.cluster.servers.make_network(self.script.profile.world(false).network);
+        self.site.cluster.make_network(self.script.profile.world(false).network);
         Ok(())
     }
 
     fn perform(&mut self, action: &Action, is_quiet: bool) -> Result<(), Failure> {
         match *action {
-            Action::Write { node, value } => {
-                self.site.cluster.ask(0, node, LedgerRequest::Write(value))?
-            }
+            Action::Write { node, value } => self.site.cluster.write(node, value)?,
             Action::Restart { node } => self.site.start(node),
             _ if is_quiet => {}
             Action::Crash { node, .. } if self.site.is_worker(node) => self.site.crash(node),
-            Action::Read { .. }
-            | Action::Members { .. }
-            | Action::Shrink { .. }
-            | Action::Rot { .. }
-            | Action::LoseSnapshot { .. }
-            | Action::LoseSegment { .. } => {}
-            _ => self.site.cluster.inject_fault(action, &self.script.profile)?,
+            _ => self.site.cluster.perform(action, &self.script.profile)?,
         }
         Ok(())
     }
@@ -242,7 +227,7 @@ impl Run {
         };
         self.operator.build = new;
         if site.hosts[&node].build() != build {
-            site.cluster.annotate(node, || format!("restarts with a build of level {build}"));
+            site.cluster.annotate(Some(node), || format!("restarts with a build of level {build}"));
             site.crash(node);
             site.host(node).installed = build;
             site.start(node);
@@ -261,7 +246,7 @@ impl Scripted for Run {
             let elapsed = self.site.now().since(began);
             let is_quiet = (elapsed.as_secs() / WAVE.as_secs()).is_multiple_of(2);
             if is_quiet && !was_quiet {
-                self.site.cluster.servers.heal();
+                self.site.cluster.heal();
                 self.site.ids().into_iter().for_each(|node| self.site.start(node));
             }
             was_quiet = is_quiet;
@@ -275,7 +260,7 @@ impl Scripted for Run {
     }
 
     fn cluster(&self) -> &quorate_sim::Cluster {
-        &self.site.cluster.servers
+        &self.site.cluster
     }
 
     fn setting(&self, profile: String) -> String {

@@ -213,7 +213,7 @@ impl Operator {
     /// Gives a node a new address, while it is off.
     pub(super) fn move_host(&mut self, site: &mut Site, node: NodeId) {
         self.moves += 1;
-        site.cluster.annotate(node, || "moves".into());
+        site.cluster.annotate(Some(node), || "moves".into());
         site.crash(node);
         let host = site.host(node);
         host.applicant.address = format!("moved{}:7400", self.moves);
@@ -251,7 +251,7 @@ impl Site {
     }
 
     pub(super) fn lose(&mut self, node: NodeId) {
-        self.cluster.annotate(node, || "is gone for good".into());
+        self.cluster.annotate(Some(node), || "is gone for good".into());
         self.crash(node);
         self.host(node).is_lost = true;
         self.host(node).starts_at = None;
@@ -385,7 +385,7 @@ impl Site {
     }
 
     pub(super) fn end_faults(&mut self) {
-        self.cluster.servers.stop_faults();
+        self.cluster.stop_faults();
         for host in self.hosts.values_mut() {
             host.clock_error_s = 0;
             host.has_broken_file = false;

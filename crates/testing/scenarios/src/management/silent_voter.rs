@@ -32,11 +32,11 @@ impl Site {
         let early = self.removal(at, other);
         ensure(early.is_some(), "a safe removal is allowed", || format!("{other} must stay"))?;
 
-        self.cluster.annotate(silent, || "falls silent".into());
+        self.cluster.annotate(Some(silent), || "falls silent".into());
         match self.random.below(3) {
             0 => self.crash(silent),
-            1 => self.cluster.servers.pause(silent, FOR_EVER),
-            _ => self.cluster.servers.isolate(silent),
+            1 => self.cluster.pause(silent, FOR_EVER),
+            _ => self.cluster.isolate(silent),
         }
         self.pass(SETTLE)?;
         ensure(
@@ -45,7 +45,8 @@ impl Site {
             || format!("{other} may leave while {silent} is silent"),
         )?;
         if let Some(change) = early.filter(|_| self.random.chance_ppm(500_000)) {
-            self.cluster.annotate(at, || format!("removes {other}, as the guard had allowed"));
+            self.cluster
+                .annotate(Some(at), || format!("removes {other}, as the guard had allowed"));
             self.cluster.change(at, change)?;
             self.pass(SETTLE)?;
         }

@@ -99,8 +99,8 @@ impl Site {
         delay: Option<Duration>,
         workers: u64,
     ) -> Self {
-        for node in cluster.servers.ids().into_iter().filter(|node| node.0 > FOUNDERS) {
-            cluster.servers.crash(node, true);
+        for node in cluster.ids().into_iter().filter(|node| node.0 > FOUNDERS) {
+            cluster.crash(node, true);
         }
         let mut site = Self {
             cluster,
@@ -150,14 +150,14 @@ impl Site {
     /// Whether a node runs and is not paused.
     pub(super) fn is_awake(&self, node: NodeId) -> bool {
         let runs = self.hosts.get(&node).is_some_and(|host| host.process.is_some());
-        runs && (self.is_worker(node) || self.cluster.servers.is_awake(node))
+        runs && (self.is_worker(node) || self.cluster.is_awake(node))
     }
 
     pub(crate) fn crash(&mut self, node: NodeId) {
         let Some(host) = self.hosts.get_mut(&node) else { return };
         host.process = None;
         if !host.is_worker {
-            self.cluster.servers.crash(node, false);
+            self.cluster.crash(node, false);
         }
     }
 
@@ -169,16 +169,16 @@ impl Site {
             return;
         }
         if !host.is_worker {
-            self.cluster.servers.restart(node);
+            self.cluster.restart(node);
         }
         self.runs += 1;
-        host.start(RunId(self.runs), self.cluster.servers.generation(node));
+        host.start(RunId(self.runs), self.cluster.generation(node));
         host.repairs_until = self.cluster.now() + Duration::from_millis(self.random.below(3_000));
     }
 
     /// Faults crash servers without telling the site.
     fn notice_crash(&mut self, node: NodeId) {
-        let generation = self.cluster.servers.generation(node);
+        let generation = self.cluster.generation(node);
         if let Some(host) = self.hosts.get_mut(&node).filter(|host| !host.is_worker) {
             host.process.take_if(|process| process.generation != generation);
         }
@@ -186,7 +186,7 @@ impl Site {
 
     /// Whether one node's messages reach another.
     pub(super) fn hears(&self, node: NodeId, other: NodeId) -> bool {
-        let is_cut = |from, to| self.cluster.servers.is_cut(from, to);
+        let is_cut = |from, to| self.cluster.is_cut(from, to);
         // A worker's link is one connection.
         let is_link = self.is_worker(node) || self.is_worker(other);
         let is_open = !(is_cut(other, node) || is_link && is_cut(node, other));
@@ -234,7 +234,7 @@ impl Site {
     fn report(&self, node: NodeId) -> Option<Report> {
         let host = &self.hosts[&node];
         let process = host.process.as_ref()?;
-        let servers = &self.cluster.servers;
+        let servers = &self.cluster;
         let impairment = match () {
             () if process.stops_at.is_some() => Some(Impairment::Stopping),
             () if self.now() < host.disk_hangs_until => Some(Impairment::DiskHangs),
@@ -260,7 +260,7 @@ impl Site {
     }
 
     pub(super) fn groups_led(&self, node: NodeId) -> Vec<GroupId> {
-        let servers = &self.cluster.servers;
+        let servers = &self.cluster;
         let leads = |group: &GroupId| servers.raft(*group, node).is_some_and(|it| it.is_leader());
         servers.group_ids().into_iter().filter(leads).collect()
     }
@@ -356,7 +356,7 @@ impl Site {
                     self.order_restart(node, to, run)?;
                 }
                 State::Decided(Step::Propose(decision), then) => {
-                    self.cluster.annotate(node, || format!("proposes: {}", decision.summary));
+                    self.cluster.annotate(Some(node), || format!("proposes: {}", decision.summary));
                     self.submit(node, decision.change.clone())?;
                     if !matches!(then, Then::Nothing) {
                         let state = State::Proposed(decision.change, then);
@@ -416,12 +416,12 @@ impl Site {
                 self.hosts.iter().filter(is_blocked).map(|(to, _)| *to).collect();
             let before = std::mem::replace(&mut self.host(from).blocked, blocked.clone());
             for to in before.difference(&blocked) {
-                self.cluster.servers.network().join(from, *to);
+                self.cluster.network().join(from, *to);
             }
         }
         for (from, host) in &self.hosts {
             for to in &host.blocked {
-                self.cluster.servers.network().cut_one_way(*from, *to);
+                self.cluster.network().cut_one_way(*from, *to);
             }
         }
     }

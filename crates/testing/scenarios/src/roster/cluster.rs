@@ -2,14 +2,15 @@
 //! connections and timers. All groups take their membership from the same member list.
 
 use std::collections::BTreeSet;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, RaftService, RequestId, StateMachine, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, RequestId, StateMachine};
 use quorate_raft::Raft;
 use quorate_roster::{
-    Change, Convergence, GroupMembers, List, NotChanged, Placement, Records, Registrar,
-    RegistrarRequest, Roster, Ticket, convergence,
+    Change, Convergence, GroupMembers, List, Placement, Records, Registrar, RegistrarRequest,
+    Roster, Ticket, convergence,
 };
 use quorate_sim::{Groups, Handle, Violation, WorldOptions};
 use quorate_views::{LeaseTerms, ViewServer, Views};
@@ -22,12 +23,29 @@ use crate::raft::plan::Action;
 
 type Checked = Result<(), Violation>;
 
+/// See [`quorate_sim::Cluster`] for the operations that do not depend on the groups.
 pub(crate) struct Cluster {
-    pub(crate) servers: quorate_sim::Cluster,
+    servers: quorate_sim::Cluster,
     registry: Handle<Registrar>,
     ledgers: Vec<Handle<Clerk>>,
+    /// The acknowledged values of each ledger.
+    written: Vec<BTreeSet<u64>>,
     /// One check of [`Self::agreement`] for each group.
     agreements: Vec<Agreement>,
+}
+
+impl Deref for Cluster {
+    type Target = quorate_sim::Cluster;
+
+    fn deref(&self) -> &Self::Target {
+        &self.servers
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.servers
+    }
 }
 
 type Agreement = Box<dyn Fn(&Cluster, &Roster) -> Result<(), String>>;
@@ -106,42 +124,28 @@ impl Cluster {
         let registry = builder.groups.add_registry(founders());
         let ledgers = add(&mut builder);
         let servers = quorate_sim::Cluster::new(seed, options, builder.groups);
-        Self { servers, registry, ledgers, agreements: builder.agreements }
+        let written = vec![BTreeSet::new(); ledgers.len()];
+        Self { servers, registry, ledgers, written, agreements: builder.agreements }
     }
 
-    pub(crate) fn now(&self) -> Time {
-        self.servers.now()
-    }
-
-    pub(crate) fn run_for(&mut self, duration: Duration) -> Checked {
-        self.servers.run_for(duration)
-    }
-
-    /// Removes and returns the results of membership changes. Each result is paired with the server
-    /// that reported it.
-    pub(crate) fn take_outcomes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
-        self.servers.take_changes()
-    }
-
-    /// Removes and returns the replies to writers. Each reply is paired with the index of its
-    /// ledger.
+    /// Removes and returns the replies to writers, and records the acknowledged values. Each reply is
+    /// paired with the index of its ledger.
     pub(crate) fn take_ledger_replies(&mut self) -> Vec<(usize, LedgerReply)> {
-        let ledgers = self.ledgers.iter().enumerate();
-        let replies_of = |(nth, ledger): (usize, &Handle<Clerk>)| {
-            ledger.take_replies().into_iter().map(move |(_, reply)| (nth, reply))
-        };
-        ledgers.flat_map(replies_of).collect()
+        let mut replies = Vec::new();
+        for (nth, ledger) in self.ledgers.iter().enumerate() {
+            for (_, reply) in ledger.take_replies() {
+                if let LedgerReply::Written { value, .. } = reply {
+                    self.written[nth].insert(value);
+                }
+                replies.push((nth, reply));
+            }
+        }
+        replies
     }
 
-    /// Returns the progress of a server's groups in adopting the member list, or `None` if the
-    /// server is down.
-    pub(crate) fn convergence(&self, node: NodeId) -> Option<Convergence> {
-        self.servers.convergence(node)
-    }
-
-    /// The latest member list known to the given server.
-    pub(crate) fn roster(&self, node: NodeId) -> Roster {
-        self.servers.roster(node)
+    /// Whether every ledger has acknowledged a value.
+    pub(crate) fn has_written(&self, value: u64) -> bool {
+        self.written.iter().all(|written| written.contains(&value))
     }
 
     /// The roster and the table of a running server.
@@ -153,10 +157,6 @@ impl Cluster {
     /// The records of a running server.
     pub(crate) fn records(&self, node: NodeId) -> Option<Arc<Records>> {
         Some(self.servers.replica(&self.registry, node)?.machine().records().clone())
-    }
-
-    pub(crate) fn has_converged(&self, node: NodeId) -> bool {
-        self.servers.has_converged(node)
     }
 
     /// Whether a server believes that it leads the system group.
@@ -199,31 +199,32 @@ impl Cluster {
         self.servers.request(&self.ledgers[ledger], node, ask).map(drop)
     }
 
-    pub(crate) fn annotate(&mut self, node: NodeId, text: impl FnOnce() -> String) {
-        self.servers.annotate(Some(node), text);
+    /// Writes a value to every ledger.
+    pub(crate) fn write(&mut self, node: NodeId, value: u64) -> Checked {
+        let request = LedgerRequest::Write(value);
+        (0..self.ledgers.len()).try_for_each(|ledger| self.ask(ledger, node, request))
     }
 
-    /// Injects a fault. If the fault targets the leader, it is applied to the system group's
-    /// leader.
-    pub(crate) fn inject_fault(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
-        action.inject_fault(&mut self.servers, profile)
-    }
-
-    /// Whether a server has left every group, whatever the outcome of any pending membership
-    /// change.
-    pub(crate) fn has_left(&self, node: NodeId) -> bool {
-        self.servers.has_left(node)
+    /// Performs a write or injects a fault. If the fault targets the leader, it is applied to the
+    /// system group's leader. Membership changes only through the member list, and disks are not
+    /// damaged, so such actions are skipped.
+    pub(crate) fn perform(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
+        match *action {
+            Action::Write { node, value } => self.write(node, value),
+            _ if action.changes_members() || action.harms_disk() => Ok(()),
+            _ => action.inject_fault(&mut self.servers, profile),
+        }
     }
 
     /// Restarts a server with the same id and an empty disk.
-    pub(crate) fn replace(&mut self, node: NodeId) {
+    pub(crate) fn restart_empty(&mut self, node: NodeId) {
         self.servers.crash(node, false);
         self.servers.replace(node);
         self.servers.restart(node);
     }
 
     /// Restarts a server with the new build, unless it is already upgraded.
-    pub(crate) fn upgrade(&mut self, node: NodeId) {
+    pub(crate) fn restart_upgraded(&mut self, node: NodeId) {
         if !self.servers.is_upgraded(node) {
             self.servers.crash(node, true);
             self.servers.upgrade(node);
@@ -290,13 +291,12 @@ impl Cluster {
         self.servers.ids().into_iter().filter_map(line).collect()
     }
 
-    /// Checks that a ledger contains each of these values exactly once.
-    pub(crate) fn holds(
-        &self,
-        ledger: usize,
-        node: NodeId,
-        written: &BTreeSet<u64>,
-    ) -> Result<(), Failure> {
+    /// Checks that a server's ledgers contain each acknowledged value exactly once.
+    pub(crate) fn check_ledgers(&self, node: NodeId) -> Result<(), Failure> {
+        (0..self.ledgers.len()).try_for_each(|ledger| self.check_ledger(ledger, node))
+    }
+
+    fn check_ledger(&self, ledger: usize, node: NodeId) -> Result<(), Failure> {
         let replica = self.servers.replica(&self.ledgers[ledger], node);
         let Some(replica) = replica else { return Ok(()) };
         let values: BTreeSet<u64> = replica.machine().values().iter().copied().collect();
@@ -304,7 +304,7 @@ impl Cluster {
             let what = format!("ledger {ledger} holds a value twice");
             return Err(Failure::safety("exactly once", what));
         }
-        match written.difference(&values).next() {
+        match self.written[ledger].difference(&values).next() {
             None => Ok(()),
             Some(lost) => {
                 let what = format!("value {lost} of ledger {ledger} was acknowledged and is lost");

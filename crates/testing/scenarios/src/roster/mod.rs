@@ -26,7 +26,7 @@ use quorate_roster::{Change, Convergence, Edit, List, Member, Roster, RosterVers
 use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Action, TICK};
+use crate::raft::plan::TICK;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use cluster::Cluster;
@@ -88,7 +88,6 @@ struct Run {
     acknowledged: RosterVersion,
     /// Every member list seen so far, keyed by version.
     lists: BTreeMap<RosterVersion, List>,
-    written: Vec<BTreeSet<u64>>,
     /// Whether the run includes a rolling upgrade.
     upgrades: bool,
 }
@@ -105,7 +104,6 @@ impl Run {
             asked: None,
             acknowledged: RosterVersion(0),
             lists: BTreeMap::new(),
-            written: vec![BTreeSet::new(); ledgers as usize],
             upgrades,
         }
     }
@@ -113,7 +111,7 @@ impl Run {
     /// Advances by one tick and checks the results.
     fn tick(&mut self) -> Result<(), Failure> {
         self.cluster.run_for(TICK)?;
-        for (node, outcome) in self.cluster.take_outcomes() {
+        for (node, outcome) in self.cluster.take_changes() {
             let asked = self.asked.as_mut().filter(|asked| asked.at == node);
             match (asked, outcome) {
                 (Some(asked), Ok(roster)) => {
@@ -125,13 +123,9 @@ impl Run {
             }
         }
         for (ledger, reply) in self.cluster.take_ledger_replies() {
-            match reply {
-                LedgerReply::Written { value, .. } => _ = self.written[ledger].insert(value),
-                // The clerk can still be full of writes that wait for their next retry.
-                LedgerReply::WriteRefused { value: LAST } => {
-                    self.cluster.ask(ledger, self.first_member(), LedgerRequest::Write(LAST))?;
-                }
-                _ => {}
+            // The clerk can still be full of writes that wait for their next retry.
+            if let LedgerReply::WriteRefused { value: LAST } = reply {
+                self.cluster.ask(ledger, self.first_member(), LedgerRequest::Write(LAST))?;
             }
         }
         self.compare_lists()
@@ -150,27 +144,6 @@ impl Run {
             }
         }
         Ok(())
-    }
-
-    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
-        match action {
-            Action::Write { node, value } => self.write(*node, *value),
-            // Skip these actions. This scenario changes membership only through the member list,
-            // and it does not damage disks.
-            Action::Read { .. }
-            | Action::Members { .. }
-            | Action::Shrink { .. }
-            | Action::Rot { .. }
-            | Action::LoseSnapshot { .. }
-            | Action::LoseSegment { .. } => Ok(()),
-            harm => Ok(self.cluster.inject_fault(harm, &self.script.profile)?),
-        }
-    }
-
-    fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
-        (0..self.written.len()).try_for_each(|ledger| {
-            Ok(self.cluster.ask(ledger, node, LedgerRequest::Write(value))?)
-        })
     }
 
     /// Occasionally requests a membership change, and rolls back a change that has stalled.
@@ -206,7 +179,7 @@ impl Run {
 
     fn ask(&mut self, node: NodeId, from: RosterVersion, edit: Edit) -> Result<(), Failure> {
         self.upgrade_joiners(node, &edit);
-        self.cluster.annotate(node, || format!("is asked for other members: {edit:?}"));
+        self.cluster.annotate(Some(node), || format!("is asked for other members: {edit:?}"));
         Ok(self.cluster.change(node, Change { from: Some(from), edit })?)
     }
 
@@ -244,14 +217,14 @@ impl Run {
         let (Edit::Merge { joining: list, .. } | Edit::Replace(list)) = edit else { return };
         let present = self.cluster.roster(node).members;
         for id in list.keys().filter(|id| self.upgrades && !present.contains_key(id)) {
-            self.cluster.upgrade(*id);
+            self.cluster.restart_upgraded(*id);
         }
     }
 
     fn upgrade_a_server(&mut self) {
         if self.upgrades && self.random.chance_ppm(10_000) {
             let node = self.any_server();
-            self.cluster.upgrade(node);
+            self.cluster.restart_upgraded(node);
         }
     }
 
@@ -260,7 +233,7 @@ impl Run {
         let node = self.any_server();
         let wanted = self.random.chance_ppm(20_000);
         if wanted && self.cluster.has_left(node) {
-            self.cluster.replace(node);
+            self.cluster.restart_empty(node);
         }
     }
 
@@ -268,7 +241,7 @@ impl Run {
     fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.cluster.heal_and_recover();
         if self.upgrades {
-            (1..=SERVERS).map(NodeId).for_each(|id| self.cluster.upgrade(id));
+            (1..=SERVERS).map(NodeId).for_each(|id| self.cluster.restart_upgraded(id));
         }
         let end = self.cluster.now() + RECOVERY_TIMEOUT;
         // Wait for pauses to end, so that every server can accept the final writes.
@@ -301,18 +274,15 @@ impl Run {
             return Err(Failure::safety("nothing acknowledged is lost", what));
         }
         let member = self.first_member();
-        self.write(member, LAST)?;
-        while !self.written.iter().all(|written| written.contains(&LAST)) {
+        self.cluster.write(member, LAST)?;
+        while !self.cluster.has_written(LAST) {
             if self.cluster.now() >= end {
                 let what = format!("{member} could not write to every group");
                 return Err(Failure::liveness("progress", what));
             }
             self.tick()?;
         }
-        for (ledger, written) in self.written.iter().enumerate() {
-            self.cluster.holds(ledger, member, written)?;
-        }
-        Ok(())
+        self.cluster.check_ledgers(member)
     }
 }
 
@@ -322,7 +292,7 @@ impl Scripted for Run {
         while self.cluster.now() < Time::ZERO + STORM {
             self.tick()?;
             while let Some(planned) = plan.next_if(|planned| planned.at <= self.cluster.now()) {
-                self.perform(&planned.action)?;
+                self.cluster.perform(&planned.action, &self.script.profile)?;
             }
             self.change_something()?;
             self.replace_a_disk();
@@ -332,7 +302,7 @@ impl Scripted for Run {
     }
 
     fn cluster(&self) -> &quorate_sim::Cluster {
-        &self.cluster.servers
+        &self.cluster
     }
 }
 

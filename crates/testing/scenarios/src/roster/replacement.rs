@@ -9,14 +9,13 @@
 //! return by themselves. When the dead come back they must become workers, and no acknowledged write
 //! may be lost. Finally a voter falls silent, and an operator tries to remove another one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 
 use super::cluster::Cluster;
 use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
-use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::management::Site;
 use crate::raft::STORM;
 use crate::raft::plan::{Action, TICK};
@@ -37,7 +36,6 @@ struct Run {
     random: Random,
     /// The nodes that do not restart, and until when.
     outages: BTreeMap<NodeId, Time>,
-    written: Vec<BTreeSet<u64>>,
 }
 
 impl Run {
@@ -46,18 +44,13 @@ impl Run {
         let cluster = Cluster::new(script.seed, &script.profile, keep.trace, LEDGERS);
         let delay = Duration::from_millis(random.between(500, 3_000));
         let site = Site::new(cluster, random.derive("site"), Some(delay), SERVERS - FOUNDERS);
-        let written = vec![BTreeSet::new(); LEDGERS as usize];
-        Self { script, site, random, outages: BTreeMap::new(), written }
+        Self { script, site, random, outages: BTreeMap::new() }
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
         self.site.cluster.run_for(TICK)?;
-        self.site.cluster.take_outcomes();
-        for (ledger, reply) in self.site.cluster.take_ledger_replies() {
-            if let LedgerReply::Written { value, .. } = reply {
-                self.written[ledger].insert(value);
-            }
-        }
+        self.site.cluster.take_changes();
+        self.site.cluster.take_ledger_replies();
         self.site.tick()?;
         let roster = self.site.cluster.newest();
         if roster.voters().len() != FOUNDERS as usize || roster.observers().len() > 1 {
@@ -86,27 +79,14 @@ impl Run {
 
     fn perform(&mut self, action: &Action) -> Result<(), Failure> {
         match *action {
-            Action::Write { node, value } => self.write(node, value)?,
             Action::Restart { node } if self.outages.contains_key(&node) => {}
             Action::Restart { node } => self.site.start(node),
             Action::Crash { node, .. } if self.site.is_worker(node) => {
                 self.site.crash(node);
             }
-            Action::Read { .. }
-            | Action::Members { .. }
-            | Action::Shrink { .. }
-            | Action::Rot { .. }
-            | Action::LoseSnapshot { .. }
-            | Action::LoseSegment { .. } => {}
-            _ => self.site.cluster.inject_fault(action, &self.script.profile)?,
+            _ => self.site.cluster.perform(action, &self.script.profile)?,
         }
         Ok(())
-    }
-
-    fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
-        (0..self.written.len()).try_for_each(|ledger| {
-            Ok(self.site.cluster.ask(ledger, node, LedgerRequest::Write(value))?)
-        })
     }
 
     /// Ends the outages that are over, and sometimes begins one.
@@ -173,13 +153,12 @@ impl Run {
     fn check_writes(&mut self) -> Result<(), Failure> {
         const LAST: u64 = 1 << 40;
         let member = self.any_member();
-        self.write(member, LAST)?;
+        self.site.cluster.write(member, LAST)?;
         self.run_until("progress", |run| {
-            let is_done = run.written.iter().all(|written| written.contains(&LAST));
+            let is_done = run.site.cluster.has_written(LAST);
             is_done.then_some(()).ok_or_else(|| format!("{member} cannot write to every group"))
         })?;
-        let mut ledgers = self.written.iter().enumerate();
-        ledgers.try_for_each(|(ledger, written)| self.site.cluster.holds(ledger, member, written))
+        self.site.cluster.check_ledgers(member)
     }
 }
 
@@ -196,7 +175,7 @@ impl Scripted for Run {
                 self.cause_outages();
             }
         }
-        self.site.cluster.servers.stop_faults();
+        self.site.cluster.stop_faults();
         self.converge()?;
         self.lose_a_voter()?;
         self.converge()?;
@@ -205,7 +184,7 @@ impl Scripted for Run {
     }
 
     fn cluster(&self) -> &quorate_sim::Cluster {
-        &self.site.cluster.servers
+        &self.site.cluster
     }
 }
 
