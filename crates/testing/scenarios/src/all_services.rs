@@ -7,7 +7,7 @@
 //! Every server uses the real storage, and the simulator injects torn writes, I/O errors, bit rot
 //! and file loss.
 
-use quorate_contracts::{GroupId, NodeId, Random, Time};
+use quorate_contracts::{GroupId, NodeId, Time};
 use quorate_roster::{List, Member};
 use quorate_sim::{Cluster, Groups, World, WorldOptions};
 
@@ -23,8 +23,7 @@ pub const NAME: &str = "together";
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather"));
-    let profile = profile.without_ledger().with_room().on_real_storage();
+    let profile = FaultProfile::of_seed(seed).without_ledger().with_room().on_real_storage();
     script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
 }
 

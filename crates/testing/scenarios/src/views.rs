@@ -34,7 +34,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    let profile = FaultProfile::of_seed(seed).without_ledger();
     script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
 }
 

@@ -12,7 +12,7 @@ use quorate_views::LeaseTerms;
 use super::server::{CHAINS, Setting, ViewStore};
 
 /// The fault settings of one run. Probabilities are per tick, in parts per million.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FaultProfile {
     pub(super) nodes: u64,
     /// How many of the nodes are workers. With workers, planners place the replicas.
@@ -74,46 +74,30 @@ pub(super) struct FaultProfile {
 impl FaultProfile {
     pub(super) fn of_seed(seed: u64) -> Self {
         let random = &mut Random::new(seed).derive("weather");
-        let mut some = |ppm_max| some_of(random, ppm_max);
-        let loss_ppm = some(100_000);
-        let duplicate_ppm = some(100_000);
-        let late_ppm = some(200_000);
-        let drift_ppm = some(200_000);
-        let jump_ppm = some(10_000);
-        let crash_ppm = some(20_000);
-        let blackout_ppm = some(3_000);
-        let pause_ppm = some(20_000);
-        let partition_ppm = some(20_000);
-        let one_way_ppm = some(20_000);
-        let slow_disk_ppm = some(10_000);
-        let full_disk_ppm = some(10_000);
-        let remove_ppm = some(20_000);
+        // The fields are drawn in the order in which they are written.
         Self {
+            loss_ppm: some_of(random, 100_000),
+            duplicate_ppm: some_of(random, 100_000),
+            late_ppm: some_of(random, 200_000),
+            drift_ppm: some_of(random, 200_000),
+            jump_ppm: some_of(random, 10_000),
+            crash_ppm: some_of(random, 20_000),
+            blackout_ppm: some_of(random, 3_000),
+            pause_ppm: some_of(random, 20_000),
+            partition_ppm: some_of(random, 20_000),
+            one_way_ppm: some_of(random, 20_000),
+            slow_disk_ppm: some_of(random, 10_000),
+            full_disk_ppm: some_of(random, 10_000),
+            remove_ppm: some_of(random, 20_000),
             nodes: [3, 3, 3, 2, 4, 5][random.below(6) as usize],
-            workers: 0,
-            has_death: false,
-            has_process_faults: false,
             chains: 1,
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,
             clients: random.between(3, 9) as usize,
-            loss_ppm,
-            duplicate_ppm,
-            late_ppm,
-            drift_ppm,
-            jump_ppm,
-            crash_ppm,
-            blackout_ppm,
             restart_ppm: random.between(10_000, 100_000) as u32,
-            pause_ppm,
             resume_ppm: random.between(10_000, 100_000) as u32,
-            partition_ppm,
-            one_way_ppm,
             heal_ppm: random.between(2_000, 60_000) as u32,
-            slow_disk_ppm,
-            full_disk_ppm,
             disk_loss_ppm: some_of(&mut random.derive("disk losses"), 100_000),
-            remove_ppm,
             strand_ppm: some_of(&mut random.derive("stranded"), 3_000),
             stop_ppm: some_of(&mut random.derive("stops"), 3_000),
             backup_ppm: some_of(&mut random.derive("backups"), 5_000),
@@ -121,7 +105,6 @@ impl FaultProfile {
             shortage_ppm: some_of(&mut random.derive("shortages"), 200_000),
             writes_min: 1,
             is_upgraded: random.derive("upgrade").chance_ppm(800_000),
-            digest_interval: None,
             lease_ms: random.between(150, 1_000),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
                 random.between(500, 20_000) as usize
@@ -135,6 +118,7 @@ impl FaultProfile {
             } else {
                 u64::MAX
             },
+            ..Self::default()
         }
     }
 
@@ -166,43 +150,17 @@ impl FaultProfile {
     pub(super) fn quiet(nodes: u64, lease: Duration) -> Self {
         Self {
             nodes,
-            workers: 0,
-            has_death: false,
-            has_process_faults: false,
             chains: 1,
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,
-            clients: 0,
-            loss_ppm: 0,
-            duplicate_ppm: 0,
-            late_ppm: 0,
-            drift_ppm: 0,
-            jump_ppm: 0,
-            crash_ppm: 0,
-            blackout_ppm: 0,
-            restart_ppm: 0,
-            pause_ppm: 0,
-            resume_ppm: 0,
-            partition_ppm: 0,
-            one_way_ppm: 0,
-            heal_ppm: 0,
-            slow_disk_ppm: 0,
-            full_disk_ppm: 0,
-            disk_loss_ppm: 0,
-            remove_ppm: 0,
-            strand_ppm: 0,
-            stop_ppm: 0,
-            backup_ppm: 0,
-            sync_failure_ppm: 0,
-            shortage_ppm: 0,
             writes_min: 1,
             is_upgraded: true,
-            digest_interval: None,
             lease_ms: lease.as_millis() as u64,
             snapshot_log_bytes: 1 << 20,
             piece_bytes: 64 << 10,
             append_bytes: 64 << 10,
             bytes_per_second_min: u64::MAX,
+            ..Self::default()
         }
     }
 

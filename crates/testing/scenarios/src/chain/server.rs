@@ -27,9 +27,10 @@ pub(super) const CHAINS: [&str; 2] = ["chain", "neighbour"];
 pub(super) const MAIN: usize = 0;
 
 /// Where the views are stored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum ViewStore {
     /// On the server [`VIEW_SERVER`], which hosts no chain replica.
+    #[default]
     SingleServer,
     /// In a Raft group with a member on every node that is not a worker.
     RaftGroup,

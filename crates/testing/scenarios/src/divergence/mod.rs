@@ -36,7 +36,7 @@ const RESIGN_MAX: Duration = Duration::from_secs(3);
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    let profile = FaultProfile::of_seed(seed).without_ledger();
     let profile = if seed.is_multiple_of(2) { profile.on_real_storage() } else { profile };
     script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
 }

@@ -41,8 +41,6 @@ mod volume;
 #[cfg(test)]
 mod worker_cases;
 
-use quorate_contracts::Random;
-
 use crate::raft::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
@@ -72,6 +70,6 @@ pub fn run_with_objects(seed: u64, options: &RunOptions) -> Result<Summary, Box<
 }
 
 fn run_as(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    let profile = FaultProfile::of_seed(seed).without_ledger();
     script::run(Script::draw(name.to_string(), seed, profile), options, run::Run::new)
 }

@@ -35,7 +35,7 @@ const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    let profile = FaultProfile::of_seed(seed).without_ledger();
     let profile = if seed.is_multiple_of(2) { profile.on_real_storage() } else { profile };
     let nodes = if seed.is_multiple_of(5) { 5 } else { 3 };
     script::run(Script::draw(NAME.into(), seed, profile.over(Some(nodes))), options, Run::new)

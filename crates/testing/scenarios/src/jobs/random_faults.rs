@@ -35,7 +35,7 @@ pub fn run_on_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<Re
 }
 
 fn run_named(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    let profile = FaultProfile::of_seed(seed).without_ledger();
     script::run(Script::draw(name.to_string(), seed, profile), options, RandomFaults::new)
 }
 

@@ -35,8 +35,6 @@ mod watchers;
 mod work;
 mod writers;
 
-use quorate_contracts::Random;
-
 use crate::raft::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
@@ -62,8 +60,7 @@ enum Planted {
 }
 
 fn run_planted(seed: u64, options: &RunOptions, planted: Planted) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather"));
-    let profile = profile.without_ledger().with_room();
+    let profile = FaultProfile::of_seed(seed).without_ledger().with_room();
     script::run(Script::draw(NAME.to_string(), seed, profile), options, |script, keep| {
         let mut run = Run::new(script, keep);
         run.plant(planted);

@@ -48,7 +48,7 @@ const OLD_BUILD: u32 = 4;
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).with_room();
+    let profile = FaultProfile::of_seed(seed).with_room();
     let script = Script::draw(NAME.into(), seed, profile.over(Some(FOUNDERS + JOINS_MAX)));
     let plan = plan::draw(&script.profile, &Random::new(seed), Time::ZERO + STORM);
     script::run(Script { plan, ..script }, options, Run::new)

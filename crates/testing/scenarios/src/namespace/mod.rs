@@ -40,7 +40,7 @@ const DIRECTORIES: usize = 60;
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    let profile = FaultProfile::of_seed(seed).without_ledger();
     let profile = if seed % 4 >= 2 { profile.on_real_storage() } else { profile };
     let nodes = if seed.is_multiple_of(5) { 5 } else { 3 };
     script::run(Script::draw(NAME.into(), seed, profile.over(Some(nodes))), options, Run::new)

@@ -67,40 +67,31 @@ pub(crate) struct FaultProfile {
 }
 
 impl FaultProfile {
-    pub(crate) fn draw(random: &mut Random) -> Self {
+    pub(crate) fn of_seed(seed: u64) -> Self {
+        let random = &mut Random::new(seed).derive("weather");
         // These settings use separate random streams, so they do not affect the other values drawn
         // from the seed.
         let [mut aimed, mut lateness, mut pieces, mut sleep, mut disks, mut files, mut room] =
             ["aimed", "lateness", "pieces", "sleep", "disks", "files", "room"]
                 .map(|part| random.derive(part));
-        let mut some = |ppm_max| some_of(random, ppm_max);
-        let loss_ppm = some(200_000);
-        let duplicate_ppm = some(100_000);
-        let late_ppm = some(50_000);
-        let crash_ppm = some(20_000);
-        let stop_ppm = some(10_000);
-        let partition_ppm = some(20_000);
-        let slow_disk_ppm = some(10_000);
-        let transfer_ppm = some(20_000);
-        let read_ppm = some(800_000);
-        let members_ppm = some(30_000);
+        // The fields are drawn in the order in which they are written.
         Self {
+            loss_ppm: some_of(random, 200_000),
+            duplicate_ppm: some_of(random, 100_000),
+            late_ppm: some_of(random, 50_000),
+            crash_ppm: some_of(random, 20_000),
+            stop_ppm: some_of(random, 10_000),
+            partition_ppm: some_of(random, 20_000),
+            slow_disk_ppm: some_of(random, 10_000),
+            transfer_ppm: some_of(random, 20_000),
+            read_ppm: some_of(random, 800_000),
+            members_ppm: some_of(random, 30_000),
             nodes: [3, 3, 5, 5, 4, 7][random.below(6) as usize],
-            loss_ppm,
-            duplicate_ppm,
-            late_ppm,
             slow_disks: random.chance_ppm(200_000),
             drift_ppm_max: if random.chance_ppm(300_000) { random.below(50_000) } else { 200 },
-            crash_ppm,
-            stop_ppm,
-            partition_ppm,
-            slow_disk_ppm,
             heal_ppm: random.between(5_000, 60_000) as u32,
             restart_ppm: random.between(10_000, 100_000) as u32,
             write_ppm: random.between(50_000, 900_000) as u32,
-            read_ppm,
-            transfer_ppm,
-            members_ppm,
             targeted_ppm: some_of(&mut aimed, 15_000),
             late_ms_max: if lateness.chance_ppm(300_000) {
                 lateness.between(1_000, 10_000)

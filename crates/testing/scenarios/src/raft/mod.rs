@@ -13,8 +13,6 @@ mod targeted_faults;
 
 use std::time::Duration;
 
-use quorate_contracts::Random;
-
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 use fault_profile::FaultProfile;
@@ -38,7 +36,7 @@ pub fn run_over(
     seed: u64,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).over(nodes);
+    let profile = FaultProfile::of_seed(seed).over(nodes);
     let with_nodes = nodes.map(|nodes| format!(" --nodes {nodes}"));
     let name = NAME.to_string() + &with_nodes.unwrap_or_default();
     script::run(Script::draw(name, seed, profile), options, Run::new)

@@ -63,7 +63,7 @@ pub fn run_upgrade(seed: u64, options: &RunOptions) -> Result<Summary, Box<Repor
 }
 
 fn draw(name: &str, seed: u64) -> Script {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).with_room();
+    let profile = FaultProfile::of_seed(seed).with_room();
     Script::draw(name.to_string(), seed, profile.over(Some(SERVERS)))
 }
 

@@ -58,7 +58,7 @@ fn run_with(
     seed: u64,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).with_room();
+    let profile = FaultProfile::of_seed(seed).with_room();
     let script = Script::draw(name.to_string(), seed, profile);
     script::run(script, options, |script, keep| Run::new(script, workload, keep))
 }
@@ -339,7 +339,7 @@ mod tests {
                 panic!("\n{report}");
             }
         }
-        let profile = FaultProfile::draw(&mut Random::new(1).derive("weather"));
+        let profile = FaultProfile::of_seed(1);
         let script = Script { plan: Vec::new(), ..Script::draw("calm".to_string(), 1, profile) };
         let mut run = Run::new(script, Workload::ReadyFile, Keep::default());
         run.run().expect("without faults it goes well");

@@ -51,7 +51,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 }
 
 fn script_of(seed: u64) -> Script {
-    let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather"));
+    let profile = FaultProfile::of_seed(seed);
     Script::draw(NAME.to_string(), seed, profile.without_ledger().with_room())
 }
 
