@@ -205,7 +205,7 @@ impl Clerk {
     pub fn new(node: NodeId, seed: u64) -> Self {
         Self {
             node,
-            next: RequestId(seed & !0xffff_ffff),
+            next: RequestId::first(seed),
             pending: BTreeMap::new(),
             fresh: None,
             reads: BTreeMap::new(),

@@ -56,7 +56,7 @@ impl Run {
         let length = Duration::from_millis(random.between(200, 1_500));
         let terms = LeaseTerms { length, drift_ppm: options.drift_ppm_max as u32 + 1 };
         let mut world = World::new(script.seed, options, move |node, seed| {
-            (Views::default(), ViewServer::new(node, terms, RequestId(seed & !0xffff_ffff)))
+            (Views::default(), ViewServer::new(node, terms, RequestId::first(seed)))
         });
         script.prepare(keep, &mut world);
         let change_ppm = random.between(2_000, 40_000) as u32;
@@ -163,7 +163,7 @@ impl Run {
                 return Err(Failure::liveness("everybody knows the view", format!("{known:?}")));
             }
             self.world.restore_refused();
-            self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+            self.world.restart_all();
             let next = self.world.now() + Duration::from_millis(100);
             self.run_until(next)?;
         }

@@ -67,7 +67,7 @@ impl ViewsGroup {
             ..WorldOptions::default()
         };
         let world = World::new(random.next_u64(), options, move |node, seed| {
-            (Views::default(), ViewServer::new(node, terms, RequestId(seed & !0xffff_ffff)))
+            (Views::default(), ViewServer::new(node, terms, RequestId::first(seed)))
         });
         Self {
             world,

@@ -201,7 +201,7 @@ impl Run {
                 return Err(Failure::liveness("divergence is noticed", what));
             }
             self.world.restore_refused();
-            self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+            self.world.restart_all();
             self.run_until(self.world.now() + Duration::from_millis(100))?;
         }
         Ok(())

@@ -139,7 +139,7 @@ impl Deployment {
         let options = WorldOptions { nodes, ..options };
         let world = World::new(seed, options, move |node, seed| {
             let config = configs[node.0 as usize - 1].clone();
-            (state(node, seed), Master::new(node, config, RequestId(seed & !0xffff_ffff)))
+            (state(node, seed), Master::new(node, config, RequestId::first(seed)))
         });
         let hosts: BTreeMap<NodeId, Host> = (1..).map(NodeId).zip(hosts).collect();
         let nodes = hosts.iter().map(|(node, host)| (*node, describe(*node, host))).collect();

@@ -67,7 +67,7 @@ impl Run {
     ) -> Result<(), Failure> {
         let end = self.cluster.now() + limit;
         loop {
-            self.cluster.ids().into_iter().for_each(|id| self.cluster.restart(id));
+            self.cluster.restart_all();
             match missing(self)? {
                 None => return Ok(()),
                 Some(what) if self.cluster.now() >= end => {

@@ -108,7 +108,7 @@ impl Scripted for RandomFaults {
         self.harness.world.stop_faults();
         self.harness.wait("every job ends", |harness| {
             harness.world.restore_refused();
-            harness.world.ids().into_iter().for_each(|id| harness.world.restart(id));
+            harness.world.restart_all();
             harness.is_done()
         })?;
         self.harness.finish().map(drop)

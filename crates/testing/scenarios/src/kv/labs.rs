@@ -199,7 +199,7 @@ struct Own {
 impl Lab {
     fn new(row: Row, seed: u64, trace: bool) -> Self {
         let make = |node, seed: u64| {
-            let config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
+            let config = ServerConfig::new(node, RequestId::first(seed));
             (Store::default(), Server::new(config, seed))
         };
         let world = World::new(seed, row.world(trace), make);
@@ -489,7 +489,7 @@ impl Lab {
                 self.world.crash(node, true);
             }
             self.pass(Duration::from_secs(1))?;
-            self.world.ids().into_iter().for_each(|node| self.world.restart(node));
+            self.world.restart_all();
         }
         Ok(())
     }

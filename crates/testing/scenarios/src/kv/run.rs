@@ -51,7 +51,7 @@ pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) +
     let client_idle_ms = client_idle_ms(seed);
     let has_long_timeouts = servers_outwait_faults(seed);
     move |node, seed| {
-        let mut config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
+        let mut config = ServerConfig::new(node, RequestId::first(seed));
         config.client_idle_ms = client_idle_ms;
         if has_long_timeouts {
             config.call_timeout_ms = QUIET_MS_MAX;
@@ -199,7 +199,7 @@ impl Run {
         let end = self.world.now() + RECOVERY_TIMEOUT;
         loop {
             self.world.restore_refused();
-            self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+            self.world.restart_all();
             self.run_until(self.world.now() + Duration::from_millis(100), false)?;
             let all_vote = plan::everybody_votes(&mut self.world)?;
             let unchanged = || "the members are not what was asked for".to_string();

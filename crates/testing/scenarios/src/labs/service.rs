@@ -76,7 +76,7 @@ pub(crate) struct Starter {
 
 impl Starter {
     pub(super) fn new(node: NodeId, seed: u64) -> Self {
-        Self { node, next: RequestId(seed & !0xffff_ffff) }
+        Self { node, next: RequestId::first(seed) }
     }
 }
 

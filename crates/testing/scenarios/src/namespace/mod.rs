@@ -238,7 +238,7 @@ impl Scripted for Run {
         self.world.stop_faults();
         self.clear_volume_faults();
         self.advance(Duration::from_secs(5))?;
-        self.world.ids().into_iter().for_each(|node| self.world.restart(node));
+        self.world.restart_all();
         self.converge("the group recovers")?;
         self.trials()
     }

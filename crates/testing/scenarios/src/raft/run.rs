@@ -131,10 +131,10 @@ impl Run {
         self.world.annotate(None, || "the faults stop".to_string());
         self.world.stop_faults();
         self.world.restore_refused();
-        self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+        self.world.restart_all();
         // Restore the damaged files of any server that refused to start.
         self.world.restore_refused();
-        self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+        self.world.restart_all();
         let end = self.world.now() + RECOVERY_TIMEOUT;
         let first = self.asked.last().copied().unwrap_or(0) + 1;
         // Wait for pauses to end, so that every server can accept the final writes.

@@ -78,16 +78,18 @@ impl Builder {
 
     /// The groups of a real node, and a ledger under the id of the Redis chain, which is no Raft group.
     fn add_services(&mut self) -> Vec<Handle<Clerk>> {
-        let first = |seed: u64| RequestId(seed & !0xffff_ffff);
         self.add(1, crate::zk::service);
         self.add(2, crate::kv::run::service(0));
         let terms = LeaseTerms { length: Duration::from_secs(1), drift_ppm: 100_000 };
         self.add(3, move |node, seed| {
-            (Views::default(), ViewServer::new(node, terms, first(seed)))
+            (Views::default(), ViewServer::new(node, terms, RequestId::first(seed)))
         });
         let ledger = self.add_ledger(4);
         self.add(5, move |node, seed| {
-            (Default::default(), quorate_files::Master::new(node, Default::default(), first(seed)))
+            (
+                Default::default(),
+                quorate_files::Master::new(node, Default::default(), RequestId::first(seed)),
+            )
         });
         self.add(6, |node, session| {
             let worker_timeout = Duration::from_secs(3);
@@ -236,7 +238,7 @@ impl Cluster {
     pub(crate) fn heal_and_recover(&mut self) {
         self.servers.annotate(None, || "the faults stop".to_string());
         self.servers.stop_faults();
-        self.servers.ids().into_iter().for_each(|id| self.servers.restart(id));
+        self.servers.restart_all();
     }
 
     /// Checks that every group has exactly the listed members and that those members agree with

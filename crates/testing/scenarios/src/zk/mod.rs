@@ -65,7 +65,7 @@ fn run_with(
 
 /// Builds a server's initial tree and service.
 pub(crate) fn service(node: NodeId, seed: u64) -> (Tree, Server) {
-    (Tree::new(), Server::new(ServerConfig::new(node, RequestId(seed & !0xffff_ffff))))
+    (Tree::new(), Server::new(ServerConfig::new(node, RequestId::first(seed))))
 }
 
 pub(crate) struct Run {
@@ -200,7 +200,7 @@ impl Run {
     /// consistent.
     pub(crate) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
-        self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+        self.world.restart_all();
         let end = self.world.now() + RECOVERY_TIMEOUT;
         let answered = self.history.answers;
         // Keep the workload running, to show that new requests are served too.
@@ -211,7 +211,7 @@ impl Run {
             let soon = self.world.now() + Duration::from_millis(100);
             self.live_until(soon)?;
             self.world.restore_refused();
-            self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+            self.world.restart_all();
             let all_vote = plan::everybody_votes(&mut self.world)?;
             let why_not_idle = self.why_not_idle().or_else(|| {
                 (self.history.answers == answered).then(|| "nothing was answered".to_string())

@@ -43,7 +43,7 @@ fn cluster(seed: u64) -> World<Server> {
     let network = NetworkOptions::both(link);
     let options = WorldOptions { network, adaptive_detection: true, ..WorldOptions::default() };
     let mut world = World::new(seed, options, |node, seed| {
-        let config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
+        let config = ServerConfig::new(node, RequestId::first(seed));
         (Store::default(), Server::new(config, seed))
     });
     let grant = Request::LeaseGrant(pb::LeaseGrantRequest { id: LEASE, ttl: 60 });

@@ -165,7 +165,7 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
             }
         }
         world.ids().into_iter().for_each(|id| empty(&world, id));
-        world.ids().into_iter().for_each(|id| world.restart(id));
+        world.restart_all();
         run(&mut world, 60_000);
         let values = |id| world.replica(NodeId(id)).map(|r| r.machine().values().to_vec());
         let found = values(1).expect("it is up");

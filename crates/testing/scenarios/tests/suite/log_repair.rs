@@ -378,7 +378,7 @@ fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
             run(&mut world, random.between(1, 120));
             acknowledged.extend(written(&mut world));
         }
-        world.ids().into_iter().for_each(|id| world.restart(id));
+        world.restart_all();
         run(&mut world, 20_000);
         acknowledged.extend(written(&mut world));
         let found = values(&world, NodeId(1));

@@ -131,7 +131,7 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
         }
         world.heal();
         world.make_network(NetworkOptions::default());
-        world.ids().into_iter().for_each(|id| world.restart(id));
+        world.restart_all();
         run(&mut world, Duration::from_secs(10));
         let last_words = world.now();
         world.request(NodeId(1), LedgerRequest::Write(next)).expect("no property is violated");

@@ -382,20 +382,17 @@ impl Cluster {
         }
     }
 
-    /// Cancels all pending mid-write crashes.
-    pub fn cancel_crashes(&mut self) {
-        for machine in self.env.machines.values_mut() {
-            machine.doomed = false;
-            machine.dies_in_write = None;
-        }
-    }
-
     /// If a server is down, restarts it from the state on its disk.
     pub fn restart(&mut self, id: NodeId) {
         if self.env.machines.get(id).is_some_and(|machine| !machine.is_up) {
             self.env.note(|| TraceEventKind::Restarted { node: id });
             self.start(id);
         }
+    }
+
+    /// Restarts all servers that are down.
+    pub fn restart_all(&mut self) {
+        self.ids().into_iter().for_each(|id| self.restart(id));
     }
 
     /// Deletes the newest durable entries from the first group's log on a stopped server. `noticed`
@@ -446,11 +443,6 @@ impl Cluster {
         }
     }
 
-    /// Sets the latency of all disks.
-    pub fn make_disks(&mut self, options: StoreOptions) {
-        self.ids().into_iter().for_each(|id| self.make_disk(id, options));
-    }
-
     /// Sets the network's delays and fault rates. This does not restore links that have been cut.
     pub fn make_network(&mut self, options: NetworkOptions) {
         self.env.network.options = options;
@@ -499,12 +491,15 @@ impl Cluster {
         self.env.network.heal();
     }
 
-    /// Ends all network and disk faults. This does not restart crashed servers.
+    /// Ends all network and disk faults, and cancels mid-write crashes. This does not restart crashed servers.
     pub fn stop_faults(&mut self) {
-        self.cancel_crashes();
+        for machine in self.env.machines.values_mut() {
+            machine.doomed = false;
+            machine.dies_in_write = None;
+        }
         self.heal();
         self.make_network(NetworkOptions::default());
-        self.make_disks(StoreOptions::default());
+        self.ids().into_iter().for_each(|id| self.make_disk(id, StoreOptions::default()));
         self.make_disks_fail(DiskFaults::default());
     }
 

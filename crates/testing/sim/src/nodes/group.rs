@@ -111,7 +111,7 @@ impl Groups {
     pub fn add_registry(&mut self, founders: List) -> Handle<Registrar> {
         let base = founders.clone();
         let group = self.add(GroupId::SYSTEM, move |node, seed| {
-            let first = RequestId(seed & !0xffff_ffff);
+            let first = RequestId::first(seed);
             (Registry::default(), Registrar::new(node, base.clone(), first))
         });
         self.listed = Some(Listed::new(group.clone(), founders));

@@ -186,7 +186,7 @@ impl Run {
         let end = self.world.now() + RECOVERY_TIMEOUT;
         loop {
             self.world.restore_refused();
-            self.world.ids().into_iter().for_each(|id| self.world.restart(id));
+            self.world.restart_all();
             self.run_until(self.world.now() + Duration::from_millis(100))?;
             let all_vote = plan::everybody_votes(&mut self.world)?;
             let busy = self.contenders.iter().filter(|contender| !contender.is_idle());
