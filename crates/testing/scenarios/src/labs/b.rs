@@ -165,37 +165,22 @@ pub(super) fn backup(lab: &mut Lab) -> Checked {
     let leader1 = lab.leader()?;
     let [a, b, c, d] = [1, 2, 3, 4].map(|by| lab.after(leader1, by));
     lab.disconnect([b, c, d]);
-    start_many(lab, leader1)?;
+    // Neither batch of `start_many` can be committed.
+    lab.start_many(leader1, 50)?;
     lab.sleep(ELECTION / 2)?;
     lab.disconnect([leader1, a]);
     lab.connect([b, c, d]);
-    agree_on_many(lab)?;
+    lab.agree_on_many(50, 3)?;
     let leader2 = lab.leader()?;
     let other = if leader2 == b { lab.after(leader2, 1) } else { b };
     lab.disconnect([other]);
-    start_many(lab, leader2)?;
+    lab.start_many(leader2, 50)?;
     lab.sleep(ELECTION / 2)?;
     lab.disconnect(lab.servers());
     lab.connect([leader1, a, other]);
-    agree_on_many(lab)?;
+    lab.agree_on_many(50, 3)?;
     lab.connect(lab.servers());
     lab.one_any(5)?;
-    Ok(())
-}
-
-/// Submits fifty commands that cannot be committed.
-fn start_many(lab: &mut Lab, leader: NodeId) -> Checked {
-    for _ in 0..50 {
-        let value = lab.any();
-        lab.start(leader, value)?;
-    }
-    Ok(())
-}
-
-fn agree_on_many(lab: &mut Lab) -> Checked {
-    for _ in 0..50 {
-        lab.one_any(3)?;
-    }
     Ok(())
 }
 

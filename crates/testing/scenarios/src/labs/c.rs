@@ -81,8 +81,7 @@ pub(super) fn figure8(lab: &mut Lab) -> Checked {
     for _ in 0..1_000 {
         let mut leader = None;
         for node in lab.servers() {
-            let value = lab.any();
-            leader = lab.start(node, value)?.map(|_| node).or(leader);
+            leader = lab.start_any(node)?.map(|_| node).or(leader);
         }
         sleep_a_little(lab)?;
         if let Some(leader) = leader {
@@ -123,7 +122,7 @@ pub(super) fn unreliable_agree(lab: &mut Lab) -> Checked {
         }
         go_on(lab, &mut agreements, |all| all.last().is_none_or(One::is_done))?;
     }
-    lab.make_network(NetworkOptions::LABRPC);
+    lab.world.make_network(NetworkOptions::LABRPC);
     go_on(lab, &mut agreements, |all| all.iter().all(One::is_done))?;
     lab.one(100, 5, true)?;
     Ok(())
@@ -150,7 +149,7 @@ pub(super) fn figure8_unreliable(lab: &mut Lab) -> Checked {
     let mut connected = 5;
     for round in 0..1_000 {
         if round == 200 {
-            lab.make_network(NetworkOptions::LABRPC_LONG_REORDERING);
+            lab.world.make_network(NetworkOptions::LABRPC_LONG_REORDERING);
         }
         let mut leader = None;
         for node in lab.servers() {
@@ -251,11 +250,9 @@ pub(super) fn churn(lab: &mut Lab) -> Checked {
         churn_for(lab, &mut churners, Duration::from_millis(700))?;
     }
     churn_for(lab, &mut churners, ELECTION)?;
-    lab.make_network(NetworkOptions::LABRPC);
+    lab.world.make_network(NetworkOptions::LABRPC);
     for node in lab.servers() {
-        if !lab.world.is_up(node) {
-            lab.world.restart(node);
-        }
+        lab.world.restart(node);
         lab.connect([node]);
     }
     churners.iter_mut().for_each(|churner| churner.stop = true);
@@ -277,9 +274,7 @@ fn come_and_go(lab: &mut Lab) {
     }
     if lab.random.chance_ppm(500_000) {
         let node = lab.any_server();
-        if !lab.world.is_up(node) {
-            lab.world.restart(node);
-        }
+        lab.world.restart(node);
         lab.connect([node]);
     }
     if lab.random.chance_ppm(200_000) {

@@ -1,7 +1,5 @@
 //! Lab 2D: servers take a snapshot after every tenth command, and the log must stay short.
 
-use quorate_contracts::NodeId;
-
 use super::tester::{Checked, Lab, check};
 
 /// The size limit for a server's term, vote and log (`MAXLOGSIZE`).
@@ -51,7 +49,8 @@ fn snapshots(lab: &mut Lab, harm: LagFault) -> Checked {
         if harm != LagFault::None {
             lab.one_any(2)?;
         }
-        start_some(lab, sender)?;
+        let count = 5 + lab.random.below(10);
+        lab.start_many(sender, count)?;
         lab.one_any(followers)?;
         check_log_size(lab)?;
         match harm {
@@ -61,14 +60,6 @@ fn snapshots(lab: &mut Lab, harm: LagFault) -> Checked {
         }
         lab.one_any(3)?;
         leader = lab.leader()?;
-    }
-    Ok(())
-}
-
-fn start_some(lab: &mut Lab, sender: NodeId) -> Checked {
-    for _ in 0..5 + lab.random.below(10) {
-        let value = lab.any();
-        lab.start(sender, value)?;
     }
     Ok(())
 }
@@ -84,9 +75,8 @@ fn check_log_size(lab: &Lab) -> Checked {
 pub(super) fn snapshot_all_crash(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..5 {
-        for _ in 0..5 + lab.random.below(10) {
-            lab.one_any(3)?;
-        }
+        let count = 5 + lab.random.below(10);
+        lab.agree_on_many(count, 3)?;
         let before = lab.one_any(3)?;
         crash_and_revive_all(lab);
         let after = lab.one_any(3)?;
@@ -97,9 +87,7 @@ pub(super) fn snapshot_all_crash(lab: &mut Lab) -> Checked {
 
 pub(super) fn snapshot_init(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
-    for _ in 0..11 {
-        lab.one_any(3)?;
-    }
+    lab.agree_on_many(11, 3)?;
     crash_and_revive_all(lab);
     let first = lab.one_any(3)?;
     crash_and_revive_all(lab);

@@ -60,7 +60,7 @@ const fn snapshots(
     test: fn(&mut Lab) -> Checked,
 ) -> Row {
     let tweak = |options: &mut WorldOptions| options.limits.snapshot_entries = 10;
-    Row { name, catalogue: NAME, servers: 3, network, tweak, test }
+    Row { tweak, ..row(name, 3, network, test) }
 }
 
 /// All tests, in the labs' order.

@@ -145,18 +145,29 @@ impl Lab {
         self.connect([node]);
     }
 
-    pub(crate) fn make_network(&mut self, options: NetworkOptions) {
-        self.world.make_network(options);
-    }
-
     /// The labs' `Start`. A leader appends the command and returns its index; other servers refuse.
     pub(crate) fn start(&mut self, node: NodeId, value: u64) -> Checked<Option<Started>> {
         self.start_command(node, Command { value, padding: 0 })
     }
 
+    /// Submits a random command, like [`Self::start`].
+    pub(crate) fn start_any(&mut self, node: NodeId) -> Checked<Option<Started>> {
+        let value = self.any();
+        self.start(node, value)
+    }
+
+    /// Submits random commands, whether or not the server accepts them.
+    pub(crate) fn start_many(&mut self, node: NodeId, count: u64) -> Checked {
+        (0..count).try_for_each(|_| self.start_any(node).map(drop))
+    }
+
+    /// Whether a server is up and considers itself the leader.
+    pub(crate) fn leads(&self, node: NodeId) -> bool {
+        self.world.replica(node).is_some_and(|replica| replica.raft().is_leader())
+    }
+
     fn start_command(&mut self, node: NodeId, command: Command) -> Checked<Option<Started>> {
-        let leads = self.world.replica(node).is_some_and(|r| r.raft().is_leader());
-        if !leads || !self.world.request(node, LabRequest::Start(command))? {
+        if !self.leads(node) || !self.world.request(node, LabRequest::Start(command))? {
             return Ok(None);
         }
         let Some(replica) = self.world.replica(node) else { return Ok(None) };
@@ -220,6 +231,11 @@ impl Lab {
         Ok((found.len(), found.first().copied()))
     }
 
+    pub(crate) fn check_committed(&self, index: u64, servers: usize) -> Checked {
+        let (count, _) = self.committed(index)?;
+        check(count == servers, || format!("{count} servers have what was committed at {index}"))
+    }
+
     pub(crate) fn check_not_committed(&self, index: u64) -> Checked {
         let (count, _) = self.committed(index)?;
         check(count == 0, || format!("{count} committed {index}, but there is no majority"))
@@ -258,6 +274,11 @@ impl Lab {
     pub(crate) fn one_any(&mut self, servers: usize) -> Checked<u64> {
         let value = self.any();
         self.one(value, servers, true)
+    }
+
+    /// Commits `count` random commands, one after another.
+    pub(crate) fn agree_on_many(&mut self, count: u64, servers: usize) -> Checked {
+        (0..count).try_for_each(|_| self.one_any(servers).map(drop))
     }
 
     pub(crate) fn one_command(

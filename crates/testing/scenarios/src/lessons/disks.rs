@@ -44,9 +44,7 @@ pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
 /// with an older log.
 pub(super) fn log_reverted(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
-        for _ in 0..12 {
-            lab.one_any(3)?;
-        }
+        lab.agree_on_many(12, 3)?;
         let leader = lab.leader()?;
         let reverted = lab.after(leader, 1);
         restart_without(lab, reverted, usize::MAX, false);
@@ -63,8 +61,7 @@ pub(super) fn only_heartbeats(lab: &mut Lab) -> Checked {
         let reverted = lab.after(leader, 1);
         restart_without(lab, reverted, 1, false);
         lab.sleep(ELECTION)?;
-        let (count, _) = lab.committed(index)?;
-        check(count == 3, || format!("{count} servers have what was committed at {index}"))?;
+        lab.check_committed(index, 3)?;
         let whole = lab.world.replica(reverted).is_some_and(|replica| replica.raft().is_whole());
         check(whole, || format!("{reverted} still lacks something"))?;
     }
@@ -103,8 +100,7 @@ pub(super) fn snapshot_due_again(lab: &mut Lab) -> Checked {
     for _ in 0..3 {
         let leader = lab.leader()?;
         for _ in 0..50 {
-            let value = lab.any();
-            lab.start(leader, value)?;
+            lab.start_any(leader)?;
             lab.sleep_ms(4)?;
         }
         lab.one_any(3)?;

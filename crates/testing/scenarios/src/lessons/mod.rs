@@ -166,8 +166,7 @@ fn two_hands_on_the_term(lab: &mut Lab) -> Checked {
         lab.connect([old]);
         for _ in 0..20 {
             for server in [old, new] {
-                let value = lab.any();
-                lab.start(server, value)?;
+                lab.start_any(server)?;
             }
             lab.sleep_ms(20)?;
         }
@@ -193,8 +192,7 @@ fn transfer_cut_short(lab: &mut Lab) -> Checked {
         lab.connect([target, other]);
         lab.one_any(3)?;
         lead_again(lab, leader)?;
-        let value = lab.any();
-        check(lab.start(leader, value)?.is_some(), || format!("{leader} takes nothing any more"))?;
+        check(lab.start_any(leader)?.is_some(), || format!("{leader} takes nothing any more"))?;
         lab.one_any(3)?;
         lab.world.transfer(leader, Some(other))?;
         lab.sleep(ELECTION)?;
@@ -244,8 +242,9 @@ fn transfer_with_heartbeats(lab: &mut Lab) -> Checked {
         let target = lab.after(leader, 1);
         lab.world.transfer(leader, Some(target))?;
         lab.sleep_ms(100)?;
-        let leads = lab.world.replica(target).is_some_and(|r| r.raft().is_leader());
-        check(leads, || format!("{target} does not lead 100 ms after it was asked to"))?;
+        check(lab.leads(target), || {
+            format!("{target} does not lead 100 ms after it was asked to")
+        })?;
     }
     lab.one_any(3)?;
     Ok(())
@@ -260,8 +259,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
     let s1 = lab.leader()?;
     let s2 = lab.after(s1, 1);
     lab.disconnect([2, 3, 4].map(|by| lab.after(s1, by)));
-    let value = lab.any();
-    let Some(_) = lab.start(s1, value)? else { return failed("the leader refused") };
+    let Some(_) = lab.start_any(s1)? else { return failed("the leader refused") };
     let entry = last(lab, s1);
     poll(lab, |lab| last(lab, s2) == entry)?;
     lab.disconnect([s2]);
@@ -272,7 +270,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
     poll(lab, |lab| elected(lab, &others).is_some())?;
     let Some(s5) = elected(lab, &others) else { return failed("nobody was elected") };
     others.into_iter().filter(|s| *s != s5).for_each(|s| lab.world.cut_one_way(s5, s));
-    poll(lab, |lab| leads(lab, s5))?;
+    poll(lab, |lab| lab.leads(s5))?;
     lab.sleep_ms(30)?;
     lab.crash(s5);
     // (c) The first leader returns in a later term and replicates only its old entry to a third server.
@@ -280,7 +278,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
     lab.revive(s1);
     lab.connect([s2]);
     poll(lab, |lab| followers.iter().any(|s| last(lab, *s) == entry))?;
-    let Some(leader) = [s1, s2].into_iter().find(|s| leads(lab, *s)) else { return Ok(()) };
+    let Some(leader) = [s1, s2].into_iter().find(|s| lab.leads(*s)) else { return Ok(()) };
     for server in lab.servers() {
         lab.world.cut_one_way(leader, server);
     }
@@ -309,17 +307,16 @@ fn answers_of_older_terms(lab: &mut Lab) -> Checked {
             lab.world.cut(with, server);
         }
         for _ in 0..10 {
-            let value = lab.any();
-            lab.start(old, value)?;
+            lab.start_any(old)?;
             lab.sleep_ms(5)?;
         }
-        poll(lab, |lab| others.iter().any(|server| leads(lab, *server)))?;
+        poll(lab, |lab| others.iter().any(|server| lab.leads(*server)))?;
         lab.world.heal();
-        let new = others.into_iter().find(|server| leads(lab, *server));
+        let new = others.into_iter().find(|server| lab.leads(*server));
         poll(lab, |lab| {
             // Also stop if there has been another election, which the old leader may have won.
             new.is_none_or(|new| {
-                !leads(lab, new) || !leads(lab, old) && last(lab, new) == last(lab, old)
+                !lab.leads(new) || !lab.leads(old) && last(lab, new) == last(lab, old)
             })
         })?;
         if let Some(new) = new {
@@ -346,10 +343,6 @@ fn last(lab: &Lab, server: NodeId) -> Option<EntryId> {
     lab.world.replica(server).map(|replica| replica.raft().last())
 }
 
-fn leads(lab: &Lab, server: NodeId) -> bool {
-    lab.world.replica(server).is_some_and(|replica| replica.raft().is_leader())
-}
-
 /// Returns the candidate that both other servers voted for, even if it has not received their votes
 /// yet.
 fn elected(lab: &Lab, three: &[NodeId; 3]) -> Option<NodeId> {
@@ -360,7 +353,7 @@ fn elected(lab: &Lab, three: &[NodeId; 3]) -> Option<NodeId> {
             Some(*term) == lab.world.replica(*candidate).map(|r| r.raft().term())
                 && state.voted_for == Some(*candidate)
         });
-        votes.count() == 3 && !leads(lab, *candidate)
+        votes.count() == 3 && !lab.leads(*candidate)
     })
 }
 
@@ -372,10 +365,7 @@ fn large_append(lab: &mut Lab) -> Checked {
         let leader = lab.leader()?;
         let behind = lab.after(leader, 1);
         lab.disconnect([behind]);
-        for _ in 0..100 {
-            let value = lab.any();
-            lab.start(leader, value)?;
-        }
+        lab.start_many(leader, 100)?;
         lab.connect([behind]);
         lab.one_any(3)?;
     }
@@ -387,18 +377,13 @@ fn deposed_leader(lab: &mut Lab) -> Checked {
     for _ in 0..20 {
         let committed = lab.one_any(5)?;
         let leader = lab.leader()?;
-        for _ in 0..5 {
-            let value = lab.any();
-            lab.start(leader, value)?;
-        }
+        lab.start_many(leader, 5)?;
         lab.disconnect([leader]);
-        let value = lab.any();
-        lab.start(leader, value)?;
+        lab.start_any(leader)?;
         lab.one_any(4)?;
         lab.connect([leader]);
         lab.one_any(5)?;
-        let (count, _) = lab.committed(committed)?;
-        check(count == 5, || format!("{count} servers have what was committed at {committed}"))?;
+        lab.check_committed(committed, 5)?;
     }
     Ok(())
 }
@@ -418,9 +403,7 @@ fn fall_behind(lab: &mut Lab) -> Checked<NodeId> {
     let leader = lab.leader()?;
     let behind = lab.after(leader, 1);
     lab.disconnect([behind]);
-    for _ in 0..15 {
-        lab.one_any(2)?;
-    }
+    lab.agree_on_many(15, 2)?;
     lab.connect([behind]);
     Ok(behind)
 }
@@ -507,12 +490,9 @@ fn read_after_a_pause(lab: &mut Lab) -> Checked {
         lab.world.pause(old, Duration::from_secs(3));
         lab.sleep_ms(1_500)?;
         let others = [lab.after(old, 1), lab.after(old, 2)];
-        let new = others
-            .into_iter()
-            .find(|s| lab.world.replica(*s).is_some_and(|replica| replica.raft().is_leader()));
+        let new = others.into_iter().find(|s| lab.leads(*s));
         let Some(new) = new else { return failed("nobody took over from a stopped leader") };
-        let value = lab.any();
-        let Some(started) = lab.start(new, value)? else { return failed("the leader refused") };
+        let Some(started) = lab.start_any(new)? else { return failed("the leader refused") };
         lab.wait(started.index, 2, None)?;
         lab.sleep_ms(1_600)?;
         let found = read(lab, old)?;
@@ -535,9 +515,8 @@ fn read_after_handing_over(lab: &mut Lab) -> Checked {
         lab.world.cut_one_way(target, old);
         lab.world.cut_one_way(other, old);
         lab.world.transfer(old, Some(target))?;
-        poll(lab, |lab| leads(lab, target))?;
-        let value = lab.any();
-        let Some(started) = lab.start(target, value)? else { return failed("the leader refused") };
+        poll(lab, |lab| lab.leads(target))?;
+        let Some(started) = lab.start_any(target)? else { return failed("the leader refused") };
         poll(lab, |lab| lab.committed(started.index).is_ok_and(|(count, _)| count > 0))?;
         let found = read(lab, old)?;
         check(found.is_none_or(|found| found >= started.index), || {
@@ -561,8 +540,8 @@ fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
         lab.world.cut(old, follower);
         lab.world.hang_up(old, follower);
         let successors = [follower, candidate];
-        poll(lab, |lab| successors.iter().any(|node| leads(lab, *node)))?;
-        let new = successors.into_iter().find(|node| leads(lab, *node));
+        poll(lab, |lab| successors.iter().any(|node| lab.leads(*node)))?;
+        let new = successors.into_iter().find(|node| lab.leads(*node));
         let value = lab.any();
         if let Some(new) = new
             && let Some(started) = lab.start(new, value)?
@@ -585,10 +564,7 @@ fn longer_but_older(lab: &mut Lab) -> Checked {
         lab.one_any(3)?;
         let old = lab.leader()?;
         lab.disconnect([old]);
-        for _ in 0..10 {
-            let value = lab.any();
-            lab.start(old, value)?;
-        }
+        lab.start_many(old, 10)?;
         lab.sleep_ms(50)?;
         lab.one_any(2)?;
         let index = lab.one_any(2)?;
@@ -599,8 +575,7 @@ fn longer_but_older(lab: &mut Lab) -> Checked {
         lab.world.restart(new);
         lab.connect([new]);
         lab.one_any(3)?;
-        let (count, _) = lab.committed(index)?;
-        check(count == 3, || format!("{count} servers have what was committed at {index}"))?;
+        lab.check_committed(index, 3)?;
     }
     Ok(())
 }
@@ -620,7 +595,7 @@ fn replaced_members(lab: &mut Lab) -> Checked {
         }
         lab.world.change_members(old, Members::voters([old, with]))?;
         poll(lab, |lab| last(lab, with) == last(lab, old))?;
-        poll(lab, |lab| others.iter().any(|server| leads(lab, *server)))?;
+        poll(lab, |lab| others.iter().any(|server| lab.leads(*server)))?;
         lab.world.heal();
         lab.one_any(5)?;
         lead_again(lab, old)?;
@@ -639,14 +614,9 @@ fn snapshot_over_a_longer_log(lab: &mut Lab) -> Checked {
         lab.one_any(3)?;
         let old = lab.leader()?;
         lab.disconnect([old]);
-        for _ in 0..40 {
-            let value = lab.any();
-            lab.start(old, value)?;
-        }
+        lab.start_many(old, 40)?;
         lab.sleep_ms(50)?;
-        for _ in 0..12 {
-            lab.one_any(2)?;
-        }
+        lab.agree_on_many(12, 2)?;
         lab.connect([old]);
         lab.one_any(3)?;
         lab.revive(old);
@@ -660,20 +630,13 @@ fn snapshot_over_a_longer_log(lab: &mut Lab) -> Checked {
 /// old entries.
 fn replaced_while_read(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
-        for _ in 0..3 {
-            lab.one_any(3)?;
-        }
+        lab.agree_on_many(3, 3)?;
         let old = lab.leader()?;
         lab.disconnect([old]);
-        for _ in 0..4 {
-            let value = lab.any();
-            lab.start(old, value)?;
-        }
+        lab.start_many(old, 4)?;
         lab.sleep_ms(200)?;
         lab.crash(old);
-        for _ in 0..4 {
-            lab.one_any(2)?;
-        }
+        lab.agree_on_many(4, 2)?;
         lab.revive(old);
         lab.one_any(3)?;
     }
