@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::operate::Subject;
 use quorate_cli::target::Api;
 use quorate_cli_clients::Reach;
@@ -136,7 +136,7 @@ pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
     let id = node.id().0;
     let help = "nothing was changed";
     let reply = node.send(api::DEMOTE.at(id), &format!("demote member {id}"), help)?;
-    print_result(&if json { json!({ "demoted": id }).to_string() } else { reply.done });
+    print(json, &json!({ "demoted": id }), &reply.done);
     Ok(Done::Yes)
 }
 
@@ -173,7 +173,7 @@ impl Action {
     async fn run(self, client: &Client, json: bool) -> Result<Done, Failure> {
         let what = self.what();
         let members = self.ask(client, json).await.map_err(|error| explain(&what, error))?;
-        members.iter().for_each(|member| print(member, json));
+        members.iter().for_each(|member| print(json, &value(member), &line(member)));
         Ok(Done::Yes)
     }
 
@@ -242,18 +242,12 @@ fn value(member: &pb::Member) -> Value {
     })
 }
 
-fn print(member: &pb::Member, json: bool) {
-    if json {
-        return print_result(&value(member).to_string());
-    }
+fn line(member: &pb::Member) -> String {
     let role = if member.is_learner { "learner" } else { "voter" };
     let state = if member.name.is_empty() { "not started" } else { "started" };
     let peers = member.peer_ur_ls.join(",");
     let clients = member.client_ur_ls.join(",");
-    print_result(&format!(
-        "{:<4} {role:<8} {state:<12} members {peers}  clients {clients}",
-        member.id
-    ));
+    format!("{:<4} {role:<8} {state:<12} members {peers}  clients {clients}", member.id)
 }
 
 fn explain(what: &str, error: KvError) -> Failure {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::terminal::{Cell, Table, colours, left, right};
 use quorate_contracts::NodeId;
@@ -48,15 +48,12 @@ impl View {
         let (Self::List(options) | Self::Show { options, .. }) = &self;
         let views = newest_views(&options.nodes)?;
         let Self::Show { name, .. } = &self else {
-            print_result(&if options.json { json!(views).to_string() } else { list(&views) });
+            print(options.json, &json!(views), &list(&views));
             return Ok(Done::Yes);
         };
         let found = views.iter().find(|view| view.name == *name);
-        print_result(&match found {
-            _ if options.json => json!(found).to_string(),
-            Some(view) => show(view),
-            None => format!("There is no view `{name}`; `quorate view list` shows all views."),
-        });
+        let missing = || format!("There is no view `{name}`; `quorate view list` shows all views.");
+        print(options.json, &json!(found), &found.map_or_else(missing, show));
         Ok(if found.is_some() { Done::Yes } else { Done::No })
     }
 }

@@ -12,7 +12,7 @@ use quorate_checker::picture::Picture;
 use quorate_checker::picture::text::timeline;
 use quorate_checker::promises::{Broken, Kept, Promise, keeps, serializable};
 use quorate_checker::{Answer, HistoryOf, Limits, Model, OpId, Part, Verdict};
-use quorate_cli::failure::{Done, Failure, Kind, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_result};
 use quorate_cli::units;
 use serde_json::{Value, json};
 
@@ -302,16 +302,12 @@ impl Check {
             Kept::No(broken) => (Done::No, "broken", broken.iter().map(in_words).collect()),
             Kept::Unknown(why) => (Done::Undecided, "unknown", vec![why.clone()]),
         };
-        if self.json {
-            let line = json!({
-                "file": self.file.display().to_string(),
-                "promise": promise.name(), "answer": answer, "why": ways,
-            });
-            print_result(&line.to_string());
-        } else {
-            print_result(&format!("{}: {promise} {answer}", self.file.display()));
-            ways.iter().take(BREACHES_SHOWN).for_each(|way| print_result(&format!("  {way}")));
-        }
+        let file = self.file.display().to_string();
+        let value =
+            json!({ "file": file, "promise": promise.name(), "answer": answer, "why": ways });
+        let mut lines = vec![format!("{file}: {promise} {answer}")];
+        lines.extend(ways.iter().take(BREACHES_SHOWN).map(|way| format!("  {way}")));
+        print(self.json, &value, &lines.join("\n"));
         done
     }
 }

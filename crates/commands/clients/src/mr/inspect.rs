@@ -27,7 +27,7 @@ impl FromStr for Subject {
 
 pub(super) fn list(coordinator: &Coordinator, json: bool) -> Result<Done, Failure> {
     let jobs = coordinator.list()?;
-    print_result(&if json { json!(jobs).to_string() } else { text::jobs(&jobs) });
+    print(json, &json!(jobs), &text::jobs(&jobs));
     Ok(Done::Yes)
 }
 
@@ -48,11 +48,7 @@ pub(super) fn attempts(
     json: bool,
 ) -> Result<Done, Failure> {
     let attempts = coordinator.attempts(status.id)?;
-    print_result(&if json {
-        json!(attempts).to_string()
-    } else {
-        text::attempts(status, &attempts)
-    });
+    print(json, &json!(attempts), &text::attempts(status, &attempts));
     verdict(status)
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use quorate_cli::failure::{Done, Failure, print_message, print_result};
+use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_cli::servers::WEBHDFS;
 use quorate_cli::terminal::shows_colours;
 use quorate_client::files::{Files, Options};
@@ -30,7 +30,7 @@ pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done
         .map_err(failure)?;
     let status = prepared.submit(&coordinator)?;
     if run.detach {
-        print_result(&if json { json!(status).to_string() } else { status.id.to_string() });
+        print(json, &json!(status), &status.id.to_string());
         return Ok(Done::Yes);
     }
     inspect::result(&prepared.deliver(watch(&coordinator, status)?)?, json)

@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message, print_result};
 use quorate_cli::nodes::{Nodes, denial};
 use quorate_cli::request;
 use quorate_cli::servers::Endpoints;
@@ -145,12 +145,9 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
             "nodes": guest.reports,
         })
     };
-    print_result(&if as_json {
-        survey(&rows).into_values().map(describe).collect::<Value>().to_string()
-    } else {
-        table(&rows, colours())
-            .unwrap_or("there are no guests; `quorate guest run` starts one".into())
-    });
+    let none = "there are no guests; `quorate guest run` starts one";
+    let text = table(&rows, colours()).unwrap_or(none.into());
+    print(as_json, &survey(&rows).into_values().map(describe).collect::<Value>(), &text);
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::admin;
 use quorate_cli::data_dir::{as_owner_of_all, explain_data_dir, random_id};
-use quorate_cli::failure::{Done, Failure, Kind, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::servers::listed_address;
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_etcd::store::Store;
@@ -315,19 +315,11 @@ impl Compare {
         let source = live::read(&self.source, tls.clone(), &self.auth)?;
         let found = live::read(&self.with, tls, &self.auth)?;
         let differences = compare(&source, &found);
-        if self.json {
-            let descriptions: Vec<String> = differences.iter().map(Difference::to_string).collect();
-            print_result(
-                &json!({"znodes": source.znodes.len(), "differences": descriptions}).to_string(),
-            );
-        } else {
-            differences.iter().for_each(|difference| print_result(&difference.to_string()));
-            print_result(&format!(
-                "{} znodes, {} differences",
-                source.znodes.len(),
-                differences.len()
-            ));
-        }
+        let mut lines = Vec::from_iter(differences.iter().map(Difference::to_string));
+        let znodes = source.znodes.len();
+        let report = json!({"znodes": znodes, "differences": lines});
+        lines.push(format!("{znodes} znodes, {} differences", differences.len()));
+        print(self.json, &report, &lines.join("\n"));
         Ok(if differences.is_empty() { Done::Yes } else { Done::No })
     }
 }
