@@ -64,7 +64,7 @@ pub use report::{CHECKER_STEPS, Failure, FailureKind, Report, RunOptions, Shrunk
 
 pub(crate) use report::guarded;
 #[cfg(test)]
-pub(crate) use report::must_pass;
+pub(crate) use report::{must_pass, passed};
 
 /// Runs one seed of a scenario.
 pub type Scenario = fn(u64, &RunOptions) -> Result<Summary, Box<Report>>;

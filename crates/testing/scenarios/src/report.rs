@@ -324,11 +324,17 @@ impl fmt::Display for Report {
     }
 }
 
+/// Returns the summary of a run that has passed, and panics with the report of any other.
+#[cfg(test)]
+pub(crate) fn passed(run: Result<Summary, Box<Report>>) -> Summary {
+    run.unwrap_or_else(|report| panic!("\n{report}"))
+}
+
 /// Runs these seeds, and panics with the report of the first that does not pass.
 #[cfg(test)]
 pub(crate) fn must_pass(scenario: crate::Scenario, seeds: impl IntoIterator<Item = u64>) {
     for seed in seeds {
-        scenario(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        passed(scenario(seed, &RunOptions::default()));
     }
 }
 

@@ -27,10 +27,6 @@ mod tests {
     use super::*;
     use crate::chain::run::DURING_VIEW_CHANGE;
 
-    fn passing_run(seed: u64, options: &RunOptions) -> Summary {
-        run(seed, options).unwrap_or_else(|report| panic!("\n{report}"))
-    }
-
     /// CR-3, CR-5: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
     fn chain_invariants_hold_on_the_views_raft_group() {
@@ -44,14 +40,15 @@ mod tests {
             _ => false,
         };
         let options = RunOptions { trace: true, ..RunOptions::default() };
-        let has_one = |seed: &u64| passing_run(*seed, &options).trace.iter().any(is_such_election);
+        let has_one =
+            |seed: &u64| crate::passed(run(*seed, &options)).trace.iter().any(is_such_election);
         let count = (1..=10).filter(has_one).count();
         assert!(count >= 5, "only {count} of 10 runs had such an election");
     }
 
     #[test]
     fn the_same_seed_gives_the_same_trace() {
-        let hash = || passing_run(7, &RunOptions::default()).trace_hash;
+        let hash = || crate::passed(run(7, &RunOptions::default())).trace_hash;
         assert_eq!(hash(), hash());
     }
 }

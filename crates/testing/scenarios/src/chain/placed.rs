@@ -32,7 +32,7 @@ mod tests {
         let options = RunOptions { trace: true, ..RunOptions::default() };
         let mut notes = Vec::new();
         for seed in 1..=20 {
-            let summary = run(seed, &options).unwrap_or_else(|report| panic!("\n{report}"));
+            let summary = crate::passed(run(seed, &options));
             notes.extend(summary.trace.into_iter().filter_map(
                 |TraceEvent { what, .. }| match what {
                     TraceEventKind::Note { text, .. } => Some(text),

@@ -30,7 +30,7 @@ mod tests {
     #[test]
     fn replicas_that_die_or_hang_are_restarted() {
         let options = RunOptions { trace: true, ..RunOptions::default() };
-        let run = |seed| run(seed, &options).unwrap_or_else(|report| panic!("\n{report}")).trace;
+        let run = |seed| crate::passed(run(seed, &options)).trace;
         let trace: Vec<_> = (1..=6).flat_map(run).collect();
         for note in [BACKS_OFF, DELETES_FILES, KILLS_HUNG] {
             let is_it =

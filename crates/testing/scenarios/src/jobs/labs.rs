@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn the_lab_and_the_experiments_pass() {
         for lab in &CATALOGUE[..CATALOGUE.len() - 3] {
-            lab.run(1, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+            crate::passed(lab.run(1, &RunOptions::default()));
         }
     }
 }

@@ -711,15 +711,13 @@ mod tests {
     #[test]
     fn every_kv_lab_passes() {
         for row in CATALOGUE {
-            if let Err(report) = row.run(1, &RunOptions { trace: true, ..Default::default() }) {
-                panic!("\n{report}");
-            }
+            crate::passed(row.run(1, &RunOptions { trace: true, ..Default::default() }));
         }
     }
 
     #[test]
     fn a_restarted_servers_log_is_compared_with_its_loaded_state() {
         let row = CATALOGUE.iter().find(|row| row.name.ends_with("Linearizable3B")).unwrap();
-        row.run(16, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        crate::passed(row.run(16, &RunOptions::default()));
     }
 }

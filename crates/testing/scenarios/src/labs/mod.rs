@@ -173,11 +173,7 @@ mod tests {
     fn every_raft_lab_passes() {
         for row in CATALOGUE {
             for seed in 1..=3 {
-                if let Err(report) =
-                    row.run(seed, &RunOptions { trace: true, ..Default::default() })
-                {
-                    panic!("\n{report}");
-                }
+                crate::passed(row.run(seed, &RunOptions { trace: true, ..Default::default() }));
             }
         }
     }

@@ -714,9 +714,7 @@ mod tests {
         for row in CATALOGUE {
             for seed in 1..=3 {
                 let options = RunOptions { trace: true, ..Default::default() };
-                if let Err(report) = row.run(seed, &options) {
-                    panic!("\n{report}");
-                }
+                crate::passed(row.run(seed, &options));
             }
         }
     }

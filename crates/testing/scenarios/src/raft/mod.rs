@@ -46,19 +46,13 @@ pub fn run_over(
 mod tests {
     use super::*;
 
-    fn must_pass(seeds: impl IntoIterator<Item = u64>) {
-        for seed in seeds {
-            if let Err(report) = run(seed, &RunOptions { shrink_runs: 100, ..Default::default() }) {
-                panic!("\n{report}");
-            }
-        }
-    }
-
     /// RAFT-25: tests a sample of fault combinations. Use `quorate sim` to test thousands. RAFT-2:
     /// Leader Completeness is checked at every election.
     #[test]
     fn raft_invariants_hold_under_random_faults() {
-        must_pass(1..=100);
+        for seed in 1..=100 {
+            crate::passed(run(seed, &RunOptions { shrink_runs: 100, ..Default::default() }));
+        }
     }
 
     #[test]

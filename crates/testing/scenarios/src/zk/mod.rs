@@ -335,9 +335,7 @@ mod tests {
     fn the_ready_file_recipe_stays_consistent_under_random_faults() {
         for seed in 1..=10 {
             let options = RunOptions { trace: true, ..Default::default() };
-            if let Err(report) = run_ready_file(seed, &options) {
-                panic!("\n{report}");
-            }
+            crate::passed(run_ready_file(seed, &options));
         }
         let profile = FaultProfile::of_seed(1);
         let script = Script { plan: Vec::new(), ..Script::draw("calm".to_string(), 1, profile) };
@@ -362,9 +360,7 @@ mod tests {
     #[test]
     fn zk_invariants_hold_under_random_faults() {
         for seed in 1..=20 {
-            if let Err(report) = run(seed, &RunOptions { trace: true, ..Default::default() }) {
-                panic!("\n{report}");
-            }
+            crate::passed(run(seed, &RunOptions { trace: true, ..Default::default() }));
         }
     }
 }

@@ -194,8 +194,7 @@ mod tests {
     #[test]
     fn chains_share_nodes_without_losing_a_write() {
         for seed in 1..=3 {
-            let summary =
-                run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+            let summary = crate::passed(run(seed, &RunOptions::default()));
             assert!(summary.committed > 100, "seed {seed} has only {} writes", summary.committed);
         }
     }
