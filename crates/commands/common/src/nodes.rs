@@ -15,7 +15,7 @@ use crate::cluster::ports::joined;
 use crate::cluster::{DEFAULT_DIRECTORY, Role, ask_status_within};
 use crate::failure::{Failure, Kind};
 use crate::servers::listed_address;
-use crate::target::{Resolved, Target, is_reachable, resolve};
+use crate::target::{Resolved, Target, is_reachable, one_admin, resolve};
 
 pub use listed::{with_all_members, worker_row};
 
@@ -30,6 +30,25 @@ pub struct Nodes {
     /// Comma-separated admin addresses of the nodes
     #[arg(long, hide = true, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     pub(crate) admin: Vec<String>,
+}
+
+/// `--admin` and `--json`, for commands whose requests go to one voter.
+#[derive(Args)]
+pub struct Voter {
+    /// Admin address of a voter [default: one of --cluster, or this host's]
+    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
+    admin: Option<String>,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+}
+
+impl Voter {
+    /// The voter's admin port.
+    pub fn address(&self) -> Result<Address, Failure> {
+        Address::resolve(&one_admin(self.admin.as_deref())?)
+    }
 }
 
 /// A node and its status. `S` is the type of the services' parts.

@@ -47,6 +47,7 @@ pub(crate) use nodes::Cluster;
 use options::Location;
 pub(crate) use options::explain;
 pub use options::{Password, RevisionOptions, Without};
+pub(crate) use prune::Rules;
 pub use restore::Restore;
 pub(crate) use single_file::Contents;
 

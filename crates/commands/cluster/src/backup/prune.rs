@@ -15,6 +15,7 @@ use super::options::{Location, explain};
 A backup stays if any rule keeps it. The rules count the backups of each cluster separately, and
 incomplete or damaged backups never displace whole ones. In a directory, the command waits for running backups.
 On S3, it leaves the unused data to the next prune while a backup runs.")]
+#[command(mut_group("Rules", |it| it.required(true)))]
 pub(super) struct Prune {
     #[command(flatten)]
     location: Location,
@@ -28,8 +29,7 @@ pub(super) struct Prune {
 }
 
 #[derive(Args)]
-#[group(required = true, multiple = true)]
-struct Rules {
+pub(crate) struct Rules {
     /// Keep the N latest backups
     #[arg(long = "keep-last", value_name = "N", value_parser = value_parser!(u16).range(1..))]
     last: Option<u16>,
@@ -43,13 +43,19 @@ struct Rules {
     weekly: Option<u16>,
 }
 
+impl Rules {
+    /// A rule that is not given has the count 0.
+    pub(crate) fn retention(&self) -> Retention {
+        let [last, daily, weekly] = [self.last, self.daily, self.weekly].map(|it| it.unwrap_or(0));
+        Retention { last, daily, weekly }
+    }
+}
+
 impl Prune {
     pub(super) fn run(&self) -> Result<Done, Failure> {
         let repository =
             self.location.open(if self.dry_run { Access::Read } else { Access::Prune })?;
-        let Rules { last, daily, weekly } = self.rules;
-        let [last, daily, weekly] = [last, daily, weekly].map(|count| count.unwrap_or(0));
-        let pruned = prune(&repository, Retention { last, daily, weekly }, self.dry_run);
+        let pruned = prune(&repository, self.rules.retention(), self.dry_run);
         self.report(pruned.map_err(|fault| explain("prune the repository", fault))?);
         Ok(Done::Yes)
     }

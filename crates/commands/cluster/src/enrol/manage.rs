@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, print, print_message};
+use quorate_cli::nodes::Voter;
 use quorate_cli::request::{self, UNCHANGED, WithJson};
+use quorate_cli::terminal;
 use quorate_cli::units::parse_duration;
-use quorate_cli::{target, terminal};
 use quorate_contracts::admin::Call;
 use quorate_management::api::KEPT_AUTHORITY;
 use quorate_management::enrolment::api::{self, ListedToken, RetireRequest, RotateRequest};
@@ -22,30 +22,16 @@ use super::read;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-#[derive(Args)]
-struct Voter {
-    /// Admin address of a voter [default: one of --cluster, or this host's]
-    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
-    admin: Option<String>,
-
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
+fn ask<R: DeserializeOwned>(voter: &Voter, what: &str, call: Call<R>) -> Result<R, Failure> {
+    let is_of_tokens = call.request.target.starts_with("/invitations");
+    let check = if is_of_tokens { "quorate invite --list" } else { "quorate authority show" };
+    request::send(&voter.address()?, &call, TIMEOUT)
+        .map_err(|error| error.explain(what, UNCHANGED, check))
 }
 
-impl Voter {
-    fn ask<R: DeserializeOwned>(&self, what: &str, call: Call<R>) -> Result<R, Failure> {
-        let address = Address::resolve(&target::one_admin(self.admin.as_deref())?)?;
-        let is_of_tokens = call.request.target.starts_with("/invitations");
-        let check = if is_of_tokens { "quorate invite --list" } else { "quorate authority show" };
-        request::send(&address, &call, TIMEOUT)
-            .map_err(|error| error.explain(what, UNCHANGED, check))
-    }
-
-    /// The id of the secret that opens the authority in backups, if they keep it.
-    fn recovery_secret(&self) -> Option<String> {
-        self.ask("read the setting", KEPT_AUTHORITY).ok()?.secret_id
-    }
+/// The id of the secret that opens the authority in backups, if they keep it.
+fn recovery_secret(voter: &Voter) -> Option<String> {
+    ask(voter, "read the setting", KEPT_AUTHORITY).ok()?.secret_id
 }
 
 /// Print a token with which further hosts join, or list and revoke tokens
@@ -97,10 +83,10 @@ impl Invite {
     pub fn run(self) -> Result<Done, Failure> {
         let Self { role, uses, expires, voter, .. } = &self;
         if let Some(id) = &self.revoke {
-            let answer = voter.ask("revoke the token", api::REVOKE.at(id))?;
+            let answer = ask(voter, "revoke the token", api::REVOKE.at(id))?;
             print(voter.json, &json!(answer), &format!("token {id} is revoked"));
         } else if self.list {
-            let all = voter.ask("list the tokens", api::TOKENS)?;
+            let all = ask(voter, "list the tokens", api::TOKENS)?;
             let rows: String = all.iter().map(row).collect();
             print(
                 voter.json,
@@ -109,7 +95,7 @@ impl Invite {
             );
         } else {
             let terms = Terms { role: *role, uses: Some(*uses), valid_s: Some(expires.as_secs()) };
-            let answer = voter.ask("create a token", api::INVITE.json(&terms))?;
+            let answer = ask(voter, "create a token", api::INVITE.json(&terms))?;
             print(voter.json, &json!(answer), &answer.token);
         }
         Ok(Done::Yes)
@@ -191,13 +177,13 @@ impl Authority {
         let voter = &self.voter;
         match self.step {
             Step::Show => {
-                let answer = voter.ask("read the authority", api::AUTHORITY)?;
+                let answer = ask(voter, "read the authority", api::AUTHORITY)?;
                 print(voter.json, &json!(answer), (answer.ca + &answer.parents).trim_end());
             }
             Step::Rotate(own) => {
                 let body = RotateRequest { own: own.read()? };
-                let recovery_secret = voter.recovery_secret();
-                let answer = voter.ask("replace the authority", api::ROTATE.json(&body))?;
+                let recovery_secret = recovery_secret(voter);
+                let answer = ask(voter, "replace the authority", api::ROTATE.json(&body))?;
                 let next = "A new authority signs from now on. Give each user a new certificate with \
                             `quorate user renew`, and then run `quorate authority retire`.";
                 print(voter.json, &json!(answer), next);
@@ -218,12 +204,12 @@ impl Authority {
                 }
             }
             Step::Abandon => {
-                let answer = voter.ask("abandon the rotation", api::ABANDON)?;
+                let answer = ask(voter, "abandon the rotation", api::ABANDON)?;
                 print(voter.json, &json!(answer), "The former authority signs again.");
             }
             Step::Retire { force } => {
                 let body = RetireRequest { force };
-                let answer = voter.ask("retire the authority", api::RETIRE.json(&body))?;
+                let answer = ask(voter, "retire the authority", api::RETIRE.json(&body))?;
                 print(voter.json, &json!(answer), "The former authority is retired.");
             }
         }

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::nodes::Voter;
 use quorate_cli::request::{self, WithJson};
 use quorate_management::api::{self, KeepRequest, KeptAuthority};
 use quorate_management::authority::RecoveryKey;
 use quorate_runtime::disk::write_privately;
 use quorate_server::absolute;
 use serde_json::json;
-
-use super::Voter;
 
 const CHECK: &str = "quorate backup authority show";
 

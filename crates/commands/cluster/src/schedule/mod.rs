@@ -16,10 +16,9 @@ mod step;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::nodes::Voter;
 use quorate_cli::request::{self, WithJson};
-use quorate_cli::target::one_admin;
 use quorate_contracts::admin::Call;
 use quorate_management::api::{self, Scheduled};
 use serde_json::json;
@@ -31,24 +30,6 @@ const CHECK: &str = "quorate backup schedule show";
 const POLL: Duration = Duration::from_millis(500);
 /// How often in a row the cluster may not answer a command that waits.
 const MISSES_MAX: u32 = 20;
-
-/// The options of all these commands.
-#[derive(Args)]
-struct Voter {
-    /// Admin address of a voter [default: one of --cluster, or this host's]
-    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
-    admin: Option<String>,
-
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-}
-
-impl Voter {
-    fn address(&self) -> Result<Address, Failure> {
-        Address::resolve(&one_admin(self.admin.as_deref())?)
-    }
-}
 
 #[derive(Args)]
 #[command(after_help = "Examples:

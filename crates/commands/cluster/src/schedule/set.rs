@@ -2,7 +2,8 @@
 
 use std::net::ToSocketAddrs;
 
-use clap::{Args, value_parser};
+use clap::Args;
+use quorate_backup::Retention;
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::target::Survey;
@@ -10,7 +11,7 @@ use quorate_cli::units::{self, parse_size};
 use quorate_management::backups::{INSIDE_CLUSTER, Keep, S3Access, ScheduleRequest};
 use url::Url;
 
-use crate::backup::Password;
+use crate::backup::{Password, Rules};
 
 const DEFAULT_KEEP: Keep = Keep { last: 3, daily: 7, weekly: 8 };
 
@@ -39,17 +40,8 @@ pub(super) struct Options {
     #[arg(long, value_name = "HH:MM", value_parser = second_of_day)]
     at: Option<u64>,
 
-    /// Keep the N latest backups
-    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
-    keep_last: Option<u16>,
-
-    /// Keep the last backup of each of the N latest days that have one (UTC)
-    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
-    keep_daily: Option<u16>,
-
-    /// Keep the last backup of each of the N latest weeks that have one (Monday to Sunday)
-    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
-    keep_weekly: Option<u16>,
+    #[command(flatten)]
+    rules: Rules,
 
     /// Read at most this many bytes a second from the cluster, such as 50M
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
@@ -66,11 +58,8 @@ fn second_of_day(text: &str) -> Result<u64, &'static str> {
 
 impl Options {
     pub(super) fn schedule_request(&self) -> Result<ScheduleRequest, Failure> {
-        let keep = Keep {
-            last: self.keep_last.unwrap_or(0),
-            daily: self.keep_daily.unwrap_or(0),
-            weekly: self.keep_weekly.unwrap_or(0),
-        };
+        let Retention { last, daily, weekly } = self.rules.retention();
+        let keep = Keep { last, daily, weekly };
         Ok(ScheduleRequest {
             repository: self.repository.clone(),
             every_s: self.every,
