@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::cluster::Role;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::operate::{DrainProgress, Subject};
+use quorate_cli::operate::Subject;
 use quorate_cli::units;
 use quorate_cli::waiting::LoginWatch;
 use quorate_contracts::admin::Call;
 use quorate_management::api;
+use quorate_management::roles::DrainProgress;
 use serde_json::json;
 
 use crate::member;

@@ -30,9 +30,7 @@ mod upgrade;
 mod user;
 mod view;
 
-pub use backup::{
-    Backup, FirstStates, Password, Restore, RevisionOptions, Source as BackupSource, Without,
-};
+pub use backup::{Backup, Restore};
 pub use certs::Certs;
 pub use clock::Clock;
 pub use config::Config;
@@ -47,9 +45,8 @@ pub use member::Member;
 pub use node::Node;
 pub use recover::Recover;
 pub use redis::Redis;
-pub use schedule::read_recovery_secret;
 pub use serve::{Format, Serve, run_redis_replica};
-pub use status::{Status, cluster_of, guests};
+pub use status::Status;
 pub use token::Token;
 pub use top::Top;
 pub use up::Up;
@@ -58,4 +55,4 @@ pub use user::User;
 pub use view::View;
 
 /// A node and its status.
-pub type Row = quorate_cli::nodes::Row<quorate_server::ServicesStatus>;
+type Row = quorate_cli::nodes::Row<quorate_server::ServicesStatus>;

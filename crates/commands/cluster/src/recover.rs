@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use crate::RevisionOptions;
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
 use quorate_cli::failure::{Done, Failure, Kind, print};
@@ -11,6 +10,7 @@ use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_server::{CATALOG, LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
 use serde_json::{Value, json};
 
+use crate::backup::RevisionOptions;
 use crate::serve::read_config;
 
 /// Recover a cluster from one surviving member after permanent loss of quorum. Writes may be lost

@@ -22,7 +22,7 @@ use crate::restart::Restart;
 
 /// Run one node. On SIGTERM, the node transfers leadership and then stops. On SIGINT, it stops
 /// immediately
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(after_help = "Examples:
   quorate serve --config /etc/quorate/serve.toml
   quorate serve --zoo-cfg /etc/zookeeper/conf/zoo.cfg    use an existing ZooKeeper configuration
@@ -84,15 +84,7 @@ pub struct Format {
 impl Serve {
     /// The command with only a configuration file.
     pub(crate) fn of(config: PathBuf) -> Self {
-        let config = Some(config);
-        Self {
-            config,
-            zoo_cfg: None,
-            join: false,
-            check: false,
-            die_with: None,
-            disk_delay_file: None,
-        }
+        Self { config: Some(config), ..Self::default() }
     }
 
     /// Runs the command. The node's child processes get `log_arguments`.

@@ -3,7 +3,7 @@
 mod budgets;
 mod files;
 mod findings;
-pub mod guests;
+pub(crate) mod guests;
 mod raft;
 mod redis;
 pub(crate) mod tables;
@@ -121,7 +121,7 @@ fn report(rows: &[Row], json: bool, detail: Detail, colours: bool) -> (Option<He
 }
 
 /// The rows, as the health model takes them.
-pub fn cluster_of(rows: &[Row]) -> Cluster<'_> {
+pub(crate) fn cluster_of(rows: &[Row]) -> Cluster<'_> {
     let nodes = rows.iter().map(|row| Node {
         id: row.id,
         status: row.status.as_ref(),

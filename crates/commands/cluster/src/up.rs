@@ -24,10 +24,10 @@ use quorate_cli::cluster::{
 };
 use quorate_cli::data_dir::{create_private, explain_data_dir, random_id, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
-use quorate_cli::operate::REMOVED;
 use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_management::bootstrap_level;
+use quorate_management::roles::REMOVED;
 use quorate_server::{
     DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
     lock_file,

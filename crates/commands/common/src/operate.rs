@@ -7,7 +7,6 @@ use quorate_contracts::NodeId;
 use quorate_contracts::admin::Call;
 use quorate_management::api;
 use quorate_management::roles::Operation;
-pub use quorate_management::roles::{DrainProgress, REMOVED, RoleList};
 use quorate_runtime::status::NodeStatus;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

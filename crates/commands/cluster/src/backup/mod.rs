@@ -42,11 +42,10 @@ use quorate_backup::FILES;
 use quorate_cli::failure::{Done, Failure};
 use quorate_cli::units::parse_size;
 
-pub use new_cluster::{FirstStates, Source};
+pub(crate) use new_cluster::{FirstStates, Source};
 pub(crate) use nodes::Cluster;
 use options::Location;
-pub(crate) use options::explain;
-pub use options::{Password, RevisionOptions, Without};
+pub(crate) use options::{Password, RevisionOptions, Without, explain};
 pub(crate) use prune::Rules;
 pub use restore::Restore;
 pub(crate) use single_file::Contents;

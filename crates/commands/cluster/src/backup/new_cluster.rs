@@ -21,7 +21,7 @@ use super::saved::{not_loaded, select};
 use super::{Contents, FILES, RECORDS, events};
 
 /// A backup that needs no further access to its path, so a thread of another user can load it.
-pub struct Source(Opened);
+pub(crate) struct Source(Opened);
 
 enum Opened {
     File(PathBuf, File),
@@ -92,13 +92,13 @@ fn lost(parts: &[(&str, io::Error)]) -> Failure {
 
 /// What a new cluster starts with.
 #[derive(Default)]
-pub struct FirstStates {
+pub(crate) struct FirstStates {
     /// The users and settings.
-    pub records: Records,
+    pub(crate) records: Records,
     /// How to restore the rest, if there is any.
-    pub next_step: Option<String>,
+    pub(crate) next_step: Option<String>,
     /// The parts that are not restored, each with the reason.
-    pub left_out: Vec<String>,
+    pub(crate) left_out: Vec<String>,
     pub(super) backup: String,
     pub(super) paused: Vec<Paused>,
     pub(super) voters: Vec<NodeId>,
@@ -107,13 +107,13 @@ pub struct FirstStates {
 
 impl Source {
     /// Opens a file, or a backup in a repository.
-    pub fn open(
+    pub(crate) fn open(
         path: &Path,
         password: &Password,
         id: Option<&str>,
         without: &Without,
     ) -> Result<Self, Failure> {
-        let has_options = password.is_set() || id.is_some() || !without.is_empty();
+        let has_options = password.file().is_some() || id.is_some() || !without.is_empty();
         if path.is_dir() || quorate_backup::is_url(path) || has_options {
             return Self::in_repository(path, password, id, without);
         }
@@ -133,7 +133,7 @@ impl Source {
     }
 
     /// Reads the states, and prepares them for a new cluster.
-    pub fn load(self, gap: RevisionGap) -> Result<FirstStates, Failure> {
+    pub(crate) fn load(self, gap: RevisionGap) -> Result<FirstStates, Failure> {
         let (root, manifest, parts) = match self.0 {
             Opened::File(path, file) => {
                 return Ok(Contents::of(&path, file)?.into_first_states(gap));
@@ -221,7 +221,7 @@ impl FirstStates {
     }
 
     /// Writes the services' states.
-    pub fn write(&mut self, cluster: &mut Bootstrap) -> Result<(), BootstrapError> {
+    pub(crate) fn write(&mut self, cluster: &mut Bootstrap) -> Result<(), BootstrapError> {
         self.services
             .iter_mut()
             .try_for_each(|(service, state)| cluster.add_service(service, &mut **state))

@@ -36,7 +36,7 @@ impl Location {
 
 /// `--password-file`
 #[derive(Args)]
-pub struct Password {
+pub(crate) struct Password {
     /// File whose first line is the repository's password. With it, a new repository is encrypted
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -44,12 +44,8 @@ pub struct Password {
 
 impl Password {
     /// The file that holds the password.
-    pub fn file(&self) -> Option<&Path> {
+    pub(crate) fn file(&self) -> Option<&Path> {
         self.password_file.as_deref()
-    }
-
-    pub(super) fn is_set(&self) -> bool {
-        self.password_file.is_some()
     }
 
     pub(crate) fn read(&self) -> Result<Option<String>, Failure> {
@@ -88,7 +84,7 @@ fn first_line(file: &[u8]) -> io::Result<&str> {
 
 /// `--bump-revision` and `--keep-revisions`
 #[derive(Args)]
-pub struct RevisionOptions {
+pub(crate) struct RevisionOptions {
     /// How far etcd's revision jumps ahead. Older revisions count as compacted, so watchers list again
     #[arg(long, value_name = "N", default_value_t = 1_000_000_000, value_parser = clap::value_parser!(u64).range(..=1 << 50))]
     bump_revision: u64,
@@ -100,14 +96,14 @@ pub struct RevisionOptions {
 
 impl RevisionOptions {
     /// The revisions to skip.
-    pub fn gap(&self) -> RevisionGap {
+    pub(crate) fn gap(&self) -> RevisionGap {
         RevisionGap(if self.keep_revisions { 0 } else { self.bump_revision })
     }
 }
 
 /// `--without`
 #[derive(Args)]
-pub struct Without {
+pub(crate) struct Without {
     /// Leave these services empty, if the repository has lost them, and exit with 1. `records` means users and settings
     #[arg(long, value_name = "SERVICE", value_delimiter = ',', value_parser = first_parts())]
     without: Vec<String>,

@@ -69,7 +69,7 @@ fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>,
     let records = from_backup(&mut file.as_deref().unwrap_or_default());
     let records =
         records.map_err(|error| explain(what, Fault::of_reply(error)))?.unwrap_or_default();
-    let is_allowed = options.password.is_set() || options.unencrypted_secrets;
+    let is_allowed = options.password.file().is_some() || options.unencrypted_secrets;
     if has_users(&records) && !is_allowed {
         let help = "encrypt the repository with --password-file, or add --unencrypted-secrets";
         return Err(Failure::new(Kind::Usage, what, "they include access keys", help));

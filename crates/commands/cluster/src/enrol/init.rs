@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{BackupSource, FirstStates, Password, RevisionOptions, Without, read_recovery_secret};
 use clap::builder::PossibleValuesParser;
 use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::unwritable;
@@ -19,6 +18,8 @@ use super::directory::{ADMIN, Unfinished, create_private};
 use super::host::{Host, own_address};
 use super::manage::OwnCa;
 use super::{administrator, read_secret, restored};
+use crate::backup::{FirstStates, Password, RevisionOptions, Source, Without};
+use crate::schedule::read_recovery_secret;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const TOKEN_VALID_S: u64 = 86_400;
@@ -91,7 +92,7 @@ struct Input {
     address: IpAddr,
     secret: Option<Token>,
     ca: Option<Signer>,
-    backup: Option<BackupSource>,
+    backup: Option<Source>,
     recovery: Option<RecoveryKey>,
 }
 
@@ -144,8 +145,7 @@ impl Init {
             let help = "--ca takes a CA's certificate in PEM, and --ca-key its key";
             Signer::import(&chain, &key).map_err(|it| Failure::new(Kind::BadInput, what, it, help))
         };
-        let open =
-            |path| BackupSource::open(path, &self.password, self.backup.as_deref(), &self.without);
+        let open = |path| Source::open(path, &self.password, self.backup.as_deref(), &self.without);
         Ok(Input {
             address: address.into(),
             recovery: self.recovery_secret_file.as_deref().map(read_recovery_secret).transpose()?,

@@ -24,8 +24,8 @@ use quorate_server::health::GuestSurvey;
 use quorate_server::{GuestsConfig, ServicesStatus, guests_api};
 use serde_json::{Value, json};
 
-use crate::cluster_of;
-use crate::guests::{survey, table, warnings};
+use crate::status::cluster_of;
+use crate::status::guests::{survey, table, warnings};
 use target::{CALL_TIMEOUT, STATUS_TIMEOUT, Target, placement};
 
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -17,7 +17,7 @@ use quorate_server::{guests_api, random_u64};
 use ring::digest::{SHA256, digest};
 
 use super::target::{Target, placement};
-use crate::guests::warnings;
+use crate::status::guests::warnings;
 
 /// How long to wait for a guest to start. Compiling a large module can take minutes on a small
 /// machine.

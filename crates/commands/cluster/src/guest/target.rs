@@ -15,7 +15,7 @@ use quorate_server::health::GuestSurvey;
 use serde::de::DeserializeOwned;
 
 use crate::Row;
-use crate::guests::survey;
+use crate::status::guests::survey;
 
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The request timeout. It allows time for an election, or for a new cluster to start the Raft

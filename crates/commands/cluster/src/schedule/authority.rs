@@ -53,7 +53,7 @@ enum Action {
 }
 
 /// Reads a recovery secret.
-pub fn read_recovery_secret(path: &Path) -> Result<RecoveryKey, Failure> {
+pub(crate) fn read_recovery_secret(path: &Path) -> Result<RecoveryKey, Failure> {
     let failed = |kind, cause: String| {
         let help = "name the file that `quorate backup authority keep` has written";
         Failure::new(kind, format!("read a recovery secret from {}", path.display()), cause, help)

@@ -23,8 +23,7 @@ use quorate_contracts::admin::Call;
 use quorate_management::api::{self, Scheduled};
 use serde_json::json;
 
-pub(crate) use authority::Authority;
-pub use authority::read_recovery_secret;
+pub(crate) use authority::{Authority, read_recovery_secret};
 
 const CHECK: &str = "quorate backup schedule show";
 const POLL: Duration = Duration::from_millis(500);

@@ -11,12 +11,12 @@ use super::cluster_of;
 use crate::Row;
 
 /// All guests, by name.
-pub fn survey(rows: &[Row]) -> BTreeMap<&str, GuestSurvey<'_>> {
+pub(crate) fn survey(rows: &[Row]) -> BTreeMap<&str, GuestSurvey<'_>> {
     GuestSurvey::all(&cluster_of(rows))
 }
 
 /// What an operator should know about a guest that has not ended.
-pub fn warnings(guest: &GuestSurvey<'_>) -> impl Iterator<Item = String> + use<> {
+pub(crate) fn warnings(guest: &GuestSurvey<'_>) -> impl Iterator<Item = String> + use<> {
     let record = guest.record;
     let last_exit = record.last_exit.as_ref().filter(|_| record.crashes > 0);
     let crash = last_exit
@@ -35,7 +35,7 @@ fn tone(state: &str) -> Tone {
 }
 
 /// Renders a table of the guests, followed by any problems. Returns `None` if there are no guests.
-pub fn table(rows: &[Row], colours: bool) -> Option<String> {
+pub(crate) fn table(rows: &[Row], colours: bool) -> Option<String> {
     let [name, state, primary, backup, addresses] =
         ["guest", "state", "primary", "backup", "addresses"].map(left);
     let [clients, failovers, restarts] = ["clients", "failovers", "restarts"].map(right);
