@@ -30,18 +30,28 @@ pub(super) struct Clients {
 }
 
 /// One client's counters.
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct ClientCounts {
+    #[serde(skip_serializing)]
     pub(super) peer: String,
+    #[serde(skip_serializing)]
     pub(super) port: u16,
+    /// `zookeeper` or `etcd`.
     pub(super) service: String,
+    /// The session of a ZooKeeper client.
     pub(super) session: Option<String>,
+    /// The authenticated user of an etcd client.
     pub(super) user: Option<String>,
     pub(super) outstanding: u64,
+    #[serde(skip_serializing)]
     pub(super) received: u64,
+    /// The number of watches. For an etcd client, this counts watch streams instead.
     pub(super) watches: u64,
+    /// The client's most recent operation. This is the abbreviation used by `cons` for a ZooKeeper
+    /// client, or the method name for an etcd client.
     pub(super) last: String,
+    /// The mean latency since the client connected, for ZooKeeper clients only.
     pub(super) mean_ms: Option<f64>,
 }
 
@@ -54,25 +64,13 @@ pub(super) struct NodeRates {
 }
 
 /// A client's rates.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Serialize)]
 pub(super) struct ClientRates {
     pub(super) address: String,
     pub(super) node: String,
-    /// `zookeeper` or `etcd`.
-    pub(super) service: String,
-    /// The session of a ZooKeeper client.
-    pub(super) session: Option<String>,
-    /// The authenticated user of an etcd client.
-    pub(super) user: Option<String>,
     pub(super) requests_per_s: f64,
-    pub(super) outstanding: u64,
-    /// The mean latency since the client connected, for ZooKeeper clients only.
-    pub(super) mean_ms: Option<f64>,
-    /// The number of watches. For an etcd client, this counts watch streams instead.
-    pub(super) watches: u64,
-    /// The client's most recent operation. This is the abbreviation used by `cons` for a ZooKeeper
-    /// client, or the method name for an etcd client.
-    pub(super) last: String,
+    #[serde(flatten)]
+    pub(super) counts: ClientCounts,
 }
 
 /// Computes a node's rates from two samples. If there is no earlier sample, only the current values
@@ -95,14 +93,8 @@ pub(super) fn of_clients(now: &Sample, before: Option<&Sample>) -> Vec<ClientRat
         ClientRates {
             address: address.clone(),
             node: now.node.clone(),
-            service: client.service.clone(),
-            session: client.session.clone(),
-            user: client.user.clone(),
             requests_per_s: seconds.map_or(0.0, |seconds| asked as f64 / seconds),
-            outstanding: client.outstanding,
-            mean_ms: client.mean_ms,
-            watches: client.watches,
-            last: client.last.clone(),
+            counts: client.clone(),
         }
     };
     now.clients.iter().map(figures).collect()

@@ -20,9 +20,9 @@ impl SortColumn {
     fn of(self, client: &ClientRates) -> f64 {
         match self {
             Self::Requests => client.requests_per_s,
-            Self::Waiting => client.outstanding as f64,
-            Self::Latency => client.mean_ms.unwrap_or(0.0),
-            Self::Watches => client.watches as f64,
+            Self::Waiting => client.counts.outstanding as f64,
+            Self::Latency => client.counts.mean_ms.unwrap_or(0.0),
+            Self::Watches => client.counts.watches as f64,
         }
     }
 
@@ -189,13 +189,13 @@ fn table_of(clients: &[ClientRates]) -> Table<9> {
         right("watches"),
         left("last"),
     ]);
-    for client in clients {
+    for ClientRates { address, node, requests_per_s, counts: client } in clients {
         table.row([
-            client.address.as_str().into(),
-            client.node.as_str().into(),
+            address.as_str().into(),
+            node.as_str().into(),
             client.service.as_str().into(),
             client.session.as_ref().or(client.user.as_ref()).map_or("-", String::as_str).into(),
-            rate(client.requests_per_s),
+            rate(*requests_per_s),
             client.outstanding.into(),
             time(client.mean_ms.map(|ms| (ms * 1_000.0) as u64)),
             client.watches.into(),
