@@ -14,10 +14,7 @@ use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget
 use quorate_etcd::messages::etcdserverpb::{request_op, response_op};
 use tokio::time::timeout;
 
-use super::keys::{Answered, Client};
-
-/// The default call timeout.
-const CALL_MAX: Duration = Duration::from_secs(5);
+use super::keys::{Answered, Client, TIMEOUT};
 
 /// The reason why a call did not return a result.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +61,7 @@ impl KvClient {
     /// Creates a client that first connects to the server at index `first`.
     pub fn new(servers: &[String], first: usize) -> Self {
         let servers: Vec<Channel> = servers.iter().map(|server| Channel::new(server)).collect();
-        Self { at: first % servers.len().max(1), servers, time_limit: CALL_MAX }
+        Self { at: first % servers.len().max(1), servers, time_limit: TIMEOUT }
     }
 
     /// Sets the call timeout.

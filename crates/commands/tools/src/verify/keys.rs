@@ -1,6 +1,7 @@
 //! The workload for etcd's API, Redis' protocol and S3. Clients put unique values, read them, run
 //! compare-and-swaps, and update several keys at once in transactions.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
@@ -22,7 +23,22 @@ const ACCOUNTS: u64 = 4;
 /// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(50);
 
+/// The request timeout. It allows enough time for a replication chain to form or to replace a
+/// member.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(super) type Answered<T> = Result<Answer<T>, Unanswered>;
+
+/// The answer of a protocol without revisions.
+pub(super) fn answer<T>(result: T) -> Answered<T> {
+    Ok(Answer { result, revision: 0 })
+}
+
+/// Waits for I/O until the request times out.
+pub(super) async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+    let result = tokio::time::timeout(TIMEOUT, work).await.map_err(|_| "no answer in time")?;
+    result.map_err(|error| error.to_string())
+}
 
 /// The operations that the workload needs from a protocol.
 #[allow(async_fn_in_trait, reason = "only callers that know the type need `Send` futures")]

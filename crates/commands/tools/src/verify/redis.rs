@@ -1,19 +1,12 @@
 //! The Redis client used by the key/value workload. Compare-and-swap uses WATCH, and transactions
 //! use MULTI.
 
-use std::io;
-use std::time::Duration;
-
 use quorate_cli::resp::Connection;
 use quorate_cli::servers::Endpoints;
-use tokio::time::timeout;
 
-use super::grpc::{Answer, Unanswered};
-use super::keys::{Answered, Client};
+use super::grpc::Unanswered;
+use super::keys::{Answered, Client, answer, in_time};
 
-/// The request timeout. It allows enough time for a replication chain to form or to replace a
-/// member.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// Errors that guarantee that the command did not run.
 const REFUSALS: [&str; 7] =
     ["NOREPLICAS", "MASTERDOWN", "READONLY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM"];
@@ -121,19 +114,8 @@ impl Client for RedisClient {
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    timeout(TIMEOUT, work)
-        .await
-        .map_err(|_| "no answer in time")?
-        .map_err(|error| error.to_string())
-}
-
 /// Parses the values as integers. A non-numeric value is mapped to -1. No client writes -1, so the
 /// checker will report it as a violation.
 fn integers(values: Values) -> impl Iterator<Item = Option<i64>> {
     values.into_iter().map(|value| value.map(|text| text.parse().unwrap_or(-1)))
-}
-
-fn answer<T>(result: T) -> Answered<T> {
-    Ok(Answer { result, revision: 0 })
 }

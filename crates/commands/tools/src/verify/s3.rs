@@ -1,32 +1,16 @@
 //! The S3 client used by the key/value workload. Compare-and-swap uses `If-Match` and `If-None-Match`.
 
-use std::io;
-use std::time::Duration;
-
 use quorate_cli::s3::{Connection, Credentials, Reply};
 use quorate_cli::servers::Endpoints;
-use tokio::time::timeout;
 
-use super::grpc::{Answer, Unanswered};
-use super::keys::{Answered, Client};
+use super::grpc::Unanswered;
+use super::keys::{Answered, Client, answer, in_time};
 
 const BUCKET: &str = "quorate-verify";
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct S3Client {
     connection: Connection,
     servers: usize,
-}
-
-async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    timeout(TIMEOUT, work)
-        .await
-        .map_err(|_| "no answer in time")?
-        .map_err(|error| error.to_string())
-}
-
-fn answer<T>(result: T) -> Answered<T> {
-    Ok(Answer { result, revision: 0 })
 }
 
 impl S3Client {
