@@ -10,8 +10,13 @@ use quorate_cli::servers::{Endpoints, Servers, unreached};
 use quorate_cli::units;
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Failure as Refused, Options};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::kv_writer::KvWriter;
+use crate::End;
+
+/// The pause after a failed write.
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// Measure the longest write outage during server failures and check for lost writes
 #[derive(Args)]
@@ -71,7 +76,15 @@ impl Failover {
             .map_err(|error| unreached(WHAT, &error, IF_DOWN))?;
         let root = format!("/quorate-failover-{}", std::process::id());
         create(&client, &root).await.map_err(|error| failed(&error))?;
-        let seen = self.write(&client, &root).await;
+        let write = async |number: u64| match create(&client, &format!("{root}/{number}")).await {
+            Ok(()) => End::Returned(()),
+            Err(Refused::Unknown(_)) => End::Unknown,
+            Err(Refused::Refused(_)) => {
+                sleep(PAUSE).await;
+                End::Refused
+            }
+        };
+        let seen = self.observe(write).await;
         let lost = lost(&client, &root, &seen).await.map_err(|error| failed(&error))?;
         if lost.is_empty() {
             remove(&client, &root).await.map_err(|error| failed(&error))?;
@@ -80,7 +93,8 @@ impl Failover {
         Ok((seen, lost))
     }
 
-    async fn write(&self, client: &Client, root: &str) -> Observations {
+    /// Writes one number after the other until the time is over.
+    async fn observe(&self, mut write: impl AsyncFnMut(u64) -> End<()>) -> Observations {
         let mut seen = Observations::default();
         let start = Instant::now();
         let mut last = start;
@@ -88,16 +102,14 @@ impl Failover {
             if start.elapsed() > Duration::from_secs(self.seconds) {
                 break;
             }
-            match create(client, &format!("{root}/{number}")).await {
-                Ok(()) => {
-                    seen.acknowledge(number, start, last);
+            match write(number).await {
+                End::Returned(()) => {
+                    seen.acknowledged.push(number);
+                    seen.close_gap(start, last);
                     last = Instant::now();
                 }
-                Err(Refused::Unknown(_)) => seen.unknown += 1,
-                Err(Refused::Refused(_)) => {
-                    seen.refused += 1;
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
+                End::Unknown => seen.unknown += 1,
+                End::Refused => seen.refused += 1,
             }
         }
         seen.close_gap(start, last);
@@ -106,22 +118,14 @@ impl Failover {
 
     async fn measure_kv(&self, servers: Endpoints) -> std::io::Result<(Observations, Vec<u64>)> {
         let mut writer = KvWriter::new(servers);
-        let mut seen = Observations::default();
-        let start = Instant::now();
-        let mut last = start;
-        for number in 0.. {
-            if start.elapsed() > Duration::from_secs(self.seconds) {
-                break;
-            }
+        let write = async |number: u64| {
             if writer.put(number).await.is_ok() {
-                seen.acknowledge(number, start, last);
-                last = Instant::now();
-            } else {
-                seen.unknown += 1;
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                return End::Returned(());
             }
-        }
-        seen.close_gap(start, last);
+            sleep(PAUSE).await;
+            End::Unknown
+        };
+        let seen = self.observe(write).await;
         let lost = seen.lost(&writer.written().await?);
         if lost.is_empty() {
             writer.remove().await?;
@@ -166,11 +170,6 @@ impl Observations {
     /// Returns the writes that were acknowledged but are missing from `there`.
     fn lost(&self, there: &BTreeSet<u64>) -> Vec<u64> {
         self.acknowledged.iter().copied().filter(|number| !there.contains(number)).collect()
-    }
-
-    fn acknowledge(&mut self, number: u64, start: Instant, last: Instant) {
-        self.acknowledged.push(number);
-        self.close_gap(start, last);
     }
 
     fn close_gap(&mut self, start: Instant, last: Instant) {
