@@ -22,7 +22,7 @@ pub(crate) struct Values {
 }
 
 impl Values {
-    pub(crate) fn push(&mut self, value: u64) {
+    fn push(&mut self, value: u64) {
         self.digest = (self.digest ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31);
         self.values.push(value);
     }
@@ -31,15 +31,45 @@ impl Values {
         &self.values
     }
 
-    pub(crate) fn digest(&self) -> u64 {
-        self.digest
+    /// The value at a one-based position.
+    pub(crate) fn at(&self, position: u64) -> Option<u64> {
+        self.values.get(usize::try_from(position.checked_sub(1)?).ok()?).copied()
     }
 
-    pub(crate) fn begin_snapshot(&mut self) {
+    /// Reads the next slice of a snapshot.
+    fn read(reader: &mut dyn Read, bytes: usize) -> Result<(Vec<u64>, Progress), BadSnapshot> {
+        let most = (bytes as u64 / 8).max(1) * 8;
+        let mut read = Vec::new();
+        reader.take(most).read_to_end(&mut read)?;
+        let (chunks, rest) = read.as_chunks::<8>();
+        if !rest.is_empty() {
+            return Err(BadSnapshot::Malformed("half a value"));
+        }
+        let progress = if (read.len() as u64) < most { Progress::Done } else { Progress::More };
+        Ok((chunks.iter().map(|chunk| u64::from_be_bytes(*chunk)).collect(), progress))
+    }
+}
+
+/// A command is a value, which padding may follow.
+impl StateMachine for Values {
+    type Outcome = ();
+    type Event = Infallible;
+
+    fn apply(&mut self, _: LogIndex, command: &[u8], _: &mut Vec<Self::Event>) {
+        self.push(WireReader::from_slice(command).u64().expect("the commands are numbers"));
+    }
+
+    fn digest(&self) -> u64 {
+        self.digest
+    }
+}
+
+impl Snapshottable for Values {
+    fn begin_snapshot(&mut self) {
         self.snapshot = Some((self.values.len(), 0));
     }
 
-    pub(crate) fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+    fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let Some((covered, written)) = &mut self.snapshot else { return Progress::Done };
         let take = (bytes / 8).max(1).min(*covered - *written);
         for value in &self.values[*written..*written + take] {
@@ -53,23 +83,17 @@ impl Values {
         Progress::Done
     }
 
-    /// Reads the next slice of a snapshot.
-    pub(crate) fn read(
-        reader: &mut dyn Read,
+    fn restore_slice(
+        &mut self,
+        from: &mut dyn Read,
         bytes: usize,
-    ) -> Result<(Vec<u64>, Progress), BadSnapshot> {
-        let most = (bytes as u64 / 8).max(1) * 8;
-        let mut read = Vec::new();
-        reader.take(most).read_to_end(&mut read)?;
-        let (chunks, rest) = read.as_chunks::<8>();
-        if !rest.is_empty() {
-            return Err(BadSnapshot::Malformed("half a value"));
-        }
-        let progress = if (read.len() as u64) < most { Progress::Done } else { Progress::More };
-        Ok((chunks.iter().map(|chunk| u64::from_be_bytes(*chunk)).collect(), progress))
+    ) -> Result<Progress, BadSnapshot> {
+        let (values, progress) = Self::read(from, bytes)?;
+        values.into_iter().for_each(|value| self.push(value));
+        Ok(progress)
     }
 
-    pub(crate) fn snapshot_bytes(&self) -> u64 {
+    fn snapshot_bytes_estimate(&self) -> u64 {
         8 * self.values.len() as u64
     }
 }
@@ -132,7 +156,7 @@ impl Snapshottable for Ledger {
     }
 
     fn snapshot_bytes_estimate(&self) -> u64 {
-        self.values.snapshot_bytes()
+        self.values.snapshot_bytes_estimate()
     }
 }
 

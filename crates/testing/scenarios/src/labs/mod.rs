@@ -20,8 +20,9 @@ use quorate_contracts::{Random, Time};
 use quorate_raft::{Limits, Timing};
 use quorate_sim::{NetworkOptions, StoreOptions, World, WorldOptions};
 
+use crate::ledger::Values;
 use crate::{Failure, Report, RunOptions, Summary, Test, guarded};
-use service::{Commands, Starter};
+use service::Starter;
 use tester::{Checked, Lab, TEST_MAX};
 
 /// The scenario's name.
@@ -118,7 +119,7 @@ impl Test for Row {
 
     fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
         let random = Random::new(seed).derive(self.name);
-        let make = |node, seed| (Commands::default(), Starter::new(node, seed));
+        let make = |node, seed| (Values::default(), Starter::new(node, seed));
         let world = World::new(seed, self.world(options.trace), make);
         let mut lab = Lab::new(world, random);
         match guarded(|| self.tested(&mut lab)) {

@@ -1,70 +1,16 @@
-//! The labs' state machine: a list of commands in log order, including duplicates. A server
-//! proposes each command once and leaves retries to the tester.
+//! The labs' service. A server proposes each command once and leaves retries to the tester.
+//!
+//! The state is a list of commands in log order, including duplicates. The tests identify a command by
+//! its one-based position in this list rather than by its log index, because the labs' logs have no
+//! no-op entries.
 
 use std::convert::Infallible;
-use std::io::Read;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, NodeId, Progress, Proposal, RaftService, RequestId, Service,
-    ServiceInput, ServiceOutput, Snapshottable, StateMachine, Time,
+    NodeId, Proposal, RaftService, RequestId, Service, ServiceInput, ServiceOutput, Time,
 };
 
 use crate::ledger::Values;
-
-/// The applied commands. The tests identify a command by its one-based position in this list rather
-/// than by its log index, because the labs' logs have no no-op entries.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Commands(Values);
-
-impl Commands {
-    pub(super) fn len(&self) -> u64 {
-        self.0.as_slice().len() as u64
-    }
-
-    /// The command at a one-based index.
-    pub(super) fn at(&self, index: u64) -> Option<u64> {
-        self.0.as_slice().get(usize::try_from(index.checked_sub(1)?).ok()?).copied()
-    }
-}
-
-impl StateMachine for Commands {
-    type Outcome = ();
-    type Event = Infallible;
-
-    fn apply(&mut self, _: LogIndex, command: &[u8], _: &mut Vec<Self::Event>) {
-        let mut value = [0; 8];
-        value.copy_from_slice(&command[..8]);
-        self.0.push(u64::from_be_bytes(value));
-    }
-
-    fn digest(&self) -> u64 {
-        self.0.digest()
-    }
-}
-
-impl Snapshottable for Commands {
-    fn begin_snapshot(&mut self) {
-        self.0.begin_snapshot();
-    }
-
-    fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
-        self.0.snapshot_slice(bytes, out)
-    }
-
-    fn restore_slice(
-        &mut self,
-        reader: &mut dyn Read,
-        bytes: usize,
-    ) -> Result<Progress, BadSnapshot> {
-        let (values, progress) = Values::read(reader, bytes)?;
-        values.into_iter().for_each(|value| self.0.push(value));
-        Ok(progress)
-    }
-
-    fn snapshot_bytes_estimate(&self) -> u64 {
-        self.0.snapshot_bytes()
-    }
-}
 
 /// Implements the labs' `Start`, which proposes a command without waiting for it to commit. It also
 /// supports reads.
@@ -100,7 +46,7 @@ pub(crate) enum LabRequest {
 pub(crate) type Found = Option<u64>;
 
 impl Service for Starter {
-    type Machine = Commands;
+    type Machine = Values;
     type Message = Infallible;
     type Request = LabRequest;
     type Reply = Found;
@@ -113,7 +59,7 @@ impl Service for Starter {
         &mut self,
         _: Time,
         input: ServiceInput<'_, Self>,
-        commands: &Commands,
+        commands: &Values,
         out: &mut Vec<ServiceOutput<Self>>,
     ) {
         let id = self.next;
@@ -128,7 +74,7 @@ impl Service for Starter {
                 out.push(ServiceOutput::ReadBarrier { id })
             }
             ServiceInput::ReadReady { .. } => {
-                return out.push(ServiceOutput::Reply(Some(commands.len())));
+                return out.push(ServiceOutput::Reply(Some(commands.as_slice().len() as u64)));
             }
             ServiceInput::ReadRefused { .. } => return out.push(ServiceOutput::Reply(None)),
             _ => return,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{EntryKind, LogIndex, NodeId, Random, Term, Time};
-use quorate_sim::{NetworkOptions, World};
+use quorate_sim::World;
 
 use super::service::{Command, LabRequest, Starter};
 use crate::Failure;
@@ -175,8 +175,9 @@ impl Lab {
         let applied = replica.applied().index;
         let unapplied = (applied.0 + 1..=raft.last().index.0).map(LogIndex);
         let is_command = |index| raft.entry(index).is_some_and(|e| e.kind == EntryKind::Command);
-        let index = replica.machine().len() + unapplied.filter(|i| is_command(*i)).count() as u64;
-        Ok(Some(Started { index, term: raft.term() }))
+        let index =
+            replica.machine().as_slice().len() + unapplied.filter(|i| is_command(*i)).count();
+        Ok(Some(Started { index: index as u64, term: raft.term() }))
     }
 
     /// Waits up to about five seconds for a leader among the connected servers (`checkOneLeader`).
