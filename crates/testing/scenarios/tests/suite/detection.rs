@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Term};
 use quorate_raft::Timing;
-use quorate_scenarios::ledger::{Clerk, Ledger};
+use quorate_scenarios::ledger::Clerk;
 use quorate_sim::{LinkProfile, NetworkOptions, World, WorldOptions};
+
+use crate::support::ledgers;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -20,7 +22,7 @@ fn cluster(seed: u64, network: NetworkOptions) -> World<Clerk> {
         drift_ppm_max: 500,
         ..WorldOptions::default()
     };
-    let mut world = World::new(seed, options, |node, it| (Ledger::default(), Clerk::new(node, it)));
+    let mut world = ledgers(seed, options);
     world.run_for((10_000 + seed as u32) * MS).unwrap();
     world
 }

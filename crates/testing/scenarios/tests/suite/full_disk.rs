@@ -3,13 +3,14 @@
 //! recovers automatically when space is freed (RAFT-1, RAFT-15).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_contracts::{DiskSpace, NodeId, Random};
 use quorate_raft::Limits;
-use quorate_scenarios::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
+use quorate_scenarios::ledger::{Clerk, LedgerReply, LedgerRequest};
 use quorate_sim::{DiskOptions, World, WorldOptions};
 use quorate_storage::StorageOptions;
+
+use crate::support::{ledgers, run, write};
 
 fn cluster(seed: u64) -> World<Clerk> {
     let limits = Limits { snapshot_log_bytes: 20_000, trailing_entries: 10, ..Limits::default() };
@@ -20,14 +21,9 @@ fn cluster(seed: u64) -> World<Clerk> {
     };
     let disk = Some(DiskOptions { storage, ..DiskOptions::default() });
     let options = WorldOptions { disk, limits, ..WorldOptions::default() };
-    let mut world =
-        World::new(seed, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)));
+    let mut world = ledgers(seed, options);
     run(&mut world, 3_000);
     world
-}
-
-fn run(world: &mut World<Clerk>, millis: u64) {
-    world.run_for(Duration::from_millis(millis)).expect("no property is violated");
 }
 
 fn fill(world: &World<Clerk>, id: NodeId) {
@@ -151,7 +147,7 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
                 3..=8 => world.ids().into_iter().for_each(|id| fill(&world, id)),
                 9 => empty(&world, id),
                 _ => {
-                    world.request(id, LedgerRequest::Write(next)).expect("no property is violated");
+                    write(&mut world, id, next);
                     next += 1;
                 }
             }

@@ -2,13 +2,14 @@
 //! safe until it has recovered the lost data (RAFT-15, RAFT-16; FAST '18).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
 use quorate_raft::Limits;
-use quorate_scenarios::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
+use quorate_scenarios::ledger::Clerk;
 use quorate_sim::{DiskOptions, PHYSICAL_SECTOR_BYTES, SimDisk, World, WorldOptions};
 use quorate_storage::Disk;
+
+use crate::support::{ledgers, run, take_acknowledged, write};
 
 /// Distinctive values that can be located in a file by their bytes.
 const FIRST_VALUE: u64 = 0xfeed_beef_cafe_0000;
@@ -18,35 +19,29 @@ fn cluster(seed: u64, limits: Limits) -> World<Clerk> {
     let mut disk = DiskOptions::default();
     disk.storage.sector_bytes = Some(PHYSICAL_SECTOR_BYTES);
     let options = WorldOptions { disk: Some(disk), limits, ..WorldOptions::default() };
-    World::new(seed, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)))
+    ledgers(seed, options)
+}
+
+fn write_values(world: &mut World<Clerk>, node: NodeId) {
+    for value in FIRST_VALUE..FIRST_VALUE + VALUES {
+        write(world, node, value);
+        run(world, 50);
+    }
 }
 
 /// Returns an idle three-server cluster with some durable values, along with its leader and followers.
 fn with_values() -> (World<Clerk>, NodeId, [NodeId; 2]) {
-    let mut world = cluster(7, Limits::default());
+    with_values_under(Limits::default())
+}
+
+fn with_values_under(limits: Limits) -> (World<Clerk>, NodeId, [NodeId; 2]) {
+    let mut world = cluster(7, limits);
     run(&mut world, 3_000);
     let leader = world.leader().expect("somebody was elected");
-    for value in FIRST_VALUE..FIRST_VALUE + VALUES {
-        world.request(leader, LedgerRequest::Write(value)).expect("no property is violated");
-        run(&mut world, 50);
-    }
+    write_values(&mut world, leader);
     run(&mut world, 1_000);
     let others: Vec<NodeId> = world.ids().into_iter().filter(|id| *id != leader).collect();
     (world, leader, [others[0], others[1]])
-}
-
-fn run(world: &mut World<Clerk>, millis: u64) {
-    world.run_for(Duration::from_millis(millis)).expect("no property is violated");
-}
-
-/// The values acknowledged since the last call.
-fn written(world: &mut World<Clerk>) -> impl Iterator<Item = u64> + use<> {
-    world.take_replies().into_iter().filter_map(|(_, reply)| match reply {
-        LedgerReply::Written { value, .. } => Some(value),
-        LedgerReply::WriteRefused { .. }
-        | LedgerReply::Read { .. }
-        | LedgerReply::ReadRefused { .. } => None,
-    })
 }
 
 fn is_whole(world: &World<Clerk>, id: NodeId) -> bool {
@@ -107,6 +102,15 @@ fn assert_all_agree(world: &mut World<Clerk>) {
     }
 }
 
+/// Checks that all servers agree, also after another restart of the repaired one.
+fn assert_repair_is_durable(world: &mut World<Clerk>, id: NodeId) {
+    assert_all_agree(world);
+    world.crash(id, true);
+    world.restart(id);
+    assert!(is_whole(world, id), "the repair was written durably");
+    assert_all_agree(world);
+}
+
 /// While a follower is down, one of its committed entries is corrupted. The leader resends the
 /// entry, whether or not it noticed the crash. The repair survives another restart.
 #[test]
@@ -119,11 +123,7 @@ fn a_corrupt_committed_entry_is_repaired_from_the_leader() {
         world.restart(rotten);
         assert!(!is_whole(&world, rotten), "it knows what it lost");
         run_until_whole(&mut world, rotten);
-        assert_all_agree(&mut world);
-        world.crash(rotten, true);
-        world.restart(rotten);
-        assert!(is_whole(&world, rotten), "what came back was written durably");
-        assert_all_agree(&mut world);
+        assert_repair_is_durable(&mut world, rotten);
     }
 }
 
@@ -177,11 +177,7 @@ fn a_server_that_lost_headers_gives_no_vote_until_a_leader_confirms_its_log() {
     }
     world.restart(leader);
     run_until_whole(&mut world, rotten);
-    assert_all_agree(&mut world);
-    world.crash(rotten, true);
-    world.restart(rotten);
-    assert!(is_whole(&world, rotten), "that its log was confirmed was written durably");
-    assert_all_agree(&mut world);
+    assert_repair_is_durable(&mut world, rotten);
 }
 
 /// If every running server has a damaged log, no leader is elected until an intact server returns.
@@ -231,9 +227,7 @@ fn a_missing_older_segment_is_restored_from_the_leader() {
     world.restart(broken);
     // After the restart, the server writes to a new segment.
     run(&mut world, 1_000);
-    world
-        .request(leader, LedgerRequest::Write(FIRST_VALUE + VALUES))
-        .expect("no property is violated");
+    write(&mut world, leader, FIRST_VALUE + VALUES);
     run(&mut world, 1_000);
     world.crash(broken, true);
     let disk = world.disk(broken).expect("it has a disk");
@@ -263,15 +257,7 @@ fn a_missing_older_segment_is_restored_from_the_leader() {
 /// and the snapshot's file name.
 fn with_a_snapshot() -> (World<Clerk>, NodeId, NodeId, String) {
     let limits = Limits { snapshot_log_bytes: 500, trailing_entries: 2, ..Limits::default() };
-    let mut world = cluster(7, limits);
-    run(&mut world, 3_000);
-    let leader = world.leader().expect("somebody was elected");
-    for value in FIRST_VALUE..FIRST_VALUE + VALUES {
-        world.request(leader, LedgerRequest::Write(value)).expect("no property is violated");
-        run(&mut world, 50);
-    }
-    run(&mut world, 1_000);
-    let rotten = world.ids().into_iter().find(|id| *id != leader).expect("there are others");
+    let (world, leader, [rotten, _]) = with_values_under(limits);
     let files = world.disk(rotten).expect("it has a disk").list().expect("it lists");
     let file = files.into_iter().find(|file| file.name.ends_with(".snap")).expect("one is due");
     (world, leader, rotten, file.name)
@@ -299,11 +285,7 @@ fn a_corrupt_snapshot_is_restored_from_the_leader() {
         }
         world.restart(leader);
         run_until_whole(&mut world, rotten);
-        assert_all_agree(&mut world);
-        world.crash(rotten, true);
-        world.restart(rotten);
-        assert!(is_whole(&world, rotten), "what came back was written durably");
-        assert_all_agree(&mut world);
+        assert_repair_is_durable(&mut world, rotten);
     }
 }
 
@@ -320,11 +302,7 @@ fn a_lost_snapshot_is_restored_from_the_leader() {
     assert_eq!(world.leader(), None, "somebody was elected by a server without its state");
     world.restart(leader);
     run_until_whole(&mut world, without);
-    assert_all_agree(&mut world);
-    world.crash(without, true);
-    world.restart(without);
-    assert!(is_whole(&world, without), "what came back was written durably");
-    assert_all_agree(&mut world);
+    assert_repair_is_durable(&mut world, without);
 }
 
 /// A single server has no peer to repair its snapshot, so it refuses to start. The error names the
@@ -335,13 +313,9 @@ fn a_single_server_with_a_corrupt_snapshot_refuses_to_start() {
     disk.storage.alone = true;
     let limits = Limits { snapshot_log_bytes: 500, trailing_entries: 2, ..Limits::default() };
     let options = WorldOptions { nodes: 1, disk: Some(disk), limits, ..WorldOptions::default() };
-    let mut world: World<Clerk> =
-        World::new(1, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)));
+    let mut world = ledgers(1, options);
     run(&mut world, 3_000);
-    for value in FIRST_VALUE..FIRST_VALUE + VALUES {
-        world.request(NodeId(1), LedgerRequest::Write(value)).expect("no property is violated");
-        run(&mut world, 50);
-    }
+    write_values(&mut world, NodeId(1));
     world.crash(NodeId(1), true);
     let disk = world.disk(NodeId(1)).expect("it has a disk");
     let files = disk.list().expect("it lists");
@@ -371,16 +345,16 @@ fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
                 0 if world.up().count() > 1 => world.crash(id, random.chance_ppm(500_000)),
                 1 | 2 => world.restart(id),
                 _ => {
-                    world.request(id, LedgerRequest::Write(next)).expect("no property is violated");
+                    write(&mut world, id, next);
                     next += 1;
                 }
             }
             run(&mut world, random.between(1, 120));
-            acknowledged.extend(written(&mut world));
+            acknowledged.extend(take_acknowledged(&mut world));
         }
         world.restart_all();
         run(&mut world, 20_000);
-        acknowledged.extend(written(&mut world));
+        acknowledged.extend(take_acknowledged(&mut world));
         let found = values(&world, NodeId(1));
         assert!(!acknowledged.is_empty() && acknowledged.iter().all(|value| found.contains(value)));
         assert!((2..=3).all(|id| values(&world, NodeId(id)) == found), "seed {seed}");

@@ -6,3 +6,4 @@ mod full_disk;
 mod histories;
 mod log_repair;
 mod sleep;
+mod support;

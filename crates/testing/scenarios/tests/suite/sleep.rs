@@ -6,25 +6,23 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_raft::Timing;
-use quorate_scenarios::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
+use quorate_scenarios::ledger::{Clerk, LedgerReply, LedgerRequest};
 use quorate_sim::{LinkProfile, NetworkOptions, World, WorldOptions};
+
+use crate::support::{ledgers, run, take_acknowledged, write};
 
 const SLEEPS_AFTER: Duration = Duration::from_millis(500);
 
 fn cluster(seed: u64, nodes: u64, network: NetworkOptions) -> World<Clerk> {
     let timing = Timing { hibernate_after: Some(SLEEPS_AFTER), ..Timing::default() };
     let options = WorldOptions { nodes, network, timing, measure: true, ..WorldOptions::default() };
-    World::new(seed, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)))
-}
-
-fn run(world: &mut World<Clerk>, duration: Duration) {
-    world.run_for(duration).expect("no property is violated");
+    ledgers(seed, options)
 }
 
 /// Returns a hibernating three-server cluster and its leader.
 fn asleep(seed: u64) -> (World<Clerk>, NodeId) {
     let mut world = cluster(seed, 3, NetworkOptions::default());
-    run(&mut world, Duration::from_secs(5));
+    run(&mut world, 5_000);
     assert!(world.up().all(|replica| replica.raft().is_hibernating()));
     let leader = world.leader().expect("somebody was elected");
     (world, leader)
@@ -34,7 +32,7 @@ fn asleep(seed: u64) -> (World<Clerk>, NodeId) {
 fn time_without_leader(world: &mut World<Clerk>, old: NodeId) -> Duration {
     let since = world.now();
     while world.leader().is_none_or(|leader| leader == old) {
-        run(world, Duration::from_millis(1));
+        run(world, 1);
         assert!(world.now().since(since) < Duration::from_secs(10), "nobody is elected");
     }
     world.now().since(since)
@@ -49,7 +47,7 @@ fn an_idle_group_sends_nothing() {
         names.map(|name| world.traffic().sent(name))
     };
     let before = count(&world);
-    run(&mut world, Duration::from_secs(3_600));
+    run(&mut world, 3_600_000);
     assert_eq!(count(&world), before);
 }
 
@@ -76,10 +74,10 @@ fn a_dead_leader_of_a_sleeping_group_is_replaced_within_a_second() {
 fn a_write_and_a_read_wake_a_sleeping_group() {
     for server in 1..=3 {
         let (mut world, _) = asleep(server);
-        world.request(NodeId(server), LedgerRequest::Write(7)).expect("no property is violated");
-        run(&mut world, Duration::from_millis(100));
+        write(&mut world, NodeId(server), 7);
+        run(&mut world, 100);
         world.request(NodeId(server), LedgerRequest::Read(1)).expect("no property is violated");
-        run(&mut world, Duration::from_millis(100));
+        run(&mut world, 100);
         let replies = world.take_replies();
         assert!(
             replies.iter().any(|(_, reply)| matches!(reply, LedgerReply::Written { value: 7, .. }))
@@ -88,7 +86,7 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
             replies.iter().any(|(_, reply)| matches!(reply, LedgerReply::Read { .. })),
             "{replies:?}"
         );
-        run(&mut world, Duration::from_secs(3));
+        run(&mut world, 3_000);
         assert!(world.up().all(|replica| replica.raft().is_hibernating()), "and it sleeps again");
     }
 }
@@ -121,32 +119,24 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
                 5 if id != other => world.cut_one_way(id, other),
                 6 | 7 => world.heal(),
                 8 | 9 => {
-                    world.request(id, LedgerRequest::Write(next)).expect("no property is violated");
+                    write(&mut world, id, next);
                     next += 1;
                 }
                 _ => {}
             }
-            run(&mut world, Duration::from_millis(random.between(1, 1_500)));
-            written.extend(acknowledged_values(&mut world));
+            run(&mut world, random.between(1, 1_500));
+            written.extend(take_acknowledged(&mut world));
         }
         world.heal();
         world.make_network(NetworkOptions::default());
         world.restart_all();
-        run(&mut world, Duration::from_secs(10));
+        run(&mut world, 10_000);
         let last_words = world.now();
-        world.request(NodeId(1), LedgerRequest::Write(next)).expect("no property is violated");
-        run(&mut world, Duration::from_secs(20));
-        written.extend(acknowledged_values(&mut world));
+        write(&mut world, NodeId(1), next);
+        run(&mut world, 20_000);
+        written.extend(take_acknowledged(&mut world));
         assert_all_have(&world, &written, next, seed, last_words);
     }
-}
-
-fn acknowledged_values(world: &mut World<Clerk>) -> Vec<u64> {
-    let replies = world.take_replies().into_iter().filter_map(|(_, reply)| match reply {
-        LedgerReply::Written { value, .. } => Some(value),
-        _ => None,
-    });
-    replies.collect()
 }
 
 fn assert_all_have(
