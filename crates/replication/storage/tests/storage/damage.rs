@@ -6,7 +6,7 @@ use quorate_contracts::{Entry, EntryKind, LogIndex, Record, Time};
 use quorate_storage::{OpenError, StorageOptions};
 
 use crate::support::{
-    Bench, Files, G1, G2, Groups, LARGE, SMALL, append, id, shape, snapshot, vote,
+    Bench, Files, G1, G2, Groups, LARGE, SMALL, append, id, rot_text, shape, snapshot, vote,
 };
 
 /// The last entry of group 1 in [`written`].
@@ -223,10 +223,8 @@ fn a_corrupt_membership_entry_is_fatal_unless_a_snapshot_covers_it() {
     (3..=5).for_each(|mark| bench.write(G1, mark, append(mark..=mark, 1)));
     let rotten = |bench: &Bench| {
         let mut files = bench.disk.durable_files();
-        let log = files.get_mut("000001.log").expect("it is there");
         for text in ["set x=1 in 1", "n1 n2 n3"] {
-            let at = log.windows(text.len()).position(|bytes| bytes == text.as_bytes());
-            log[at.expect("the entry's data is in the log")] ^= 1;
+            rot_text(&mut files, text);
         }
         files
     };
@@ -273,9 +271,7 @@ fn damage_to_an_entry_before_the_logs_base_loses_nothing() {
     snapshot(&mut bench, G1, id(1, 1), &["state"]);
     bench.write(G1, 2, Record { base: Some(id(1, 1)), ..append(4..=4, 1) });
     let mut files = bench.disk.durable_files();
-    let (_, log) = files.iter_mut().find(|(name, _)| name.ends_with(".log")).expect("a segment");
-    let at = log.windows(6).position(|bytes| bytes == b"rotten").expect("the entry");
-    log[at] ^= 1;
+    rot_text(&mut files, "rotten");
     let (_, found) = Bench::open(files, LARGE).expect("it opens");
     assert!(found[&G1].is_whole());
     assert_eq!(shape(&found[&G1]), "2@1 3@1 4@1");

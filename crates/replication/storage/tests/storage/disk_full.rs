@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Bench, G1, G2, LARGE, append, id, snapshot, vote};
 use quorate_contracts::{DiskSpace, Record, Term, Time};
-use quorate_storage::{Completion, Operation, StorageEvent, StorageOptions, Ticket};
+use quorate_storage::{Operation, StorageEvent, StorageOptions, Ticket};
 
 /// Options for segments that hold a few records and a reserve that holds several votes.
 const KEPT: StorageOptions =
@@ -26,7 +26,7 @@ fn complete(bench: &mut Bench, ticket: Ticket, operation: &Operation, full_from:
         }
         _ => bench.disk.execute(operation, usize::MAX),
     };
-    bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+    bench.complete(ticket, result);
 }
 
 fn write(bench: &mut Bench, mark: u64, record: Record, full_from: u64) {

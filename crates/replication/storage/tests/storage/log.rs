@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Bench, G1, G2, LARGE, SMALL, append, id, replace, shape, snapshot, vote};
 use quorate_contracts::{LogIndex, Random, Record, Term, Time, WriteMark};
-use quorate_storage::{Completion, OpenError, Operation, StorageEvent};
+use quorate_storage::{OpenError, Operation, StorageEvent};
 
 /// RAFT-15, RAFT-23, ZK-10: all groups' queued records share one sync. Records that arrive during
 /// the write share the next sync.
@@ -131,8 +131,7 @@ fn a_failed_sync_stops_the_storage() {
     bench.persist(G1, 2, vote(2, 2));
     bench.flush();
     let (ticket, _) = bench.disk.next().expect("a write was submitted");
-    let result = Err(io::Error::other("the device is gone"));
-    bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+    bench.complete(ticket, Err(io::Error::other("the device is gone")));
     bench.persist(G1, 3, vote(3, 2));
     bench.flush();
     bench.run_until_idle();
@@ -152,8 +151,7 @@ fn segment_creation_on_a_full_disk_is_retried_with_backoff() {
         while let Some((ticket, operation)) = bench.disk.next() {
             assert!(matches!(operation, Operation::Create { .. }), "{operation:?}");
             tries.push(ms);
-            let result = Err(io::ErrorKind::StorageFull.into());
-            bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+            bench.complete(ticket, Err(io::ErrorKind::StorageFull.into()));
         }
     }
     assert_eq!(tries, [0, 100, 300, 700, 1_500]);
@@ -184,8 +182,7 @@ fn a_failed_rename_stops_the_storage() {
     bench.flush();
     let (ticket, operation) = bench.disk.next().expect("the segment is to be named");
     assert!(matches!(operation, Operation::Rename { .. }), "{operation:?}");
-    let result = Err(io::Error::other("the directory is gone"));
-    bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+    bench.complete(ticket, Err(io::Error::other("the directory is gone")));
     bench.flush();
     bench.run_until_idle();
     assert!(bench.storage.has_failed() && bench.durable(G1) == 0);
@@ -291,12 +288,7 @@ fn a_crash_at_any_point_loses_no_acknowledged_write() {
             tail.extend((from..=last).map(|index| id(index, mark).to_string()));
             history.push(tail.join(" "));
             bench.flush();
-            for _ in 0..random.below(4) {
-                if let Some((ticket, operation)) = bench.disk.next() {
-                    let result = bench.disk.execute(&operation, usize::MAX);
-                    bench.storage.complete(Completion { ticket, result }, &mut bench.events);
-                }
-            }
+            bench.run_at_most(random.below(4) as usize);
         }
         if let Some((_, torn)) = bench.disk.next() {
             let bytes = random.below(2_000) as usize;

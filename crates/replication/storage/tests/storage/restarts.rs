@@ -1,6 +1,6 @@
 //! Tests that the log stays recoverable across repeated crashes.
 
-use crate::support::{Bench, G1, G2, LARGE, SMALL, append, id, snapshot, vote};
+use crate::support::{Bench, G1, G2, LARGE, SMALL, append, id, rot_text, snapshot, vote};
 use quorate_contracts::{LogIndex, Record, SnapshotOutput};
 use quorate_storage::StorageOptions;
 
@@ -54,10 +54,8 @@ fn two_damaged_batches_at_the_end_are_not_mistaken_for_a_torn_tail() {
     let mut bench = Bench::new(LARGE);
     (1..=3).for_each(|mark| bench.write(G1, mark, append(mark..=mark, 1)));
     let mut files = bench.disk.durable_files();
-    let log = files.get_mut("000001.log").expect("it is there");
     for text in ["set x=2 in 1", "set x=3 in 1"] {
-        let at = log.windows(text.len()).position(|bytes| bytes == text.as_bytes());
-        log[at.expect("the entry's data is in the log")] ^= 1;
+        rot_text(&mut files, text);
     }
     let (_, groups) = Bench::open(files, LARGE).expect("their headers are good");
     assert_eq!(groups[&G1].damaged, [LogIndex(2)]);

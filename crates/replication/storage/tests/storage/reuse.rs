@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, Record};
-use quorate_storage::{Completion, Operation, StorageOptions};
+use quorate_storage::{Operation, StorageOptions};
 
 use crate::support::{Bench, G1, LARGE, append, entry, id, snapshot};
 
@@ -29,8 +29,7 @@ fn write_on(bench: &mut Bench, from: u64, to: u64) -> BTreeMap<&'static str, u32
                 _ => "written or read",
             };
             *done.entry(what).or_default() += 1;
-            let result = bench.disk.execute(&operation, usize::MAX);
-            bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+            bench.execute(ticket, &operation);
         }
     }
     done
@@ -67,8 +66,7 @@ fn stale_data_in_a_recycled_segment_is_never_read() {
             assert_eq!(found.tail.last(), Some(&entry(expected, 1)));
             assert!(found.is_whole() && found.base.index >= LogIndex(850), "{found:?}");
         }
-        let result = Ok(bytes::Bytes::new());
-        bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+        bench.complete(ticket, Ok(bytes::Bytes::new()));
         bench.run_until_idle();
         assert_eq!(bench.durable(G1), last);
     }

@@ -3,15 +3,15 @@
 use std::io::{self, Read};
 
 use crate::support::{
-    Bench, Files, G1, IDENTITY, LARGE, TestDisk, append, id, load, shape, snapshot, vote,
+    Bench, Files, G1, IDENTITY, LARGE, TestDisk, append, id, load, shape, snapshot, snapshot_work,
+    vote,
 };
 use bytes::Bytes;
 use quorate_contracts::{
     GroupId, LogIndex, NodeId, Record, SnapshotInput, SnapshotMeta, SnapshotOutput, Time,
 };
 use quorate_storage::{
-    Completion, OpenError, Operation, SnapshotContent, Start, StorageEvent, StorageOptions,
-    finished_name,
+    OpenError, Operation, SnapshotContent, Start, StorageEvent, StorageOptions, finished_name,
 };
 
 fn meta(index: u64) -> SnapshotMeta {
@@ -19,14 +19,7 @@ fn meta(index: u64) -> SnapshotMeta {
 }
 
 fn work(index: u64, pieces: &[&'static str]) -> Vec<SnapshotOutput> {
-    let mut offset = 0;
-    let mut all = vec![SnapshotOutput::Begin { meta: meta(index) }];
-    for piece in pieces {
-        all.push(SnapshotOutput::Write { offset, bytes: Bytes::from_static(piece.as_bytes()) });
-        offset += piece.len() as u64;
-    }
-    all.push(SnapshotOutput::Finish);
-    all
+    snapshot_work(id(index, 1), pieces)
 }
 
 fn take(bench: &mut Bench, index: u64, pieces: &[&'static str]) {
@@ -67,8 +60,7 @@ fn a_crash_leaves_either_the_old_or_the_new_snapshot() {
                     break 'crash;
                 }
                 left -= 1;
-                let result = bench.disk.execute(&operation, usize::MAX);
-                bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+                bench.execute(ticket, &operation);
             }
         }
         let (mut next, groups) = bench.reopen(LARGE).expect("it opens");
@@ -284,7 +276,7 @@ fn a_full_disk_during_a_snapshot_cancels_only_the_snapshot() {
                     (_, true) => Err(io::ErrorKind::StorageFull.into()),
                 };
                 done += 1;
-                bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+                bench.complete(ticket, result);
             }
         }
         let cancelled = |event: &&StorageEvent| {
@@ -315,7 +307,7 @@ fn a_snapshot_with_a_failed_write_is_never_finalized() {
                 matches!(&operation, Operation::Write { data, .. } if data.ends_with(b"new"));
             let done = bench.disk.execute(&operation, usize::MAX);
             let result = if is_piece { Err(error.into()) } else { done };
-            bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+            bench.complete(ticket, result);
         }
         assert_eq!(bench.storage.has_failed(), stops, "{error}");
         let (mut next, groups) = bench.reopen(LARGE).expect("it opens");
@@ -343,8 +335,7 @@ fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
         }
         assert_eq!(bench.events.len(), reported, "nothing is told of before it is durable");
         for (ticket, operation) in waiting {
-            let result = bench.disk.execute(&operation, usize::MAX);
-            bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+            bench.execute(ticket, &operation);
         }
     }
     assert_eq!(synced, [8 + 4, 8 + 4, 8 + 5, 16], "three pieces, and the end");
@@ -360,8 +351,7 @@ fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
             aside += 1;
             continue;
         }
-        let result = bench.disk.execute(&operation, usize::MAX);
-        bench.storage.complete(Completion { ticket, result }, &mut bench.events);
+        bench.execute(ticket, &operation);
     }
     assert_eq!((bench.durable(G1), bench.storage.counters().syncs), (1, before + 1));
     assert!(aside > 1, "the snapshot's operations did not even begin");

@@ -163,12 +163,20 @@ impl Bench {
         Self::open(Files::new(), options).expect("an empty directory opens").0
     }
 
+    /// Reports an operation's result to the storage.
+    pub(crate) fn complete(&mut self, ticket: Ticket, result: io::Result<Bytes>) {
+        self.storage.complete(Completion { ticket, result }, &mut self.events);
+    }
+
+    /// Runs an operation and reports its result.
+    pub(crate) fn execute(&mut self, ticket: Ticket, operation: &Operation) {
+        let result = self.disk.execute(operation, usize::MAX);
+        self.complete(ticket, result);
+    }
+
     /// Runs operations until none remain.
     pub(crate) fn run_until_idle(&mut self) {
-        while let Some((ticket, operation)) = self.disk.next() {
-            let result = self.disk.execute(&operation, usize::MAX);
-            self.storage.complete(Completion { ticket, result }, &mut self.events);
-        }
+        self.run_at_most(usize::MAX);
     }
 
     /// Runs at most `operations` pending operations and returns how much of that budget is left.
@@ -177,8 +185,7 @@ impl Bench {
             && let Some((ticket, operation)) = self.disk.next()
         {
             operations -= 1;
-            let result = self.disk.execute(&operation, usize::MAX);
-            self.storage.complete(Completion { ticket, result }, &mut self.events);
+            self.execute(ticket, &operation);
         }
         operations
     }
@@ -248,12 +255,19 @@ pub(crate) fn shape(recovered: &Recovered) -> String {
     ids.join(" ")
 }
 
+/// Flips a bit in the first byte of a text in the first segment.
+pub(crate) fn rot_text(files: &mut Files, text: &str) {
+    let log = files.get_mut("000001.log").expect("it is there");
+    let at = log.windows(text.len()).position(|bytes| bytes == text.as_bytes());
+    log[at.expect("the entry's data is in the log")] ^= 1;
+}
+
 pub(crate) fn meta(last: EntryId) -> SnapshotMeta {
     SnapshotMeta { last, membership: Bytes::from_static(b"members") }
 }
 
-/// Gives a group a finished snapshot that ends with this entry.
-pub(crate) fn snapshot(bench: &mut Bench, group: GroupId, last: EntryId, pieces: &[&'static str]) {
+/// The requests that write a snapshot that ends with this entry.
+pub(crate) fn snapshot_work(last: EntryId, pieces: &[&'static str]) -> Vec<SnapshotOutput> {
     let mut work = vec![SnapshotOutput::Begin { meta: meta(last) }];
     let mut offset = 0;
     for piece in pieces {
@@ -261,7 +275,12 @@ pub(crate) fn snapshot(bench: &mut Bench, group: GroupId, last: EntryId, pieces:
         offset += piece.len() as u64;
     }
     work.push(SnapshotOutput::Finish);
-    for work in work {
+    work
+}
+
+/// Gives a group a finished snapshot that ends with this entry.
+pub(crate) fn snapshot(bench: &mut Bench, group: GroupId, last: EntryId, pieces: &[&'static str]) {
+    for work in snapshot_work(last, pieces) {
         bench.storage.snapshot(group, work, &mut bench.events);
         bench.run_until_idle();
     }
