@@ -3,3 +3,4 @@
 mod http2;
 mod service;
 mod store;
+mod support;

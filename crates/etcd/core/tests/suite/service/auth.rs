@@ -1,6 +1,5 @@
 //! Tests of users, passwords and tokens.
 
-use quorate_contracts::ServiceInput;
 use quorate_etcd::Refusal;
 use quorate_etcd::command::{AuthChange, Caller};
 use quorate_etcd::messages::authpb::UserAddOptions;
@@ -9,7 +8,8 @@ use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, NewToken, Request, Response, StreamId, Token,
 };
 
-use super::fixture::{Fixture, prefix, put};
+use super::fixture::{Fixture, grant, prefix};
+use crate::support::{compaction, put};
 
 /// A readable stand-in for the driver's password hash.
 fn hash(password: &str) -> String {
@@ -22,10 +22,7 @@ impl Fixture {
             match reply {
                 ClientReply::HashPassword { call, password } => {
                     let hash = hash(&password);
-                    self.step(ServiceInput::Requested(ClientRequest::PasswordHashed {
-                        call,
-                        hash,
-                    }));
+                    self.submit(ClientRequest::PasswordHashed { call, hash });
                 }
                 ClientReply::CheckPassword { call, password, hash: known, caller } => {
                     let right = hash(&password) == known;
@@ -33,10 +30,7 @@ impl Fixture {
                         std::array::from_fn(|at| *caller.user.as_bytes().get(at).unwrap_or(&7));
                     let token =
                         right.then_some(NewToken::Secret(secret)).ok_or(Refusal::AuthFailed);
-                    self.step(ServiceInput::Requested(ClientRequest::PasswordChecked {
-                        call,
-                        token,
-                    }));
+                    self.submit(ClientRequest::PasswordChecked { call, token });
                 }
                 other => self.replies.push(other),
             }
@@ -103,8 +97,7 @@ fn guard(mut fixture: Fixture) -> Fixture {
 fn leased_by_root(fixture: &mut Fixture) -> (String, String) {
     let root = fixture.authenticate("root", "secret").expect("that is the password");
     let bob = fixture.authenticate("bob", "bob's").expect("that is the password");
-    let lease = pb::LeaseGrantRequest { ttl: 60, id: 5 };
-    fixture.with_token(Some(&root), Request::LeaseGrant(lease)).expect("root may");
+    fixture.with_token(Some(&root), grant(5, 60)).expect("root may");
     let leased = pb::PutRequest { lease: 5, ..put("a", "1") };
     fixture.with_token(Some(&root), Request::Put(leased)).expect("root may");
     (root, bob)
@@ -226,8 +219,7 @@ fn a_certificate_for_an_unknown_user_is_refused() {
         (Request::Admin, Refusal::UserNotFound),
         (Request::Put(put("a", "1")), Refusal::PermissionDenied),
     ] {
-        let call = fixture.ask(certified.clone(), request);
-        assert_eq!(fixture.answer(call), Some(Err(refusal)));
+        assert_eq!(fixture.call_with(certified.clone(), request), Err(refusal));
     }
 }
 
@@ -237,19 +229,18 @@ fn each_request_type_requires_the_right_permission() {
     let mut fixture = guarded();
     let (root, bob) = leased_by_root(&mut fixture);
     let keys = |keys| Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: 5, keys });
-    let compact = pb::CompactionRequest { revision: 2, physical: false };
     let empty = Err(Refusal::UserEmpty);
     let denied = Err(Refusal::PermissionDenied);
     for (request, nobodys, bobs) in [
         (Request::Known, empty, Ok(())),
-        (Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 6 }), empty, Ok(())),
+        (grant(6, 60), empty, Ok(())),
         (Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 6 }), empty, Ok(())),
         (Request::Alarm(pb::AlarmRequest::default()), empty, Ok(())),
         (keys(false), empty, Ok(())),
         (keys(true), empty, denied),
         (Request::LeaseLeases(pb::LeaseLeasesRequest {}), empty, denied),
         (Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 5 }), empty, denied),
-        (Request::Compact(compact), empty, denied),
+        (Request::Compact(compaction(2)), empty, denied),
         (Request::Admin, empty, denied),
         (Request::AuthChange(AuthChange::Enable(pb::AuthEnableRequest {})), empty, denied),
     ] {
@@ -275,9 +266,7 @@ fn keep_alive_requires_write_permission_on_the_leased_keys() {
     ] {
         fixture.replies.clear();
         let context = Context { token: token.map(Token::Secret), ..Default::default() };
-        let request = pb::LeaseKeepAliveRequest { id: 5 };
-        let asked = ClientRequest::KeepAlive { stream, context, request };
-        fixture.step(ServiceInput::Requested(asked));
+        fixture.keep_alive(stream.0, context, 5);
         match refused {
             Some(refusal) => assert_eq!(fixture.replies, [ClientReply::End { stream, refusal }]),
             None => assert!(matches!(fixture.replies[..], [ClientReply::KeepAlive { .. }])),

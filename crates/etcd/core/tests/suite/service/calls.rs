@@ -3,35 +3,24 @@
 use std::time::Duration;
 
 use quorate_contracts::{Refusal as NotTaken, ServiceInput};
-use quorate_etcd::command::Tag;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::{Context, Request, Response};
-use quorate_etcd::{ClientId, Refusal, Sequence};
+use quorate_etcd::{ClientId, Refusal};
 
-use super::fixture::{Fixture, ME, put};
+use super::fixture::{Fixture, ME, delete, grant, numbered, space_alarm};
+use crate::support::{deletion, put, range, txn};
 
-fn get(key: &'static str, serializable: bool) -> Request {
-    Request::Range(pb::RangeRequest { key: key.into(), serializable, ..Default::default() })
-}
+const CLIENT: ClientId = ClientId(9);
 
-fn range(key: &'static str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.into(), ..Default::default() }
+fn get(key: &str, serializable: bool) -> Request {
+    Request::Range(pb::RangeRequest { serializable, ..range(key, "") })
 }
 
 fn tagged(sequence: u64) -> Context {
-    unacknowledged(sequence, sequence)
-}
-
-/// Builds the context for a call with a sequence number. `first` is the sequence number of the
-/// client's first unanswered call.
-fn unacknowledged(sequence: u64, first: u64) -> Context {
-    let sequence = Sequence(sequence);
-    let unacknowledged = Sequence(first);
-    let tag = Tag { client: ClientId(9), sequence, unacknowledged };
-    Context { tag: Some(tag), ..Default::default() }
+    numbered(CLIENT, sequence, sequence)
 }
 
 /// KV-2: a linearizable read waits for a barrier, and a serializable read does not.
@@ -85,10 +74,8 @@ fn a_linearizable_read_without_a_leader_times_out() {
 fn a_refused_proposal_is_retried() {
     let mut fixture = Fixture::new();
     fixture.elect(None, 2);
-    fixture.lost = Some(Vec::new());
-    let call = fixture.ask(Context::default(), Request::Put(put("a", "1")));
-    let lost = fixture.lost.take().expect("it was proposed");
-    fixture.step(ServiceInput::Refused { id: lost[0].id(), reason: NotTaken::NoLeader });
+    let (call, lost) = fixture.lose(Context::default(), Request::Put(put("a", "1")));
+    fixture.step(ServiceInput::Refused { id: lost.id(), reason: NotTaken::NoLeader });
     assert_eq!(fixture.answer(call), None);
     fixture.elect(Some(ME), 3);
     assert!(matches!(fixture.answer(call), Some(Ok(Response::Put(_)))));
@@ -100,7 +87,7 @@ fn a_refused_proposal_is_retried() {
 #[test]
 fn only_numbered_calls_are_retried_beside_older_members() {
     let mut fixture = Fixture::with(|config| config.resubmits = false);
-    fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
+    fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
     fixture.lost = Some(Vec::new());
     let plain = fixture.ask(Context::default(), Request::Put(put("plain", "1")));
     let numbered = fixture.ask(tagged(1), Request::Put(put("numbered", "1")));
@@ -133,7 +120,7 @@ fn a_call_with_an_unknown_outcome_times_out() {
 #[test]
 fn a_retry_of_a_call_with_a_large_reply_gets_only_the_outcome() {
     let mut fixture = Fixture::new();
-    fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
+    fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
     let large = "x".repeat(5_000);
     fixture.put("a", &large);
     let put_a = Request::Put(pb::PutRequest { prev_kv: true, ..put("a", &large) });
@@ -143,18 +130,17 @@ fn a_retry_of_a_call_with_a_large_reply_gets_only_the_outcome() {
         key: "a".into(),
         ..Default::default()
     };
-    let success = [Op::RequestPut(put("b", "1")), Op::RequestRange(range("a"))];
-    let success = success.map(|op| pb::RequestOp { request: Some(op) }).to_vec();
-    let txn = pb::TxnRequest { compare: vec![is_there], success, failure: Vec::new() };
-    let delete = pb::DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
+    let success = [Op::RequestPut(put("b", "1")), Op::RequestRange(range("a", ""))];
+    let txn = pb::TxnRequest { compare: vec![is_there], ..txn(success) };
+    let delete = pb::DeleteRangeRequest { prev_kv: true, ..deletion("a", "") };
     let requests = [put_a, Request::Txn(txn), Request::DeleteRange(delete)];
     for (request, sequence) in requests.iter().zip(1..) {
-        fixture.ask(unacknowledged(sequence, 1), request.clone());
+        fixture.ask(numbered(CLIENT, sequence, 1), request.clone());
     }
     assert_eq!(fixture.get("a"), None, "the transaction would fail now");
     let left = [1, 2, 3].map(|sequence| {
         let request = requests[sequence as usize - 1].clone();
-        let again = fixture.ask(unacknowledged(sequence, 1), request);
+        let again = fixture.ask(numbered(CLIENT, sequence, 1), request);
         match fixture.answer(again) {
             Some(Ok(Response::DoneBefore(left))) => *left,
             other => panic!("{other:?}"),
@@ -171,9 +157,8 @@ fn a_retry_of_a_call_with_a_large_reply_gets_only_the_outcome() {
 #[test]
 fn a_retry_gets_a_large_reply_in_full_if_it_has_no_keys() {
     let mut fixture = Fixture::new();
-    fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
-    let op = |at| pb::RequestOp { request: Some(Op::RequestPut(put(&format!("k{at}"), "1"))) };
-    let txn = pb::TxnRequest { success: (0..128).map(op).collect(), ..Default::default() };
+    fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
+    let txn = txn((0..128).map(|at| Op::RequestPut(put(&format!("k{at}"), "1"))));
     let first = fixture.ask(tagged(1), Request::Txn(txn.clone()));
     fixture.put("k", "1");
     let again = fixture.ask(tagged(1), Request::Txn(txn));
@@ -185,7 +170,7 @@ fn a_retry_gets_a_large_reply_in_full_if_it_has_no_keys() {
 #[test]
 fn a_retry_of_an_applied_write_succeeds_despite_the_quota() {
     let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 2_000_000);
-    fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
+    fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
     let large = "x".repeat(1_000_000);
     let first = fixture.ask(tagged(1), Request::Put(put("a", &large)));
     fixture.put("b", &large[..900_000]);
@@ -202,14 +187,12 @@ fn a_retry_of_an_applied_write_succeeds_despite_the_quota() {
 #[test]
 fn a_retry_on_a_full_disk_gets_the_outcome_of_the_first_attempt() {
     let mut fixture = Fixture::new();
-    fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
+    fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
     let first = fixture.ask(tagged(1), Request::Put(put("a", "1")));
     assert!(matches!(fixture.answer(first), Some(Ok(Response::Put(_)))));
     let mut refuse = |context, reason| {
-        fixture.lost = Some(Vec::new());
-        let call = fixture.ask(context, Request::Put(put("a", "1")));
-        let lost = fixture.lost.take().expect("it was proposed");
-        fixture.step(ServiceInput::Refused { id: lost[0].id(), reason });
+        let (call, lost) = fixture.lose(context, Request::Put(put("a", "1")));
+        fixture.step(ServiceInput::Refused { id: lost.id(), reason });
         fixture.answer(call)
     };
     let plain = refuse(Context::default(), NotTaken::NoRoom);
@@ -234,7 +217,7 @@ fn an_unknown_client_is_refused() {
 #[test]
 fn silent_clients_expire() {
     let mut fixture = Fixture::with(|config| config.client_idle_ms = 10_000);
-    fixture.call(Request::OpenClient(ClientId(9))).expect("it is new");
+    fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
     fixture.pass(Duration::from_secs(8));
     fixture.ask(tagged(1), Request::Put(put("a", "1")));
     fixture.pass(Duration::from_secs(8));
@@ -251,7 +234,7 @@ fn silent_clients_expire() {
 fn old_history_is_compacted() {
     let mut fixture = Fixture::with(|config| config.history_ms = 60_000);
     let read = |fixture: &mut Fixture, revision| {
-        let range = pb::RangeRequest { revision, ..range("a") };
+        let range = pb::RangeRequest { revision, ..range("a", "") };
         fixture.call(Request::Range(range)).map(drop)
     };
     for _ in 0..5 {
@@ -276,15 +259,9 @@ fn old_history_is_compacted() {
 fn a_full_store_grants_no_lease() {
     let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 10_000);
     while fixture.call(Request::Put(put("a", ""))).is_ok() {}
-    let disarm = pb::AlarmRequest {
-        action: AlarmAction::Deactivate.into(),
-        member_id: ME.0,
-        alarm: pb::AlarmType::Nospace.into(),
-    };
-    fixture.call(Request::Alarm(disarm)).expect("it can be lowered");
+    fixture.call(space_alarm(AlarmAction::Deactivate)).expect("it can be lowered");
     assert_eq!(fixture.store.alarms().count(), 0);
-    let lease = pb::LeaseGrantRequest { ttl: 60, id: 5 };
-    assert_eq!(fixture.call(Request::LeaseGrant(lease)), Err(Refusal::NoSpace));
+    assert_eq!(fixture.call(grant(5, 60)), Err(Refusal::NoSpace));
     assert_eq!(fixture.store.alarms().count(), 1);
 }
 
@@ -306,8 +283,7 @@ fn the_request_size_limit_and_the_storage_quota_are_enforced() {
         panic!()
     };
     assert_eq!(alarms.alarms.len(), 1);
-    let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
-    fixture.call(Request::DeleteRange(delete)).expect("deleting goes on");
+    fixture.call(delete("a", "")).expect("deleting goes on");
 }
 
 /// KV-1: a physical compaction returns once the space is freed. Other compactions return immediately.

@@ -7,9 +7,9 @@ use quorate_contracts::{
     EntryId, LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput,
     StateMachine, Term, Time,
 };
-use quorate_etcd::Refusal;
-use quorate_etcd::command::{Body, Command};
+use quorate_etcd::command::{Body, Command, Tag};
 use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::messages::mvccpb::Event;
 use quorate_etcd::server::{
@@ -17,6 +17,9 @@ use quorate_etcd::server::{
     ServerMessage, StreamId,
 };
 use quorate_etcd::store::{EagerArchive, Store};
+use quorate_etcd::{ClientId, Refusal, Sequence};
+
+use crate::support::{deletion, put, range};
 
 pub(crate) const ME: NodeId = NodeId(1);
 
@@ -71,6 +74,10 @@ impl Fixture {
         self.execute(out);
     }
 
+    pub(crate) fn submit(&mut self, request: ClientRequest) {
+        self.step(ServiceInput::Requested(request));
+    }
+
     fn execute(&mut self, out: Vec<ServiceOutput<Server>>) {
         for output in out {
             match output {
@@ -118,11 +125,7 @@ impl Fixture {
     pub(crate) fn ask(&mut self, context: Context, request: Request) -> CallId {
         self.calls += 1;
         let call = CallId(self.calls);
-        self.step(ServiceInput::Requested(ClientRequest::Call {
-            call,
-            context,
-            request: Box::new(request),
-        }));
+        self.submit(ClientRequest::Call { call, context, request: Box::new(request) });
         call
     }
 
@@ -140,8 +143,23 @@ impl Fixture {
     }
 
     pub(crate) fn call(&mut self, request: Request) -> Result<Response, Refusal> {
-        let call = self.ask(Context::default(), request);
+        self.call_with(Context::default(), request)
+    }
+
+    pub(crate) fn call_with(
+        &mut self,
+        context: Context,
+        request: Request,
+    ) -> Result<Response, Refusal> {
+        let call = self.ask(context, request);
         self.answer(call).expect("it is answered at once")
+    }
+
+    /// Makes a call whose proposal does not reach the log.
+    pub(crate) fn lose(&mut self, context: Context, request: Request) -> (CallId, Proposal) {
+        self.lost = Some(Vec::new());
+        let call = self.ask(context, request);
+        (call, self.lost.take().expect("it was set").remove(0))
     }
 
     pub(crate) fn put(&mut self, key: &str, value: &str) -> i64 {
@@ -152,8 +170,7 @@ impl Fixture {
     }
 
     pub(crate) fn get(&mut self, key: &str) -> Option<String> {
-        let request = pb::RangeRequest { key: key.to_string().into(), ..Default::default() };
-        match self.call(Request::Range(request)) {
+        match self.call(Request::Range(range(key, ""))) {
             Ok(Response::Range(reply)) => {
                 reply.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
             }
@@ -161,11 +178,22 @@ impl Fixture {
         }
     }
 
+    pub(crate) fn keep_alive(&mut self, stream: u64, context: Context, id: i64) {
+        let request = pb::LeaseKeepAliveRequest { id };
+        self.submit(ClientRequest::KeepAlive { stream: StreamId(stream), context, request });
+    }
+
+    /// Renews a lease, and returns the TTL in the reply.
+    pub(crate) fn renew(&mut self, context: Context, id: i64) -> i64 {
+        self.keep_alive(5, context, id);
+        match self.replies.pop() {
+            Some(ClientReply::KeepAlive { response, .. }) => response.ttl,
+            other => panic!("{other:?}"),
+        }
+    }
+
     pub(crate) fn open_watches(&mut self, stream: u64, context: Context) {
-        self.step(ServiceInput::Requested(ClientRequest::WatchOpened {
-            stream: StreamId(stream),
-            context,
-        }));
+        self.submit(ClientRequest::WatchOpened { stream: StreamId(stream), context });
     }
 
     pub(crate) fn watch(&mut self, stream: u64, create: pb::WatchCreateRequest) {
@@ -174,21 +202,19 @@ impl Fixture {
 
     pub(crate) fn ask_watch(&mut self, stream: u64, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
-        self.step(ServiceInput::Requested(ClientRequest::Watch {
-            stream: StreamId(stream),
-            request,
-        }));
+        self.submit(ClientRequest::Watch { stream: StreamId(stream), request });
         self.run_until_idle();
     }
 
     /// Returns a watch stream's responses and reports them as sent.
     pub(crate) fn take_responses(&mut self, wanted: u64) -> Vec<pb::WatchResponse> {
         let (responses, sent) = self.peek_responses(wanted);
-        self.step(ServiceInput::Requested(ClientRequest::WatchSent {
-            stream: StreamId(wanted),
-            bytes: sent,
-        }));
+        self.report_sent(wanted, sent);
         responses
+    }
+
+    pub(crate) fn report_sent(&mut self, stream: u64, bytes: usize) {
+        self.submit(ClientRequest::WatchSent { stream: StreamId(stream), bytes });
     }
 
     /// Returns a watch stream's responses and their size, without reporting them as sent.
@@ -214,12 +240,24 @@ fn is_probe(proposal: &Proposal) -> bool {
     Command::decode(proposal.command()).is_ok_and(|it| matches!(it.body, Body::Probe(_)))
 }
 
-pub(crate) fn put(key: &str, value: &str) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_string().into(),
-        value: value.to_string().into(),
-        ..Default::default()
-    }
+pub(crate) fn delete(key: &str, end: &str) -> Request {
+    Request::DeleteRange(deletion(key, end))
+}
+
+pub(crate) fn grant(id: i64, ttl: i64) -> Request {
+    Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl })
+}
+
+pub(crate) fn space_alarm(action: AlarmAction) -> Request {
+    let alarm = pb::AlarmType::Nospace.into();
+    Request::Alarm(pb::AlarmRequest { action: action.into(), member_id: ME.0, alarm })
+}
+
+/// Builds the context for a call with a sequence number. `first` is the sequence number of the
+/// client's first unanswered call.
+pub(crate) fn numbered(client: ClientId, sequence: u64, first: u64) -> Context {
+    let tag = Tag { client, sequence: Sequence(sequence), unacknowledged: Sequence(first) };
+    Context { tag: Some(tag), ..Default::default() }
 }
 
 pub(crate) fn prefix(key: &str) -> pb::WatchCreateRequest {

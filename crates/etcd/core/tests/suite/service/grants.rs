@@ -8,11 +8,10 @@ use quorate_etcd::command::AuthChange;
 use quorate_etcd::messages::authpb::UserAddOptions;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
-use quorate_etcd::server::{
-    ClientReply, ClientRequest, Context, Request, Response, Rights, StreamId,
-};
+use quorate_etcd::server::{Context, Request, Rights};
 
-use super::fixture::{Fixture, put};
+use super::fixture::{Fixture, grant};
+use crate::support::put;
 
 const LEASE: i64 = 7 << 32;
 const DENIED: Result<(), Refusal> = Err(Refusal::PermissionDenied);
@@ -29,25 +28,13 @@ fn with_prefixes(prefixes: &[&str]) -> Context {
 
 impl Fixture {
     fn call_as(&mut self, context: &Context, request: Request) -> Result<(), Refusal> {
-        let call = self.ask(context.clone(), request);
-        self.answer(call).expect("it is answered at once").map(drop::<Response>)
-    }
-
-    fn renew_as(&mut self, context: &Context) -> i64 {
-        let context = context.clone();
-        let request = pb::LeaseKeepAliveRequest { id: LEASE };
-        let renewal = ClientRequest::KeepAlive { stream: StreamId(1), context, request };
-        self.step(ServiceInput::Requested(renewal));
-        match self.replies.pop() {
-            Some(ClientReply::KeepAlive { response, .. }) => response.ttl,
-            other => panic!("{other:?}"),
-        }
+        self.call_with(context.clone(), request).map(drop)
     }
 }
 
 fn leased(keys: &[&str]) -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.call(Request::LeaseGrant(pb::LeaseGrantRequest { id: LEASE, ttl: 60 })).expect("new");
+    fixture.call(grant(LEASE, 60)).expect("new");
     for key in keys {
         fixture.call(attach(key)).expect("the lease is there");
     }
@@ -77,7 +64,8 @@ fn a_lease_reaches_no_key_outside_of_the_users_prefixes() {
         let mut fixture = leased(&["/a/1", "/a/2", "/b/1", "/c/1"]);
         let app = with_prefixes(prefixes);
         let expected = if is_allowed { Ok(()) } else { DENIED };
-        assert_eq!(fixture.renew_as(&app), if is_allowed { 60 } else { 0 }, "{prefixes:?}");
+        let ttl = fixture.renew(app.clone(), LEASE);
+        assert_eq!(ttl, if is_allowed { 60 } else { 0 }, "{prefixes:?}");
         assert_eq!(fixture.call_as(&app, time_to_live(false)), Ok(()), "{prefixes:?}");
         assert_eq!(fixture.call_as(&app, time_to_live(true)), expected, "{prefixes:?}");
         assert_eq!(fixture.call_as(&app, revoke()), expected, "{prefixes:?}");

@@ -5,11 +5,10 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, RequestId, ServiceInput};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::server::{
-    ClientReply, ClientRequest, Context, Request, Response, ServerMessage, StreamId,
-};
+use quorate_etcd::server::{ClientReply, Context, Request, Response, ServerMessage, StreamId};
 
-use super::fixture::{Fixture, ME, put};
+use super::fixture::{Fixture, ME};
+use crate::support::put;
 
 fn grant(fixture: &mut Fixture, ttl: i64) -> i64 {
     match fixture.call(Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id: 0 })) {
@@ -22,19 +21,6 @@ fn put_leased(fixture: &mut Fixture, key: &str, lease: i64) {
     fixture
         .call(Request::Put(pb::PutRequest { lease, ..put(key, "1") }))
         .expect("the lease is there");
-}
-
-fn keep_alive(fixture: &mut Fixture, id: i64) -> i64 {
-    let request = pb::LeaseKeepAliveRequest { id };
-    fixture.step(ServiceInput::Requested(ClientRequest::KeepAlive {
-        stream: StreamId(5),
-        context: Context::default(),
-        request,
-    }));
-    match fixture.replies.pop() {
-        Some(ClientReply::KeepAlive { response, .. }) => response.ttl,
-        other => panic!("{other:?}"),
-    }
 }
 
 fn left(fixture: &mut Fixture, id: i64) -> (i64, i64, usize) {
@@ -53,11 +39,11 @@ fn a_lease_expires_with_its_keys() {
     put_leased(&mut fixture, "kept", kept);
     put_leased(&mut fixture, "silent", silent);
     fixture.pass(Duration::from_secs(6));
-    assert_eq!(keep_alive(&mut fixture, kept), 10);
+    assert_eq!(fixture.renew(Context::default(), kept), 10);
     assert_eq!(left(&mut fixture, silent), (4, 10, 1));
     fixture.pass(Duration::from_secs(5));
     assert_eq!((fixture.get("kept").is_some(), fixture.get("silent")), (true, None));
-    assert_eq!(keep_alive(&mut fixture, silent), 0, "a lease that is gone is no error");
+    assert_eq!(fixture.renew(Context::default(), silent), 0, "a lease that is gone is no error");
     assert_eq!(left(&mut fixture, silent), (-1, 0, 0));
 }
 
@@ -69,7 +55,7 @@ fn a_lease_never_expires_before_its_ttl() {
     let lease = grant(&mut fixture, 2);
     put_leased(&mut fixture, "a", lease);
     fixture.pass(Duration::from_millis(990));
-    assert_eq!(keep_alive(&mut fixture, lease), 2);
+    assert_eq!(fixture.renew(Context::default(), lease), 2);
     fixture.pass(Duration::from_millis(1_999));
     assert!(fixture.get("a").is_some());
     fixture.pass(Duration::from_millis(251));
@@ -99,12 +85,7 @@ fn a_lease_is_renewed_only_after_leadership_is_confirmed() {
     let mut fixture = Fixture::new();
     let lease = grant(&mut fixture, 10);
     fixture.barriers = Some(Vec::new());
-    let request = pb::LeaseKeepAliveRequest { id: lease };
-    fixture.step(ServiceInput::Requested(ClientRequest::KeepAlive {
-        stream: StreamId(5),
-        context: Context::default(),
-        request,
-    }));
+    fixture.keep_alive(5, Context::default(), lease);
     fixture.pass(Duration::from_secs(8));
     let ended =
         |reply: &ClientReply| matches!(reply, ClientReply::End { refusal: Refusal::Timeout, .. });
@@ -119,11 +100,7 @@ fn a_keep_alive_that_requires_a_leader_ends_without_one() {
     let id = grant(&mut fixture, 10);
     fixture.elect(None, 2);
     for (stream, requires_leader) in [(5, true), (6, false)] {
-        fixture.step(ServiceInput::Requested(ClientRequest::KeepAlive {
-            stream: StreamId(stream),
-            context: Context { requires_leader, ..Default::default() },
-            request: pb::LeaseKeepAliveRequest { id },
-        }));
+        fixture.keep_alive(stream, Context { requires_leader, ..Default::default() }, id);
     }
     fixture.replies.clear();
     fixture.pass(Duration::from_secs(2));
@@ -188,10 +165,7 @@ fn an_answer_from_before_a_restart_confirms_no_other_lease() {
     let start_and_ask = |first_request, id| {
         let mut fixture = Fixture::with(|config| config.first_request = RequestId(first_request));
         fixture.elect(Some(leader), 2);
-        let context = Context::default();
-        let request = pb::LeaseKeepAliveRequest { id };
-        let keep_alive = ClientRequest::KeepAlive { stream: StreamId(5), context, request };
-        fixture.step(ServiceInput::Requested(keep_alive));
+        fixture.keep_alive(5, Context::default(), id);
         let Some(ServerMessage::Ask { ticket, .. }) = fixture.sent_messages.pop() else {
             panic!("no query")
         };

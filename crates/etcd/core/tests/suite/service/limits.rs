@@ -4,32 +4,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    LogIndex, NodeId, Progress, RaftService, Service, Snapshottable, StateMachine, WireWriter,
+    LogIndex, NodeId, RaftService, Service, Snapshottable, StateMachine, WireWriter,
 };
-use quorate_etcd::command::{AuthChange, Body, Command, Tag};
+use quorate_etcd::command::{AuthChange, Body, Command};
 use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::{ClientRequest, Context, Request, Response};
 use quorate_etcd::store::Store;
-use quorate_etcd::{ClientId, Limits, Refusal, Sequence};
+use quorate_etcd::{ClientId, Limits, Refusal};
 
-use super::fixture::{Fixture, ME, prefix, put};
+use super::fixture::{Fixture, delete, grant, numbered, prefix, space_alarm};
+use crate::support::{compaction, deletion, put, range, snapshot, txn};
 
 fn all() -> pb::RangeRequest {
-    pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() }
+    range("\0", "\0")
 }
 
-fn delete(from: &'static str, to: &'static str, prev_kv: bool) -> Request {
-    Request::DeleteRange(pb::DeleteRangeRequest { key: from.into(), range_end: to.into(), prev_kv })
-}
-
-fn txn(ops: impl IntoIterator<Item = Op>) -> pb::TxnRequest {
-    let success = ops.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect();
-    pb::TxnRequest { success, ..Default::default() }
-}
-
-fn grant(id: i64, ttl: i64) -> Request {
-    Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl })
+/// A deletion whose reply holds the deleted values.
+fn removal(key: &str, end: &str) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { prev_kv: true, ..deletion(key, end) }
 }
 
 /// Puts the keys `k0000` and so on.
@@ -42,12 +36,9 @@ fn fill(fixture: &mut Fixture, keys: usize, value_bytes: usize) {
 
 fn compact_and_disarm(fixture: &mut Fixture) {
     let revision = fixture.store.revision().0;
-    let compact = pb::CompactionRequest { revision, physical: false };
-    fixture.call(Request::Compact(compact)).expect("the revision exists");
+    fixture.call(Request::Compact(compaction(revision))).expect("the revision exists");
     fixture.pass(Duration::from_secs(1));
-    let action = pb::alarm_request::AlarmAction::Deactivate.into();
-    let disarm = pb::AlarmRequest { action, member_id: ME.0, alarm: pb::AlarmType::Nospace.into() };
-    fixture.call(Request::Alarm(disarm)).expect("it can be lowered");
+    fixture.call(space_alarm(AlarmAction::Deactivate)).expect("it can be lowered");
 }
 
 #[test]
@@ -76,7 +67,7 @@ fn a_full_store_can_be_emptied_within_its_memory_and_then_takes_writes() {
     let mut fixture = Fixture::with(|config| config.limits.data_memory_bytes = 100_000);
     let key = |n| format!("k{n:0200}");
     assert!((0..1_000).any(|n| fixture.call(Request::Put(put(&key(n), "v"))).is_err()));
-    fixture.call(delete("k", "l", false)).expect("a deletion is never refused for space");
+    fixture.call(delete("k", "l")).expect("a deletion is never refused for space");
     assert!(fixture.store.memory_bytes() <= 100_000);
     compact_and_disarm(&mut fixture);
     fixture.put("again", "v");
@@ -88,7 +79,7 @@ fn compacting_at_the_revision_of_a_deletion_frees_the_deleted_values() {
     let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 100_000);
     let large = |n| Request::Put(put(&format!("k{n}"), &"v".repeat(10_000)));
     assert!((0..20).any(|n| fixture.call(large(n)).is_err()));
-    fixture.call(delete("k", "l", false)).expect("a deletion is never refused for space");
+    fixture.call(delete("k", "l")).expect("a deletion is never refused for space");
     compact_and_disarm(&mut fixture);
     assert!(fixture.store.bytes() < 1_000, "{}", fixture.store.bytes());
     fixture.open_watches(1, Context::default());
@@ -117,9 +108,8 @@ fn the_leaders_limits_replace_the_proposers() {
     let leader = Fixture::with(|config| config.limits.quota_bytes = 5_000);
     let mut follower = Fixture::new();
     follower.elect(Some(NodeId(2)), 2);
-    follower.lost = Some(Vec::new());
-    let call = follower.ask(Context::default(), Request::Put(put("k", &"v".repeat(10_000))));
-    let proposal = follower.lost.take().expect("it was set").remove(0);
+    let large = Request::Put(put("k", &"v".repeat(10_000)));
+    let (call, proposal) = follower.lose(Context::default(), large);
     follower.commit(&leader.server.before_append(leader.now, proposal, None, &leader.store));
     assert_eq!(follower.answer(call), Some(Err(Refusal::NoSpace)));
 }
@@ -134,11 +124,11 @@ fn limits_are_logged_only_once_all_members_know_them() {
     });
     fill(&mut fixture, 200, 1);
     fixture.lost = Some(Vec::new());
-    fixture.ask(Context::default(), delete("k", "k0100", false));
-    fixture.step(quorate_contracts::ServiceInput::Requested(ClientRequest::LogLimits));
-    let call = fixture.ask(Context::default(), delete("k", "l", false));
-    fixture.step(quorate_contracts::ServiceInput::Requested(ClientRequest::AllowAnyDeletion));
-    fixture.ask(Context::default(), delete("k", "k0190", false));
+    fixture.ask(Context::default(), delete("k", "k0100"));
+    fixture.submit(ClientRequest::LogLimits);
+    let call = fixture.ask(Context::default(), delete("k", "l"));
+    fixture.submit(ClientRequest::AllowAnyDeletion);
+    fixture.ask(Context::default(), delete("k", "k0190"));
     let proposals = fixture.lost.take().expect("it was set");
     assert_eq!(proposals.iter().map(|it| it.command()[0]).collect::<Vec<_>>(), [1, 2, 3]);
     proposals.iter().for_each(|proposal| fixture.commit(proposal));
@@ -180,10 +170,7 @@ fn a_restored_store_has_the_same_memory_estimate() {
         let key = format!("k{}", random.below(40));
         let value = "v".repeat(random.below(90) as usize);
         let request = match random.below(4) {
-            0 => Request::DeleteRange(pb::DeleteRangeRequest {
-                key: key.into(),
-                ..Default::default()
-            }),
+            0 => delete(&key, ""),
             1 => Request::Put(pb::PutRequest { lease: 7, ..put(&key, &value) }),
             _ => Request::Put(put(&key, &value)),
         };
@@ -192,9 +179,7 @@ fn a_restored_store_has_the_same_memory_estimate() {
             compact_and_disarm(&mut fixture);
         }
     }
-    let mut snapshot = Vec::new();
-    fixture.store.begin_snapshot();
-    while fixture.store.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
+    let snapshot = snapshot(&mut fixture.store, 1 << 20);
     let restored = Store::restore(&mut &snapshot[..]).expect("a snapshot can be read");
     let sizes = |it: &Store| (it.bytes(), it.memory_bytes(), it.client_memory_bytes());
     assert_eq!(sizes(&restored), sizes(&fixture.store));
@@ -205,22 +190,18 @@ fn a_request_that_examines_too_many_keys_is_refused_and_changes_nothing() {
     let mut fixture = Fixture::with(|config| config.limits.request_keys_max = 1_000);
     fill(&mut fixture, 600, 1);
     let write = || Op::RequestPut(put("new", "v"));
-    let range = || Op::RequestRange(all());
+    let read = || Op::RequestRange(all());
     let compare = pb::Compare { key: "k".into(), range_end: "l".into(), ..Default::default() };
     let sort_target = pb::range_request::SortTarget::Mod.into();
     let own_puts = (0..60).map(|n| Op::RequestPut(put(&format!("n{n}"), "")));
-    let of_own = pb::RangeRequest { key: "n".into(), range_end: "o".into(), ..Default::default() };
+    let of_own = range("n", "o");
     let contents = |store: &Store| (store.revision(), store.hash(store.revision()));
     let before = contents(&fixture.store);
     for request in [
-        delete("k", "l", true),
-        Request::Txn(txn([write(), range(), range()])),
-        Request::Txn(txn([range(), range()])),
-        Request::Txn(txn([
-            write(),
-            Op::RequestTxn(txn([range()])),
-            Op::RequestTxn(txn([range()])),
-        ])),
+        Request::DeleteRange(removal("k", "l")),
+        Request::Txn(txn([write(), read(), read()])),
+        Request::Txn(txn([read(), read()])),
+        Request::Txn(txn([write(), Op::RequestTxn(txn([read()])), Op::RequestTxn(txn([read()]))])),
         Request::Txn(pb::TxnRequest { compare: vec![compare; 2], ..txn([write()]) }),
         Request::Txn(txn(own_puts.chain(vec![Op::RequestRange(of_own); 60]))),
         Request::Range(pb::RangeRequest { sort_target, limit: 1, ..all() }),
@@ -231,19 +212,13 @@ fn a_request_that_examines_too_many_keys_is_refused_and_changes_nothing() {
     fixture
         .call(Request::Range(pb::RangeRequest { count_only: true, ..all() }))
         .expect("it is cheap");
-    fixture.call(delete("k", "l", false)).expect("a plain deletion has no limit");
+    fixture.call(delete("k", "l")).expect("a plain deletion has no limit");
     assert_eq!(fixture.store.keys(), 0);
 }
 
 #[test]
 fn the_size_of_a_slice_changes_no_result() {
-    let remove = |from: &'static str, to: &'static str| {
-        Op::RequestDeleteRange(pb::DeleteRangeRequest {
-            key: from.into(),
-            range_end: to.into(),
-            prev_kv: true,
-        })
-    };
+    let remove = |from: &str, to: &str| Op::RequestDeleteRange(removal(from, to));
     let nested =
         txn([remove("k05", "k10"), Op::RequestPut(put("k00", "new")), remove("k20", "k23")]);
     let ops = [
@@ -261,12 +236,8 @@ fn the_size_of_a_slice_changes_no_result() {
     bodies.extend([
         Body::Txn(txn(ops)),
         Body::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 }),
-        Body::DeleteRange(pb::DeleteRangeRequest {
-            key: "k".into(),
-            range_end: "l".into(),
-            prev_kv: true,
-        }),
-        Body::Compact(pb::CompactionRequest { revision: 44, physical: false }),
+        Body::DeleteRange(removal("k", "l")),
+        Body::Compact(compaction(44)),
         Body::FinishCompaction,
     ]);
     let run = |slice_keys| {
@@ -310,7 +281,7 @@ fn a_watch_gets_its_part_of_a_large_deletion_or_is_told_that_it_is_too_large() {
         fill(&mut fixture, 3_000, 1);
         let start_revision = fixture.store.revision().0 + 1;
         let write = |fixture: &mut Fixture| {
-            fixture.call(delete("k", "l", false)).expect("a plain deletion has no limit");
+            fixture.call(delete("k", "l")).expect("a plain deletion has no limit");
             fixture.put("k1234", "again");
         };
         if starts_late {
@@ -368,11 +339,11 @@ fn many_leases_expire_over_several_ticks() {
 fn a_reply_that_is_too_large_is_refused_before_it_is_built() {
     let mut fixture = Fixture::with(|config| config.limits.reply_memory_bytes = 100_000);
     fill(&mut fixture, 20, 10_000);
-    let one = || Op::RequestRange(pb::RangeRequest { key: "k0000".into(), ..Default::default() });
+    let one = || Op::RequestRange(range("k0000", ""));
     let write = Op::RequestPut(put("new", "v"));
     for request in [
         Request::Range(all()),
-        delete("k", "l", true),
+        Request::DeleteRange(removal("k", "l")),
         Request::Txn(txn(vec![one(); 20])),
         Request::Txn(txn([write].into_iter().chain(vec![one(); 20]))),
     ] {
@@ -382,7 +353,7 @@ fn a_reply_that_is_too_large_is_refused_before_it_is_built() {
     for request in [
         Request::Range(pb::RangeRequest { keys_only: true, ..all() }),
         Request::Range(pb::RangeRequest { limit: 3, ..all() }),
-        delete("k", "l", false),
+        delete("k", "l"),
     ] {
         fixture.call(request).expect("its reply is small");
     }
@@ -419,8 +390,8 @@ fn unread_replies_to_writes_take_at_most_twice_the_limit() {
         || Request::Put(pb::PutRequest { prev_kv: true, ..put("k0000", &"v".repeat(10_000)) });
     assert_eq!((0..20).find_map(|_| fixture.call(swap()).err()), Some(Refusal::ReplyDropped));
     assert!(fixture.server.replies().used() <= 200_000);
-    assert_eq!(fixture.call(delete("k", "l", true)), Err(Refusal::RepliesFull));
-    fixture.call(delete("k", "l", false)).expect("its reply is small");
+    assert_eq!(fixture.call(Request::DeleteRange(removal("k", "l"))), Err(Refusal::RepliesFull));
+    fixture.call(delete("k", "l")).expect("its reply is small");
 }
 
 #[test]
@@ -471,15 +442,15 @@ fn client_ids_have_their_own_memory() {
     let mut fixture = Fixture::with(|config| config.limits.data_memory_bytes = 40_000);
     let refusal = (1..100).find_map(|id| fixture.call(Request::OpenClient(ClientId(id))).err());
     assert_eq!(refusal, Some(Refusal::ClientsFull));
-    let mut numbered = |sequence, unacknowledged| {
-        let sequence = Sequence(sequence);
-        let unacknowledged = Sequence(unacknowledged);
-        let tag = Some(Tag { client: ClientId(1), sequence, unacknowledged });
-        let call = fixture.ask(Context { tag, ..Context::default() }, delete("k", "", false));
-        fixture.answer(call).expect("it is answered at once").err()
+    let mut refusal_of = |sequence, unacknowledged| {
+        fixture.call_with(numbered(ClientId(1), sequence, unacknowledged), delete("k", "")).err()
     };
-    assert_eq!((1..100).find_map(|n| numbered(n, 1)), Some(Refusal::CachedRepliesFull));
-    assert_eq!((numbered(2, 1), numbered(100, 100)), (None, None), "a retry, and an oldest call");
+    assert_eq!((1..100).find_map(|n| refusal_of(n, 1)), Some(Refusal::CachedRepliesFull));
+    assert_eq!(
+        (refusal_of(2, 1), refusal_of(100, 100)),
+        (None, None),
+        "a retry, and an oldest call"
+    );
 }
 
 #[test]
@@ -492,8 +463,7 @@ fn watches_beyond_their_memory_are_refused_by_name() {
     assert_eq!((fixture.server.watches(), refused.len()), (19, 11));
     assert!(refused[0].cancel_reason.ends_with(Refusal::WatchesFull.text()));
     let stream = quorate_etcd::server::StreamId(1);
-    fixture
-        .step(quorate_contracts::ServiceInput::Requested(ClientRequest::StreamClosed { stream }));
+    fixture.submit(ClientRequest::StreamClosed { stream });
     assert_eq!((fixture.server.watches(), fixture.server.watch_memory_bytes()), (0, 0));
 }
 
@@ -527,7 +497,7 @@ fn a_watch_ends_at_a_revision_whose_events_are_too_large() {
         config.limits.reply_memory_bytes = 100_000;
     });
     fill(&mut fixture, 10, 10_000);
-    fixture.call(delete("k", "l", false)).expect("its reply is small");
+    fixture.call(delete("k", "l")).expect("its reply is small");
     fixture.open_watches(1, Context::default());
     fixture.watch(1, pb::WatchCreateRequest { prev_kv: true, start_revision: 2, ..prefix("k") });
     let mut responses = Vec::new();

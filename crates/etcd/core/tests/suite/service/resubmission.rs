@@ -3,35 +3,27 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    LogIndex, NodeId, Progress, Proposal, Refusal as NotTaken, RequestId, ServiceInput,
-    Snapshottable, StateMachine, hex,
+    LogIndex, NodeId, Proposal, Refusal as NotTaken, RequestId, ServiceInput, Snapshottable,
+    StateMachine, hex,
 };
 use quorate_etcd::Refusal;
 use quorate_etcd::command::AuthChange;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
-use quorate_etcd::server::{
-    CallId, ClientRequest, Context, Request, Response, Server, ServerConfig,
-};
+use quorate_etcd::server::{ClientRequest, Context, Request, Response, Server, ServerConfig};
 use quorate_etcd::store::Store;
 
-use super::fixture::{Fixture, ME, put};
+use super::fixture::{Fixture, ME, delete, grant, space_alarm};
+use crate::support::{compaction, put, snapshot, txn};
 
 const LEASE: i64 = 5;
 
 impl Fixture {
-    /// Makes a call whose proposal does not reach the log.
-    fn lose(&mut self, request: Request) -> (CallId, Proposal) {
-        self.lost = Some(Vec::new());
-        let call = self.ask(Context::default(), request);
-        (call, self.lost.take().expect("it was set").remove(0))
-    }
-
     /// Installs a snapshot that covers a proposal, so that the server never sees its entry.
     fn skip(&mut self, proposal: &Proposal) {
         self.store.apply(LogIndex(1_000), proposal.command(), &mut Vec::new());
-        let bytes = snapshot(&mut self.store);
+        let bytes = snapshot(&mut self.store, 1 << 20);
         let restored = Store::restore(&mut &bytes[..]).expect("it was just written");
         assert_eq!(restored.digest(), self.store.digest());
         self.store = restored;
@@ -44,38 +36,22 @@ impl Fixture {
     }
 }
 
-fn snapshot(store: &mut Store) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    store.begin_snapshot();
-    while store.snapshot_slice(1 << 20, &mut bytes) == Progress::More {}
-    bytes
-}
-
 fn replace(key: &str) -> pb::PutRequest {
     pb::PutRequest { prev_kv: true, ..put(key, "new") }
 }
 
-fn delete(key: &'static str) -> Request {
-    Request::DeleteRange(pb::DeleteRangeRequest { key: key.into(), ..Default::default() })
-}
-
 /// Writes that give another reply, or fail, if they are applied a second time.
 fn every_kind_of_write() -> Vec<Request> {
-    let success = vec![pb::RequestOp { request: Some(Op::RequestPut(replace("k"))) }];
     vec![
         Request::Put(replace("k")),
-        delete("k"),
-        Request::Txn(pb::TxnRequest { success, ..Default::default() }),
-        Request::Compact(pb::CompactionRequest { revision: 2, physical: false }),
-        Request::LeaseGrant(pb::LeaseGrantRequest { id: LEASE + 1, ttl: 60 }),
+        delete("k", ""),
+        Request::Txn(txn([Op::RequestPut(replace("k"))])),
+        Request::Compact(compaction(2)),
+        grant(LEASE + 1, 60),
         Request::LeaseRevoke(pb::LeaseRevokeRequest { id: LEASE }),
         Request::AuthChange(AuthChange::RoleAdd(pb::AuthRoleAddRequest { name: "r".into() })),
-        Request::Alarm(alarm(AlarmAction::Deactivate)),
+        space_alarm(AlarmAction::Deactivate),
     ]
-}
-
-fn alarm(action: AlarmAction) -> pb::AlarmRequest {
-    pb::AlarmRequest { action: action.into(), member_id: 1, alarm: pb::AlarmType::Nospace.into() }
 }
 
 /// A follower whose store has what `request` needs.
@@ -83,9 +59,9 @@ fn prepared_for(request: &Request) -> Fixture {
     let mut fixture = Fixture::new();
     fixture.elect(Some(NodeId(2)), 2);
     fixture.put("k", "old");
-    fixture.call(Request::LeaseGrant(pb::LeaseGrantRequest { id: LEASE, ttl: 60 })).expect("new");
+    fixture.call(grant(LEASE, 60)).expect("new");
     if matches!(request, Request::Alarm(_)) {
-        fixture.call(Request::Alarm(alarm(AlarmAction::Activate))).expect("it is allowed");
+        fixture.call(space_alarm(AlarmAction::Activate)).expect("it is allowed");
     }
     fixture
 }
@@ -103,7 +79,7 @@ fn every_kind_of_write_gets_the_reply_that_it_would_get_without_a_fault() {
         assert!(expected.is_ok(), "{request:?}: {expected:?}");
         for (name, recover) in recoveries {
             let mut fixture = prepared_for(&request);
-            let (call, first_copy) = fixture.lose(request.clone());
+            let (call, first_copy) = fixture.lose(Context::default(), request.clone());
             recover(&mut fixture, &first_copy);
             assert_eq!(fixture.answer(call).as_ref(), Some(&expected), "{name}: {request:?}");
             let digest = fixture.store.digest();
@@ -132,7 +108,7 @@ fn a_write_that_is_merely_slow_is_not_repeated() {
 fn a_large_reply_that_a_snapshot_has_skipped_is_an_error_and_not_an_empty_reply() {
     let mut fixture = Fixture::new();
     fixture.put("k", &"v".repeat(20_000));
-    let (call, proposal) = fixture.lose(Request::Put(replace("k")));
+    let (call, proposal) = fixture.lose(Context::default(), Request::Put(replace("k")));
     fixture.skip(&proposal);
     assert_eq!(fixture.answer(call), Some(Err(Refusal::ReplyLost)));
     assert_eq!(fixture.store.revision().0, 3);
@@ -174,8 +150,8 @@ fn restarts_do_not_make_the_state_grow() {
     let mut fixture = Fixture::new();
     let sizes = [2, 3, 4].map(|seed| {
         fixture.restart(seed);
-        (0..seed * 10).for_each(|_| drop(fixture.call(delete("none"))));
-        snapshot(&mut fixture.store).len()
+        (0..seed * 10).for_each(|_| drop(fixture.call(delete("none", ""))));
+        snapshot(&mut fixture.store, 1 << 20).len()
     });
     assert_eq!(sizes, [sizes[0]; 3]);
 }
@@ -186,7 +162,7 @@ fn a_full_store_resubmits_a_deletion() {
     fixture.put("k", &"v".repeat(10_000));
     assert_eq!(fixture.call(Request::Put(put("l", &"v".repeat(10_000)))), Err(Refusal::NoSpace));
     fixture.restart(2);
-    let (call, _) = fixture.lose(delete("k"));
+    let (call, _) = fixture.lose(Context::default(), delete("k", ""));
     fixture.elect(Some(NodeId(3)), 3);
     let answer = fixture.answer(call);
     assert!(
@@ -199,7 +175,7 @@ fn a_full_store_resubmits_a_deletion() {
 fn the_refusal_of_a_second_copy_is_not_reported_as_a_failure() {
     for reason in [NotTaken::Busy, NotTaken::NoRoom] {
         let mut fixture = Fixture::new();
-        let (call, first_copy) = fixture.lose(Request::Put(put("k", "v")));
+        let (call, first_copy) = fixture.lose(Context::default(), Request::Put(put("k", "v")));
         fixture.lost = Some(Vec::new());
         fixture.elect(Some(NodeId(2)), 2);
         fixture.step(ServiceInput::Refused { id: first_copy.id(), reason });
@@ -216,15 +192,15 @@ fn the_formats_wait_for_all_members_and_never_change() {
         Fixture::with(|config| (config.resubmits, config.logs_limits) = (false, false));
     fixture.lost = Some(Vec::new());
     fixture.loses_probes = true;
-    fixture.ask(Context::default(), delete("k"));
+    fixture.ask(Context::default(), delete("k", ""));
     fixture.pass(Duration::from_secs(1));
     let before = fixture.lost.take().expect("it was set");
     assert_eq!(before.iter().map(|it| hex(it.command())).collect::<Vec<_>>(), ["010000020a016b"]);
     fixture.commit(&before[0]);
-    assert_eq!(snapshot(&mut fixture.store)[..4], [0, 0, 0, 1]);
-    fixture.step(ServiceInput::Requested(ClientRequest::Resubmit));
+    assert_eq!(snapshot(&mut fixture.store, 1 << 20)[..4], [0, 0, 0, 1]);
+    fixture.submit(ClientRequest::Resubmit);
     fixture.put("k", "v");
-    assert_eq!(snapshot(&mut fixture.store)[..4], [0, 0, 0, 2]);
+    assert_eq!(snapshot(&mut fixture.store, 1 << 20)[..4], [0, 0, 0, 2]);
 
     let [one, nine] = [1_u64, 9].map(u64::to_be_bytes);
     let probe = [&[1, 0, 0, 48][..], &one, &nine, &[0]].concat();

@@ -1,14 +1,15 @@
 //! Tests of watch ordering, atomicity, resumption and slow consumers.
 
-use quorate_contracts::ServiceInput;
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::messages::etcdserverpb::watch_create_request::FilterType;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::server::{ClientReply, Context, Request, StreamId};
 use std::time::Duration;
 
-use super::fixture::{Fixture, ME, lines, prefix, put};
+use super::fixture::{Fixture, ME, delete, lines, prefix};
+use crate::support::{compaction, put, txn};
 
 fn watching(create: pb::WatchCreateRequest) -> Fixture {
     let mut fixture = Fixture::new();
@@ -18,27 +19,18 @@ fn watching(create: pb::WatchCreateRequest) -> Fixture {
     fixture
 }
 
-fn delete(key: &'static str) -> Request {
-    Request::DeleteRange(pb::DeleteRangeRequest { key: key.into(), ..Default::default() })
-}
-
 fn compact(fixture: &mut Fixture, revision: i64) {
-    fixture
-        .call(Request::Compact(pb::CompactionRequest { revision, physical: false }))
-        .expect("it is there");
+    fixture.call(Request::Compact(compaction(revision))).expect("it is there");
 }
 
 /// KV-1: a transaction's events arrive in one response.
 #[test]
 fn the_events_of_one_revision_arrive_in_one_response() {
     let mut fixture = watching(prefix("a"));
-    let op = |key: &str| pb::RequestOp {
-        request: Some(pb::request_op::Request::RequestPut(put(key, "1"))),
-    };
-    let txn = pb::TxnRequest { success: vec![op("a1"), op("b"), op("a2")], ..Default::default() };
-    fixture.call(Request::Txn(txn)).expect("it is done");
+    let puts = ["a1", "b", "a2"].map(|key| Op::RequestPut(put(key, "1")));
+    fixture.call(Request::Txn(txn(puts))).expect("it is done");
     fixture.put("b", "2");
-    fixture.call(delete("a1")).expect("it is done");
+    fixture.call(delete("a1", "")).expect("it is done");
     assert_eq!(
         lines(&fixture.take_responses(1)),
         ["0 put a1=1@2, put a2=1@2 at 2", "0 delete a1@4 at 4"]
@@ -76,7 +68,7 @@ fn filters_leave_out_puts_or_deletes() {
         pb::WatchCreateRequest { filters: vec![FilterType::Nodelete.into()], ..prefix("a") },
     );
     fixture.put("a", "1");
-    fixture.call(delete("a")).expect("it is done");
+    fixture.call(delete("a", "")).expect("it is done");
     assert_eq!(
         lines(&fixture.take_responses(1)),
         ["1 created at 1", "1 put a=1@2 at 2", "0 delete a@3 was 1 at 3"]
@@ -117,7 +109,7 @@ fn a_watch_below_the_compacted_revision_ends() {
     for n in 1..=4 {
         fixture.put("a", &n.to_string());
     }
-    fixture.call(delete("a")).expect("it is done");
+    fixture.call(delete("a", "")).expect("it is done");
     compact(&mut fixture, 6);
     fixture.open_watches(1, Context::default());
     fixture.watch(1, pb::WatchCreateRequest { start_revision: 5, ..prefix("a") });
@@ -147,18 +139,11 @@ fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
         revisions.extend(kvs.map(|kv| kv.mod_revision));
     };
     take(first);
-    let read = |fixture: &mut Fixture, bytes| {
-        let stream = quorate_etcd::server::StreamId(1);
-        fixture.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
-            stream,
-            bytes,
-        }));
-        fixture.run_until_idle();
-        fixture.peek_responses(1)
-    };
     let mut bytes = sent;
     while bytes > 0 {
-        let (more, sent) = read(&mut fixture, bytes);
+        fixture.report_sent(1, bytes);
+        fixture.run_until_idle();
+        let (more, sent) = fixture.peek_responses(1);
         assert!(sent < 1_500_000, "{sent} bytes are on their way");
         take(more);
         bytes = sent;
@@ -195,16 +180,12 @@ fn a_large_revision_is_fragmented_only_on_request() {
         fixture.put(key, &value);
     }
     fixture.take_responses(1);
-    let all =
-        pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    fixture.call(Request::DeleteRange(all)).expect("it is done");
+    fixture.call(delete("k", "l")).expect("it is done");
     for n in 0..20 {
         fixture.put(&format!("k{n:030}"), "");
     }
     fixture.take_responses(1);
-    let all =
-        pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    fixture.call(Request::DeleteRange(all)).expect("it is done");
+    fixture.call(delete("k", "l")).expect("it is done");
     let responses = fixture.take_responses(1);
     let (pieces, whole): (Vec<_>, Vec<_>) =
         responses.into_iter().partition(|response| response.watch_id == 0);
@@ -260,11 +241,7 @@ fn progress_waits_for_watches_that_lag() {
     let (_, sent) = fixture.peek_responses(1);
     fixture.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     assert_eq!(fixture.peek_responses(1).0.len(), 0, "it lags");
-    let stream = quorate_etcd::server::StreamId(1);
-    fixture.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
-        stream,
-        bytes: sent,
-    }));
+    fixture.report_sent(1, sent);
     fixture.run_until_idle();
     let responses = fixture.take_responses(1);
     assert_eq!(

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use quorate_contracts::{Progress, Snapshottable, StateMachine};
-use quorate_etcd::command::{Body, Command};
+use quorate_etcd::command::Body;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::{Archive, Page, Store};
 
 use super::script::Player;
+use crate::support::{compaction, put, range, snapshot};
 
 #[derive(Clone, Debug, Default)]
 struct Counting {
@@ -60,35 +61,20 @@ fn overwrite(store: Store) -> Player {
     let mut player = Player::default();
     player.store = store;
     for revision in 2..1_002 {
-        let key = format!("k{}", revision % 10).into();
-        let value = format!("{revision:100}").into();
-        player.apply(Command::of_server(Body::Put(pb::PutRequest {
-            key,
-            value,
-            ..Default::default()
-        })));
+        let key = format!("k{}", revision % 10);
+        player.apply(Body::Put(put(&key, &format!("{revision:100}"))));
     }
     player
 }
 
 fn value_at_revision_15(store: &Store) -> Bytes {
-    let request = pb::RangeRequest { key: "k5".into(), revision: 15, ..Default::default() };
+    let request = pb::RangeRequest { revision: 15, ..range("k5", "") };
     store.range(&request).unwrap().kvs.remove(0).value
 }
 
 fn compact(player: &mut Player) {
-    player.apply(Command::of_server(Body::Compact(pb::CompactionRequest {
-        revision: 1_001,
-        physical: false,
-    })));
-    player.apply(Command::of_server(Body::CollectGarbage));
-}
-
-fn snapshot(store: &mut Store) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    store.begin_snapshot();
-    while store.snapshot_slice(1_000, &mut bytes) == Progress::More {}
-    bytes
+    player.apply(Body::Compact(compaction(1_001)));
+    player.apply(Body::CollectGarbage);
 }
 
 /// KV-1: reading an old revision fetches one version from the archive. Compaction does not read the
@@ -109,14 +95,14 @@ fn old_versions_are_archived_until_they_are_compacted() {
 fn a_snapshot_is_archived_while_it_loads() {
     let archive = Counting::default();
     let mut plain = overwrite(Store::default()).store;
-    let bytes = snapshot(&mut plain);
+    let bytes = snapshot(&mut plain, 1_000);
     let mut store = Store::with_archive(Arc::new(archive.clone())).blank();
     let mut reader = &bytes[..];
     assert_eq!(store.restore_slice(&mut reader, 60_000).unwrap(), Progress::More);
     assert!(archive.bytes.load(Relaxed) > 45_000);
     assert_eq!(store.restore_slice(&mut reader, usize::MAX).unwrap(), Progress::Done);
     assert_eq!((store.digest(), store.bytes()), (plain.digest(), plain.bytes()));
-    assert_eq!(snapshot(&mut store), bytes);
+    assert_eq!(snapshot(&mut store, 1_000), bytes);
 }
 
 /// RAFT-19: versions that are compacted during a snapshot stay in the archive until the snapshot

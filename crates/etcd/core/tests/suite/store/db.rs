@@ -2,33 +2,18 @@
 
 use std::io::Cursor;
 
-use quorate_contracts::{EntryId, LogIndex, Progress, Snapshottable, Term};
+use quorate_contracts::{EntryId, LogIndex, Term};
 use quorate_etcd::Revision;
-use quorate_etcd::command::{AuthChange, Body, Command};
+use quorate_etcd::command::{AuthChange, Body};
 use quorate_etcd::db::{Database, Origin, export, import};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::Store;
 
 use super::script::Player;
+use crate::support::{compaction, deletion, put, range, snapshot};
 
-fn put(player: &mut Player, key: String, lease: i64) {
-    let value = vec![b'v'; key.len() * 97 % 700].into();
-    player.apply(Command::of_server(Body::Put(pb::PutRequest {
-        key: key.into(),
-        value,
-        lease,
-        ..Default::default()
-    })));
-}
-
-fn delete(player: &mut Player, key: String, range_end: &str) {
-    let range_end = range_end.to_string().into();
-    let request = pb::DeleteRangeRequest { key: key.into(), range_end, ..Default::default() };
-    player.apply(Command::of_server(Body::DeleteRange(request)));
-}
-
-fn auth(player: &mut Player, change: AuthChange) {
-    player.apply(Command::of_server(Body::Auth(change)));
+fn leased_put(key: &str, lease: i64) -> Body {
+    Body::Put(pb::PutRequest { lease, ..put(key, &"v".repeat(key.len() * 97 % 700)) })
 }
 
 /// Builds a store with multiple versions, tombstones, a multi-key transaction, compacted history, a lease, a user, a
@@ -36,41 +21,31 @@ fn auth(player: &mut Player, change: AuthChange) {
 fn filled() -> Player {
     let mut player = Player::default();
     let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
-    player.apply(Command::of_server(Body::LeaseGrant(grant)));
+    player.apply(Body::LeaseGrant(grant));
     for n in 0..3_000_u64 {
-        put(&mut player, format!("k{:04}", n * 7 % 500), if n % 50 == 0 { 7 } else { 0 });
+        let lease = if n % 50 == 0 { 7 } else { 0 };
+        player.apply(leased_put(&format!("k{:04}", n * 7 % 500), lease));
         if n % 90 == 0 {
-            delete(&mut player, format!("k{:04}", n % 500), "");
+            player.apply(Body::DeleteRange(deletion(&format!("k{:04}", n % 500), "")));
         }
     }
-    delete(&mut player, "k01".into(), "k02");
-    let compact = pb::CompactionRequest { revision: 900, physical: false };
-    player.apply(Command::of_server(Body::Compact(compact)));
-    put(&mut player, "k0100".into(), 0);
+    player.apply(Body::DeleteRange(deletion("k01", "k02")));
+    player.apply(Body::Compact(compaction(900)));
+    player.apply(leased_put("k0100", 0));
     let name = "ann".to_string();
     let hashed_password = "$2a$10$hash".to_string();
-    auth(
-        &mut player,
-        AuthChange::UserAdd(pb::AuthUserAddRequest { name, hashed_password, ..Default::default() }),
-    );
-    auth(&mut player, AuthChange::RoleAdd(pb::AuthRoleAddRequest { name: "reader".into() }));
-    let user = "ann".to_string();
-    let role = "reader".to_string();
-    auth(&mut player, AuthChange::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role }));
+    let ann = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
+    player.apply(Body::Auth(AuthChange::UserAdd(ann)));
+    player.apply(Body::Auth(AuthChange::RoleAdd(pb::AuthRoleAddRequest { name: "reader".into() })));
+    let grant = pb::AuthUserGrantRoleRequest { user: "ann".into(), role: "reader".into() };
+    player.apply(Body::Auth(AuthChange::UserGrantRole(grant)));
     let alarm = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate.into(),
         member_id: 3,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    player.apply(Command::of_server(Body::Alarm(alarm)));
+    player.apply(Body::Alarm(alarm));
     player
-}
-
-fn snapshot(store: &mut Store) -> Vec<u8> {
-    store.begin_snapshot();
-    let mut bytes = Vec::new();
-    while store.snapshot_slice(1 << 16, &mut bytes) == Progress::More {}
-    bytes
 }
 
 fn database(store: &mut Store) -> Cursor<Vec<u8>> {
@@ -80,7 +55,7 @@ fn database(store: &mut Store) -> Cursor<Vec<u8>> {
         members: vec![(0xa1, b"{}".to_vec()), (2, b"{}".to_vec())],
     };
     let scratch = Cursor::new(Vec::new());
-    let exported = export(&snapshot(store)[..], &origin, scratch, &mut file).unwrap();
+    let exported = export(&snapshot(store, 1 << 16)[..], &origin, scratch, &mut file).unwrap();
     assert_eq!(exported.bytes, file.get_ref().len() as u64);
     assert_eq!(exported.revision, store.revision());
     file
@@ -97,12 +72,7 @@ fn a_store_round_trips_through_a_database_file() {
         let wanted = store.hash(Revision(revision));
         let found = restored.hash(Revision(revision));
         assert_eq!(found, wanted, "at revision {revision}");
-        let all = pb::RangeRequest {
-            key: "\0".into(),
-            range_end: "\0".into(),
-            revision,
-            ..Default::default()
-        };
+        let all = pb::RangeRequest { revision, ..range("\0", "\0") };
         assert_eq!(restored.range(&all), store.range(&all), "at revision {revision}");
     }
     assert_eq!(restored.leases().collect::<Vec<_>>(), store.leases().collect::<Vec<_>>());
@@ -118,7 +88,7 @@ fn a_store_round_trips_through_a_database_file() {
     let mut player = Player::default();
     player.store = restored;
     let keys = player.store.keys();
-    player.apply(Command::of_server(Body::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 })));
+    player.apply(Body::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 }));
     assert!(player.store.keys() < keys);
     restored = player.store;
     // The modified store survives a second export and import with the same hash.
@@ -160,7 +130,7 @@ fn a_database_file_records_its_index_term_and_members() {
 /// KV-9: exporting a truncated snapshot fails.
 #[test]
 fn a_truncated_snapshot_is_not_exported() {
-    let mut bytes = snapshot(&mut filled().store);
+    let mut bytes = snapshot(&mut filled().store, 1 << 16);
     bytes.truncate(bytes.len() - 1);
     let scratch = Cursor::new(Vec::new());
     let out = Cursor::new(Vec::new());

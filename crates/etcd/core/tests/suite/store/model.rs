@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use quorate_contracts::StateMachine;
-use quorate_etcd::command::{Body, Command};
+use quorate_etcd::command::Body;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::{KeyRange, Refusal};
 
 use super::script::{Player, copy};
+use crate::support::compaction;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -91,10 +92,7 @@ fn body(step: &Step, model: &Model) -> Option<Body> {
             range_end: key(k + span).into(),
             prev_kv: false,
         }),
-        Step::Compact(part) => Body::Compact(pb::CompactionRequest {
-            revision: model.revision_for(*part),
-            physical: false,
-        }),
+        Step::Compact(part) => Body::Compact(compaction(model.revision_for(*part))),
         Step::Restore => return None,
     })
 }
@@ -152,11 +150,11 @@ proptest! {
         let mut asked = asked.iter().cycle();
         for step in &steps {
             match body(step, &model) {
-                Some(body) => drop(player.apply(Command::of_server(body))),
+                Some(body) => drop(player.apply(body)),
                 None => player.store = copy(&mut player.store),
             }
             if steps.len() % 2 == 0 {
-                player.apply(Command::of_server(Body::FinishCompaction));
+                player.apply(Body::FinishCompaction);
             }
             model.step(step);
             prop_assert_eq!(player.store.revision().0, model.current());
@@ -175,11 +173,11 @@ proptest! {
         let mut model = Model { all: vec![Naive::new(); 2], compacted: -1 };
         for step in &steps {
             if let Some(body) = body(step, &model) {
-                a.apply(Command::of_server(body.clone()));
-                b.apply(Command::of_server(body.clone()));
-                b.apply(Command::of_server(Body::CollectGarbage));
-                c.apply(Command::of_server(body));
-                c.apply(Command::of_server(Body::FinishCompaction));
+                a.apply(body.clone());
+                b.apply(body.clone());
+                b.apply(Body::CollectGarbage);
+                c.apply(body);
+                c.apply(Body::FinishCompaction);
                 b.store = copy(&mut b.store);
             }
             model.step(step);

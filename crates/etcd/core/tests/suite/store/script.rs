@@ -16,13 +16,15 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine, Term, WireWriter};
+use quorate_contracts::{LogIndex, Snapshottable, StateMachine, Term, WireWriter};
 use quorate_etcd::command::{AuthChange, Body, Caller, Command, Event, Outcome, Reply, Tag};
 use quorate_etcd::messages::authpb::{Permission, permission::Type};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::mvccpb::KeyValue;
 use quorate_etcd::store::{EagerArchive, Store};
 use quorate_etcd::{ClientId, LeaseId, Refusal, Sequence, check, prefix_end};
+
+use crate::support::{compaction, snapshot};
 
 #[test]
 fn scripts_match_their_golden_output() {
@@ -69,7 +71,12 @@ impl Default for Player {
 }
 
 impl Player {
-    pub(crate) fn apply(&mut self, command: Command) -> (Outcome, Vec<Event>) {
+    /// Applies a command that has no tag and no caller.
+    pub(crate) fn apply(&mut self, body: Body) -> (Outcome, Vec<Event>) {
+        self.apply_command(Command::of_server(body))
+    }
+
+    pub(crate) fn apply_command(&mut self, command: Command) -> (Outcome, Vec<Event>) {
         self.index += 1;
         let mut bytes = WireWriter::default();
         command.encode(&mut bytes);
@@ -99,16 +106,14 @@ impl Player {
             Ok(body) => body,
             Err(refusal) => return show_refusal(refusal),
         };
-        let (outcome, events) = self.apply(Command { tag, number: None, caller, body });
+        let (outcome, events) = self.apply_command(Command { tag, number: None, caller, body });
         show(&outcome, &events)
     }
 }
 
 /// Copies a store through a snapshot taken in small slices, and checks that the copy is equal.
 pub(crate) fn copy(store: &mut Store) -> Store {
-    store.begin_snapshot();
-    let mut bytes = Vec::new();
-    while store.snapshot_slice(10, &mut bytes) == Progress::More {}
+    let bytes = snapshot(store, 10);
     let mut copy = store.blank();
     copy.restore_slice(&mut &bytes[..], usize::MAX).expect("a snapshot can be read");
     assert_eq!(copy.digest(), store.digest(), "a copy has the digest of the original");
@@ -221,7 +226,7 @@ fn body(words: &[&str], line: &str) -> Result<Body, Refusal> {
             check::txn(&txn)?;
             Body::Txn(txn)
         }
-        "compact" => Body::Compact(pb::CompactionRequest { revision: number(1), physical: false }),
+        "compact" => Body::Compact(compaction(number(1))),
         "lease" => Body::LeaseGrant(pb::LeaseGrantRequest { id: number(1), ttl: number(2) }),
         "revoke" => Body::LeaseRevoke(pb::LeaseRevokeRequest { id: number(1) }),
         "reign" => Body::TakeOverExpiry(term(1)),

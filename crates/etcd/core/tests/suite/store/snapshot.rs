@@ -7,35 +7,27 @@ use quorate_etcd::store::Store;
 use quorate_etcd::{ClientId, Sequence};
 
 use super::script::Player;
+use crate::support::{compaction, deletion, put, snapshot};
 
-fn put(key: String) -> Command {
-    Command::of_server(Body::Put(pb::PutRequest {
-        key: key.into(),
-        value: "v".into(),
-        ..Default::default()
-    }))
+fn write(key: &str) -> Body {
+    Body::Put(put(key, "v"))
 }
 
 /// KV-6: a snapshot reflects the state at its start, despite concurrent writes, deletes and compactions.
 #[test]
 fn a_snapshot_is_unaffected_by_concurrent_writes_and_compaction() {
     let mut player = Player::default();
-    (0..500).for_each(|n| drop(player.apply(put(format!("k{:03}", n % 300)))));
+    (0..500).for_each(|n| drop(player.apply(write(&format!("k{:03}", n % 300)))));
     player.store.begin_snapshot();
     let digest = player.store.digest();
     let mut bytes = Vec::new();
     let mut n = 0;
     while player.store.snapshot_slice(200, &mut bytes) == Progress::More {
         n += 7;
-        player.apply(put(format!("k{:03}", n % 400)));
-        let range =
-            pb::DeleteRangeRequest { key: format!("k{:03}", n % 350).into(), ..Default::default() };
-        player.apply(Command::of_server(Body::DeleteRange(range)));
+        player.apply(write(&format!("k{:03}", n % 400)));
+        player.apply(Body::DeleteRange(deletion(&format!("k{:03}", n % 350), "")));
         let revision = player.store.revision().0 - 3;
-        player.apply(Command::of_server(Body::Compact(pb::CompactionRequest {
-            revision,
-            physical: false,
-        })));
+        player.apply(Body::Compact(compaction(revision)));
     }
     let restored = Store::restore(&mut &bytes[..]).expect("a snapshot can be read");
     assert_eq!(restored.digest(), digest);
@@ -47,7 +39,7 @@ fn numbered(client: u64, sequence: u64) -> Command {
     let client = ClientId(client.into());
     let sequence = Sequence(sequence);
     let tag = Tag { client, sequence, unacknowledged: sequence };
-    Command { tag: Some(tag), ..put(format!("k{}", client.0 % 50)) }
+    Command { tag: Some(tag), ..Command::of_server(write(&format!("k{}", client.0 % 50))) }
 }
 
 /// KV-6, RAFT-19: leases and clients are also written incrementally, as of the snapshot's start. A slice exceeds the
@@ -57,11 +49,11 @@ fn no_slice_grows_with_the_number_of_leases_and_clients() {
     let mut player = Player::default();
     for id in 1..=2_000 {
         let grant = pb::LeaseGrantRequest { id, ttl: 60 };
-        player.apply(Command::of_server(Body::LeaseGrant(grant)));
+        player.apply(Body::LeaseGrant(grant));
     }
     for client in 1..=1_000 {
-        player.apply(Command::of_server(Body::OpenClient(ClientId(client.into()))));
-        player.apply(numbered(client, 1));
+        player.apply(Body::OpenClient(ClientId(client.into())));
+        player.apply_command(numbered(client, 1));
     }
     player.store.begin_snapshot();
     let digest = player.store.digest();
@@ -75,9 +67,9 @@ fn no_slice_grows_with_the_number_of_leases_and_clients() {
         bytes.append(&mut slice);
         slices += 1;
         let revoke = pb::LeaseRevokeRequest { id: 2_001 - slices };
-        player.apply(Command::of_server(Body::LeaseRevoke(revoke)));
-        player.apply(numbered(1_001 - slices as u64, 2));
-        player.apply(Command::of_server(Body::OpenClient(ClientId(1_000 + slices as u128))));
+        player.apply(Body::LeaseRevoke(revoke));
+        player.apply_command(numbered(1_001 - slices as u64, 2));
+        player.apply(Body::OpenClient(ClientId(1_000 + slices as u128)));
     }
     assert!(slices > 180, "{slices} slices");
     let restored = Store::restore(&mut &bytes[..]).expect("a snapshot can be read");
@@ -88,10 +80,8 @@ fn no_slice_grows_with_the_number_of_leases_and_clients() {
 #[test]
 fn a_snapshot_cut_short_is_refused() {
     let mut player = Player::default();
-    (0..20).for_each(|n| drop(player.apply(put(format!("k{n}")))));
-    player.store.begin_snapshot();
-    let mut bytes = Vec::new();
-    while player.store.snapshot_slice(1000, &mut bytes) == Progress::More {}
+    (0..20).for_each(|n| drop(player.apply(write(&format!("k{n}")))));
+    let bytes = snapshot(&mut player.store, 1000);
     for end in 0..bytes.len() {
         assert!(Store::restore(&mut &bytes[..end]).is_err(), "cut at {end}");
     }
@@ -102,10 +92,10 @@ fn a_snapshot_cut_short_is_refused() {
 #[test]
 fn a_cluster_restored_from_a_backup_keeps_keys_but_not_clients_or_terms() {
     let mut player = Player::default();
-    player.apply(put("k".to_string()));
-    player.apply(Command::of_server(Body::OpenClient(ClientId(7))));
-    player.apply(Command::of_server(Body::TakeOverExpiry(Term(57))));
-    let expiry_term = || Command::of_server(Body::TakeOverExpiry(Term(2)));
+    player.apply(write("k"));
+    player.apply(Body::OpenClient(ClientId(7)));
+    player.apply(Body::TakeOverExpiry(Term(57)));
+    let expiry_term = || Body::TakeOverExpiry(Term(2));
     assert!(
         player.apply(expiry_term()).1.is_empty(),
         "in the old cluster that leader is a former one"
@@ -115,7 +105,7 @@ fn a_cluster_restored_from_a_backup_keeps_keys_but_not_clients_or_terms() {
     assert_eq!(player.apply(expiry_term()).1, [Event::TakeOverExpiry(Term(2))]);
     assert_eq!((player.store.keys(), player.store.revision()), (1, revision));
     let mut new = Player::default();
-    new.apply(put("k".to_string()));
+    new.apply(write("k"));
     new.apply(expiry_term());
     assert_eq!(player.store.digest(), new.store.digest(), "nothing else of the old one is left");
 }
@@ -123,8 +113,8 @@ fn a_cluster_restored_from_a_backup_keeps_keys_but_not_clients_or_terms() {
 #[test]
 fn the_entry_of_a_recovery_skips_revisions_and_compacts() {
     let mut player = Player::default();
-    player.apply(put("k".to_string()));
-    player.apply(Command::decode(&[1, 0, 0, 47, 0, 0, 0, 0, 0, 0, 0, 100]).unwrap());
+    player.apply(write("k"));
+    player.apply_command(Command::decode(&[1, 0, 0, 47, 0, 0, 0, 0, 0, 0, 0, 100]).unwrap());
     let store = &player.store;
     assert_eq!((store.keys(), store.revision().0, store.compacted().0), (1, 102, 102));
 }

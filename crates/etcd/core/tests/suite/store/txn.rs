@@ -2,25 +2,23 @@
 
 use quorate_etcd::Refusal;
 use quorate_etcd::check;
-use quorate_etcd::command::{Body, Command, Reply};
+use quorate_etcd::command::{Body, Reply};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::request_op::Request;
 
 use super::script::Player;
+use crate::support::{self, deletion, range};
 
-fn put(key: &'static str) -> pb::RequestOp {
-    let put = pb::PutRequest { key: key.into(), value: "x".into(), ..Default::default() };
-    pb::RequestOp { request: Some(Request::RequestPut(put)) }
+fn put(key: &str) -> pb::RequestOp {
+    pb::RequestOp { request: Some(Request::RequestPut(support::put(key, "x"))) }
 }
 
-fn delete(key: &'static str, range_end: &'static str) -> pb::RequestOp {
-    let delete =
-        pb::DeleteRangeRequest { key: key.into(), range_end: range_end.into(), prev_kv: false };
-    pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }
+fn delete(key: &str, range_end: &str) -> pb::RequestOp {
+    pb::RequestOp { request: Some(Request::RequestDeleteRange(deletion(key, range_end))) }
 }
 
-fn get_at(key: &'static str, revision: i64) -> pb::RequestOp {
-    let range = pb::RangeRequest { key: key.into(), revision, ..Default::default() };
+fn get_at(key: &str, revision: i64) -> pb::RequestOp {
+    let range = pb::RangeRequest { revision, ..range(key, "") };
     pb::RequestOp { request: Some(Request::RequestRange(range)) }
 }
 
@@ -76,7 +74,7 @@ fn a_transaction_has_at_most_128_operations() {
 fn a_transaction_is_checked_whole_before_it_writes() {
     let mut player = Player::default();
     let request = txn(vec![put("a"), nested(vec![put("b"), get_at("a", 99)], vec![])], vec![]);
-    let (outcome, events) = player.apply(Command::of_server(Body::Txn(request)));
+    let (outcome, events) = player.apply(Body::Txn(request));
     assert_eq!(outcome.result, Err(Refusal::FutureRevision));
     assert_eq!((outcome.revision.0, events.len()), (1, 0));
 }
@@ -88,7 +86,7 @@ fn later_operations_see_earlier_ones() {
     let mut player = Player::default();
     let request =
         txn(vec![put("a"), nested(vec![get_at("a", 0), put("b")], vec![]), get_at("b", 0)], vec![]);
-    let (outcome, _) = player.apply(Command::of_server(Body::Txn(request)));
+    let (outcome, _) = player.apply(Body::Txn(request));
     let Ok(Reply::Txn(reply)) = outcome.result else { panic!("{outcome:?}") };
     let Some(pb::response_op::Response::ResponseTxn(inner)) = &reply.responses[1].response else {
         panic!()
