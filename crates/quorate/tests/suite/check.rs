@@ -1,9 +1,9 @@
 //! Tests the output and the exit codes of `quorate check`, and of the checker in `quorate sim`.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::process::{Command, Output};
+
+use crate::{Ran, quorate};
 
 /// A history stored in a temporary file.
 struct HistoryFile(PathBuf);
@@ -16,31 +16,14 @@ impl HistoryFile {
         Self(path)
     }
 
-    fn check(&self, arguments: &[&str]) -> Answer {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let output = command.arg("check").arg(&self.0).args(arguments).output();
-        Answer::of(&output.expect("the binary runs"))
+    fn check(&self, arguments: &[&str]) -> Ran {
+        quorate(&[&["check", self.0.to_str().expect("a plain path")], arguments].concat())
     }
 }
 
 impl Drop for HistoryFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
-    }
-}
-
-/// The command's result.
-#[derive(Debug)]
-struct Answer {
-    code: Option<i32>,
-    out: String,
-    talk: String,
-}
-
-impl Answer {
-    fn of(output: &Output) -> Self {
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Self { code: output.status.code(), out: text(&output.stdout), talk: text(&output.stderr) }
     }
 }
 
@@ -80,30 +63,29 @@ fn hard() -> String {
 #[test]
 fn each_verdict_has_its_own_exit_code() {
     let good = HistoryFile::new("good", GOOD.as_bytes()).check(&[]);
-    assert_eq!(good.code, Some(0), "{good:?}");
-    assert!(good.out.contains(": linearizable\n  2 operations of 1 key, kv model"), "{good:?}");
+    assert_eq!(good.code, 0, "{good:?}");
+    assert!(good.stdout.contains(": linearizable\n  2 operations of 1 key, kv model"), "{good:?}");
 
     let stale = HistoryFile::new("stale", STALE.as_bytes());
     let no = stale.check(&[]);
-    assert_eq!(no.code, Some(1), "{no:?}");
-    assert!(no.out.contains("key x: A stale read: c2 saw 1"), "{no:?}");
+    assert_eq!(no.code, 1, "{no:?}");
+    assert!(no.stdout.contains("key x: A stale read: c2 saw 1"), "{no:?}");
     let report: serde_json::Value =
-        serde_json::from_str(&stale.check(&["--json"]).out).expect("one JSON object");
+        serde_json::from_str(&stale.check(&["--json"]).stdout).expect("one JSON object");
     assert_eq!(report["answer"], "not linearizable");
     assert_eq!(report["parts"][0]["breach"]["stuck"]["client"], 2);
 
     let hard = HistoryFile::new("hard", hard().as_bytes());
     for limit in [["--timeout", "0"], ["--memory", "0"]] {
         let undecided = hard.check(&limit);
-        assert_eq!(undecided.code, Some(2), "{limit:?}: {undecided:?}");
-        assert!(undecided.out.contains("unknown"), "{limit:?}: {undecided:?}");
+        assert_eq!(undecided.code, 2, "{limit:?}: {undecided:?}");
+        assert!(undecided.stdout.contains("unknown"), "{limit:?}: {undecided:?}");
     }
 }
 
 /// Runs the `zk` scenario, whose counter has a history that the checker must search.
-fn simulate(arguments: &[&str]) -> Answer {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    Answer::of(&command.args(["sim", "zk"]).args(arguments).output().expect("the binary runs"))
+fn simulate(arguments: &[&str]) -> Ran {
+    quorate(&[&["sim", "zk"], arguments].concat())
 }
 
 /// LIN-3: a simulated run does not pass if the checker cannot decide its history.
@@ -111,14 +93,14 @@ fn simulate(arguments: &[&str]) -> Answer {
 fn an_undecided_simulation_is_counted_and_exits_with_2() {
     let replay = "quorate sim zk --checker-steps 1 --seed 1";
     let text = simulate(&["--seeds", "2", "--checker-steps", "1"]);
-    assert_eq!(text.code, Some(2), "{text:?}");
-    assert!(text.out.starts_with("2 seeds from 1: 2 undecided\n"), "{text:?}");
-    assert!(text.out.contains(replay), "{text:?}");
+    assert_eq!(text.code, 2, "{text:?}");
+    assert!(text.stdout.starts_with("2 seeds from 1: 2 undecided\n"), "{text:?}");
+    assert!(text.stdout.contains(replay), "{text:?}");
 
     let json = simulate(&["--checker-steps", "1", "--json"]);
-    assert_eq!(json.code, Some(2), "{json:?}");
+    assert_eq!(json.code, 2, "{json:?}");
     let parse = |line: &str| serde_json::from_str(line).expect("each line is JSON");
-    let lines: Vec<serde_json::Value> = json.out.lines().map(parse).collect();
+    let lines: Vec<serde_json::Value> = json.stdout.lines().map(parse).collect();
     let [run, summary] = &lines[..] else { panic!("{json:?}") };
     assert_eq!(run["kind"], "undecided");
     assert_eq!(run["replay"], replay);
@@ -127,7 +109,7 @@ fn an_undecided_simulation_is_counted_and_exits_with_2() {
     assert_eq!(summary["undecided"], 1);
 
     let decided = simulate(&[]);
-    assert_eq!(decided.code, Some(0), "the default budget is enough: {decided:?}");
+    assert_eq!(decided.code, 0, "the default budget is enough: {decided:?}");
 }
 
 /// LIN-5: a stale read does not violate any of the weaker guarantees.
@@ -136,11 +118,11 @@ fn weaker_promises_have_the_same_exit_codes() {
     let stale = HistoryFile::new("weaker", STALE.as_bytes());
     let kept =
         stale.check(&["--promise", "linearizable-writes,fifo,monotonic-reads,read-your-writes"]);
-    assert_eq!(kept.code, Some(0), "{kept:?}");
+    assert_eq!(kept.code, 0, "{kept:?}");
     let both = stale.check(&["--promise", "fifo,linearizable"]);
-    assert_eq!(both.code, Some(1), "the answer is that of the strictest: {both:?}");
+    assert_eq!(both.code, 1, "the answer is that of the strictest: {both:?}");
     let other = stale.check(&["--promise", "serializable"]);
-    assert_eq!(other.code, Some(65), "{other:?}");
+    assert_eq!(other.code, 65, "{other:?}");
 }
 
 /// An empty history is linearizable in every model.
@@ -149,7 +131,7 @@ fn an_empty_history_is_linearizable_in_every_model() {
     let empty = HistoryFile::new("empty", b"\n");
     for model in ["register", "kv", "queue", "set", "lock", "expiring-lock", "txn"] {
         let answer = empty.check(&["--model", model]);
-        assert_eq!(answer.code, Some(0), "{model}: {answer:?}");
+        assert_eq!(answer.code, 0, "{model}: {answer:?}");
     }
 }
 
@@ -158,7 +140,7 @@ fn a_jepsen_log_need_not_be_utf8() {
     let start = b"Good! \xa9c\n0 :invoke :write \xa1\n0 :ok :write \xa1\n0 :invoke :read nil\n";
     for (seen, code) in [(0xa1, 0), (0xa2, 1)] {
         let log = [start.as_slice(), b"0 :ok :read ", &[seen]].concat();
-        assert_eq!(HistoryFile::new("encoding", &log).check(&[]).code, Some(code));
+        assert_eq!(HistoryFile::new("encoding", &log).check(&[]).code, code);
     }
 }
 
@@ -181,17 +163,17 @@ fn bad_input_is_named_by_line_and_reason() {
     ];
     for (name, history, reason) in cases {
         let answer = HistoryFile::new(name, history).check(&[]);
-        assert_eq!(answer.code, Some(65), "{name}: {:?} {}", answer.code, answer.out);
-        assert!(answer.talk.contains(reason), "{name}: {}", answer.talk);
-        assert!(answer.talk.contains("docs/testing/histories.md"), "{name}: a next step");
-        assert!(answer.talk.len() < 1000, "{name}: the message is short");
-        assert!(answer.out.is_empty(), "{name}: data goes to stdout, and there is none");
+        assert_eq!(answer.code, 65, "{name}: {:?} {}", answer.code, answer.stdout);
+        assert!(answer.stderr.contains(reason), "{name}: {}", answer.stderr);
+        assert!(answer.stderr.contains("docs/testing/histories.md"), "{name}: a next step");
+        assert!(answer.stderr.len() < 1000, "{name}: the message is short");
+        assert!(answer.stdout.is_empty(), "{name}: data goes to stdout, and there is none");
     }
     let missing = HistoryFile(PathBuf::from("/nowhere/history.edn")).check(&[]);
-    assert_eq!(missing.code, Some(74), "{missing:?}");
+    assert_eq!(missing.code, 74, "{missing:?}");
     let usage = HistoryFile::new("usage", b"").check(&["--model", "bicycle"]);
-    assert_eq!(usage.code, Some(64), "{usage:?}");
-    assert!(usage.talk.contains("register, kv, queue"), "{usage:?}");
+    assert_eq!(usage.code, 64, "{usage:?}");
+    assert!(usage.stderr.contains("register, kv, queue"), "{usage:?}");
 }
 
 /// A line of several megabytes is accepted.
@@ -207,6 +189,6 @@ fn a_huge_line_is_read() {
     let answer = kept.check(&["--html", page.to_str().expect("a plain path")]);
     let drawn = std::fs::read_to_string(&page).expect("there is a picture");
     let _ = std::fs::remove_file(&page);
-    assert_eq!(answer.code, Some(0), "{}", answer.talk);
+    assert_eq!(answer.code, 0, "{}", answer.stderr);
     assert!(drawn.len() < 100_000, "long texts are cut in pictures");
 }

@@ -1,8 +1,6 @@
 //! Tests `quorate log` on a node's data directory.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::mpsc::channel;
 
 use quorate_contracts::{
@@ -11,6 +9,8 @@ use quorate_contracts::{
 };
 use quorate_server::{DataDir, RealDisk};
 use quorate_storage::{Storage, StorageEvent, StorageOptions};
+
+use crate::{Ran, exits_with, quorate};
 
 /// A data directory with a few batches in it.
 struct Written(PathBuf);
@@ -28,9 +28,8 @@ impl Written {
         self.0.join("log/000001.log")
     }
 
-    fn quorate(&self, verb: &str) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["log", verb]).arg(&self.0).output().expect("the binary runs")
+    fn quorate(&self, verb: &str) -> Ran {
+        quorate(&["log", verb, self.0.to_str().unwrap()])
     }
 
     /// Finds `text` in the log segment and flips a bit in its first byte. Returns that byte's
@@ -76,15 +75,10 @@ fn write_batches(dir: &Path) {
     }
 }
 
-fn stdout(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
 #[test]
 fn an_intact_directory_passes_inspect_and_verify() {
     let written = Written::new("whole");
-    let shown = written.quorate("inspect");
-    let text = stdout(&shown);
+    let text = written.quorate("inspect").stdout;
     for part in [
         "node 2 of cluster 7",
         "000001.log: 3 batches from 1 on, 3 entries",
@@ -94,8 +88,8 @@ fn an_intact_directory_passes_inspect_and_verify() {
         assert!(text.contains(part), "{part:?} is not in:\n{text}");
     }
     let verified = written.quorate("verify");
-    assert_eq!(verified.status.code(), Some(0), "{verified:?}");
-    assert!(stdout(&verified).contains("is whole: 3 entries in 3 batches"), "{verified:?}");
+    assert_eq!(verified.code, 0, "{verified:?}");
+    assert!(verified.stdout.contains("is whole: 3 entries in 3 batches"), "{verified:?}");
 }
 
 /// RAFT-16: a damage report names the file, the byte offset, the entry and the remedy. The files
@@ -106,8 +100,8 @@ fn damage_is_reported_with_file_offset_entry_and_remedy() {
     let at = written.damage("set x=2");
     let before = std::fs::read(written.segment()).expect("the segment reads");
     let verified = written.quorate("verify");
-    assert_eq!(verified.status.code(), Some(74), "{verified:?}");
-    let text = String::from_utf8_lossy(&verified.stderr).into_owned();
+    assert_eq!(verified.code, 74, "{verified:?}");
+    let text = verified.stderr;
     let batch = at / 64 * 64;
     let near = |byte: usize| text.contains(&format!("000001.log, byte {byte}"));
     assert!((0..4).any(|back| near(batch - 64 * back)), "{text}");
@@ -115,17 +109,13 @@ fn damage_is_reported_with_file_offset_entry_and_remedy() {
         text.contains("entry 2@4") && text.contains("start the node while the others serve"),
         "{text}"
     );
-    assert!(stdout(&written.quorate("inspect")).contains("the data of 2@4 is damaged"));
+    assert!(written.quorate("inspect").stdout.contains("the data of 2@4 is damaged"));
     assert_eq!(before, std::fs::read(written.segment()).expect("the segment reads"));
 }
 
 #[test]
 fn a_missing_directory_is_a_configuration_error() {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(["log", "verify", "/nonexistent/quorate"])
-        .output()
-        .expect("the binary runs");
-    assert_eq!(output.status.code(), Some(78), "{output:?}");
+    exits_with(78, &["log", "verify", "/nonexistent/quorate"]);
 }
 
 /// Both the text and the JSON output predict whether the node would refuse to start. The text also
@@ -135,33 +125,30 @@ fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
     let written = Written::new("start");
     let whole = std::fs::read(written.segment()).expect("the segment reads");
     let json = |written: &Written| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let output = command.args(["log", "verify", "--json"]).arg(&written.0).output();
-        let output = output.expect("the binary runs");
+        let ran = quorate(&["log", "verify", "--json", written.0.to_str().unwrap()]);
         let value: serde_json::Value =
-            serde_json::from_slice(&output.stdout).expect("it is JSON, whatever is wrong");
-        (output.status.code(), value["whole"].clone(), value["start"].clone())
+            serde_json::from_str(&ran.stdout).expect("it is JSON, whatever is wrong");
+        (ran.code, value["whole"].clone(), value["start"].clone())
     };
-    assert_eq!(json(&written), (Some(0), true.into(), "whole".into()));
+    assert_eq!(json(&written), (0, true.into(), "whole".into()));
 
     let end = whole.iter().rposition(|byte| *byte != 0).expect("it was written to");
     let mut torn = whole.clone();
     torn[end - 3..].fill(0);
     std::fs::write(written.segment(), torn).expect("the segment can be written");
-    assert_eq!(json(&written), (Some(0), true.into(), "whole".into()));
-    let text = stdout(&written.quorate("inspect"));
+    assert_eq!(json(&written), (0, true.into(), "whole".into()));
+    let text = written.quorate("inspect").stdout;
     assert!(text.contains("torn by a crash") && text.contains("no damage"), "{text}");
 
     std::fs::write(written.segment(), &whole).expect("the segment can be written");
     written.damage("set x=1");
-    assert_eq!(json(&written), (Some(74), false.into(), "mends".into()));
+    assert_eq!(json(&written), (74, false.into(), "mends".into()));
 
     let mut bad = whole;
     bad[20] ^= 1;
     std::fs::write(written.segment(), bad).expect("the segment can be written");
-    assert_eq!(json(&written), (Some(74), false.into(), "refuses".into()));
-    let refused = written.quorate("verify");
-    let text = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert_eq!(json(&written), (74, false.into(), "refuses".into()));
+    let text = written.quorate("verify").stderr;
     assert!(
         text.contains("would refuse to start") && text.contains("docs/running/disks.md"),
         "{text}"
@@ -173,15 +160,8 @@ fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
 fn each_kind_of_wrong_directory_gets_its_own_hint() {
     let written = Written::new("foreign");
     let dir = written.0.with_extension("others");
-    let error_for = |path: &Path| {
-        let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["log", "inspect"])
-            .arg(path)
-            .output()
-            .expect("the binary runs");
-        assert_eq!(output.status.code(), Some(78), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    };
+    let error_for =
+        |path: &Path| exits_with(78, &["log", "inspect", path.to_str().unwrap()]).stderr;
     for (inside, word) in [
         ("cluster.json", "a whole cluster"),
         ("version-2", "quorate import"),

@@ -5,25 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::{Ran, binary, quorate};
+
 /// The timeout is generous, because test machines are shared and can be heavily loaded.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The default ports of node 1; node i adds i - 1.
 const FIRST_PORTS: [u16; 9] = [2181, 2281, 2379, 6379, 7400, 7600, 8080, 9000, 9870];
-
-/// The exit code and output of a command.
-#[derive(Debug)]
-pub(crate) struct Ran {
-    pub(crate) code: i32,
-    pub(crate) stdout: String,
-    pub(crate) stderr: String,
-}
 
 /// A temporary directory, removed on drop.
 pub(crate) struct Directory {
@@ -45,16 +39,6 @@ impl Directory {
         self.path.with_extension(name)
     }
 
-    /// Runs the binary and waits for it to exit.
-    pub(crate) fn run(&self, words: &[&str]) -> Ran {
-        let output = quorate().args(words).output().unwrap();
-        Ran {
-            code: output.status.code().unwrap_or(-1),
-            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        }
-    }
-
     /// Starts `quorate up` in this directory.
     pub(crate) fn up(&self, nodes: u64, offset: u16) -> Up {
         self.up_with(nodes, offset, &[])
@@ -63,7 +47,7 @@ impl Directory {
     fn up_with(&self, nodes: u64, offset: u16, more: &[&str]) -> Up {
         let stdout = self.file("stdout");
         let stderr = self.file("stderr");
-        let child = quorate()
+        let child = binary()
             .args(["up", "--nodes", &nodes.to_string(), "--port-offset", &offset.to_string()])
             .arg("--dir")
             .arg(&self.path)
@@ -199,7 +183,7 @@ impl Cluster {
     /// The nodes in `quorate status --json`.
     pub(crate) fn status(&self) -> Vec<Value> {
         let directory = self.directory.path.display().to_string();
-        let ran = self.directory.run(&["status", "--dir", &directory, "--json"]);
+        let ran = quorate(&["status", "--dir", &directory, "--json"]);
         let status: Value = serde_json::from_str(&ran.stdout).unwrap();
         status["nodes"].as_array().unwrap().clone()
     }
@@ -261,12 +245,6 @@ pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
         assert!(Instant::now() < end, "{what}: not within {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(30));
     }
-}
-
-fn quorate() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.stdin(Stdio::null());
-    command
 }
 
 /// Sends a signal.

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::cluster::{Cluster, Directory, until};
 use super::{metrics_page, redis};
+use crate::{exits_with, quorate};
 
 #[path = "../../released/list.rs"]
 mod list;
@@ -57,15 +58,14 @@ otlp = "http://127.0.0.1:1"
 #[test]
 fn released_json_fields_and_metrics_are_stable() {
     let certs = Directory::new();
-    let made = certs.run(&["certs", "--dir", &certs.path.display().to_string()]);
-    assert_eq!(made.code, 0, "{made:?}");
+    exits_with(0, &["certs", "--dir", &certs.path.display().to_string()]);
     let config = certs.path.join("serve.toml");
     std::fs::write(&config, SETTINGS).unwrap();
     let cluster = Cluster::start_with(1, &["--config", &config.display().to_string()]);
     let directory = cluster.directory.path.display().to_string();
     let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
     assert_eq!(redis::send(&cluster, 1, "SET greeting hello"), "+OK\r\n");
-    assert_eq!(cluster.directory.run(&["redis", "--dir", &directory, "create", "shop"]).code, 0);
+    exits_with(0, &["redis", "--dir", &directory, "create", "shop"]);
     until("the key is counted", || get(&admin, "/metrics").contains("redis_db_keys"));
     until("every group has a leader", || {
         let status: Value = serde_json::from_str(&get(&admin, "/status")).unwrap();
@@ -77,7 +77,7 @@ fn released_json_fields_and_metrics_are_stable() {
         add_fields(&mut fields, &format!("{route} "), &answer);
     }
     for verb in ["status", "doctor"] {
-        let ran = cluster.directory.run(&[verb, "--dir", &directory, "--json"]);
+        let ran = quorate(&[verb, "--dir", &directory, "--json"]);
         let answer: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
         add_fields(&mut fields, &format!("quorate {verb} "), &answer);
     }

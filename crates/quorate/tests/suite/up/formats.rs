@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::cluster::{Cluster, Directory};
 use super::redis;
+use crate::quorate;
 
 /// A directory with the files of one format, decompressed.
 pub(super) struct Format {
@@ -71,7 +72,7 @@ impl Format {
     pub(super) fn restored(&self, name: &str, verb: &[&str]) -> Cluster {
         let place = Directory::new();
         let node = place.path.join("n1").display().to_string();
-        let ran = place.run(&[verb, &["--from", &self.file(name), "--to", &node]].concat());
+        let ran = quorate(&[verb, &["--from", &self.file(name), "--to", &node]].concat());
         assert_eq!(ran.code, 0, "format {}, {name}: {ran:?}", self.name);
         Cluster::start_on(place)
     }
@@ -86,7 +87,7 @@ pub(super) fn run<T>(work: impl Future<Output = T>) -> T {
 fn a_node_starts_on_the_data_of_each_format() {
     for format in formats() {
         let (place, node) = format.node("n1");
-        let verified = place.run(&["log", "verify", &node.display().to_string()]);
+        let verified = quorate(&["log", "verify", &node.display().to_string()]);
         assert_eq!(verified.code, 0, "format {}: {verified:?}", format.name);
         let mut cluster = Cluster::start_on(place);
         run(async {
@@ -94,15 +95,8 @@ fn a_node_starts_on_the_data_of_each_format() {
             keys(&cluster).await;
         });
         let servers = cluster.nodes()[0]["etcd"].as_str().unwrap().to_owned();
-        let listed = cluster.directory.run(&[
-            "member",
-            "--servers",
-            &servers,
-            "--user",
-            "root:secret",
-            "list",
-            "--json",
-        ]);
+        let listed =
+            quorate(&["member", "--servers", &servers, "--user", "root:secret", "list", "--json"]);
         let members: Vec<Value> =
             listed.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let found: Vec<_> =
@@ -136,10 +130,10 @@ fn an_observer_of_each_format_can_be_recovered() {
         );
         std::fs::write(&config, text).unwrap();
         let config = config.display().to_string();
-        let ran = place.run(&["recover", "--config", &config, "--give-up", "1"]);
+        let ran = quorate(&["recover", "--config", &config, "--give-up", "1"]);
         assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
         std::fs::rename(&node, place.path.join("n2")).unwrap();
-        let verified = place.run(&["log", "verify", &place.path.join("n2").display().to_string()]);
+        let verified = quorate(&["log", "verify", &place.path.join("n2").display().to_string()]);
         assert_eq!(verified.code, 0, "format {}: {verified:?}", format.name);
     }
 }
@@ -167,7 +161,7 @@ fn the_redis_data_of_each_format_is_read() {
     for format in formats_in("tests/redis-formats") {
         let [reads, replies] =
             ["reads", "replies"].map(|name| std::fs::read_to_string(format.file(name)).unwrap());
-        let verified = format.files.run(&["log", "verify", &format.file("n1")]);
+        let verified = quorate(&["log", "verify", &format.file("n1")]);
         assert_eq!(verified.code, 0, "format {}: {verified:?}", format.name);
         for cluster in
             [Cluster::start_on(format.node("n1").0), format.restored("whole.backup", &["restore"])]
@@ -195,7 +189,7 @@ fn a_repository_of_each_format_is_restored() {
         let [repository, password] = ["repository", "password"].map(|name| format.file(name));
         let restore = |how: &[&str]| {
             let from = ["restore", "--repository", &repository, "--password-file", &password];
-            let ran = format.files.run(&[&from, how].concat());
+            let ran = quorate(&[&from, how].concat());
             assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
         };
         restore(&["--to", &format.file("n1")]);
@@ -203,7 +197,7 @@ fn a_repository_of_each_format_is_restored() {
         let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
         restore(&["--finish", "--admin", &admin]);
         files(&cluster, &original);
-        let read = format.files.run(&["kv", "--cluster", &admin, "get", "greeting"]);
+        let read = quorate(&["kv", "--cluster", &admin, "get", "greeting"]);
         assert!(read.stdout.contains("hello"), "{read:?}");
     }
 }
@@ -215,19 +209,12 @@ fn the_redis_instances_of_each_repository_format_are_restored() {
         let cluster = Cluster::start_on({
             let to =
                 ["restore", "--repository", &format.file("repository"), "--to", &format.file("n1")];
-            assert_eq!(format.files.run(&to).code, 0, "format {}", format.name);
+            assert_eq!(quorate(&to).code, 0, "format {}", format.name);
             format.node("n1").0
         });
         let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
         let repository = format.file("repository");
-        let ran = format.files.run(&[
-            "restore",
-            "--repository",
-            &repository,
-            "--finish",
-            "--admin",
-            &admin,
-        ]);
+        let ran = quorate(&["restore", "--repository", &repository, "--finish", "--admin", &admin]);
         assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
         let reads = "AUTH quorate.shop password-of-the-fixture\r\nGET a\r\nGET b\r\nDBSIZE";
         assert_eq!(redis::send(&cluster, 1, reads), "+OK\r\n$1\r\n1\r\n$1\r\n2\r\n:2\r\n");

@@ -8,14 +8,15 @@ use std::path::{Path, PathBuf};
 use quorate_client::kv::{Kv, Options, pb};
 use serde_json::Value;
 
-use super::cluster::{Cluster, Directory, Ran};
+use super::cluster::{Cluster, Directory};
+use crate::{Ran, quorate};
 
 fn files(name: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/import").join(name).display().to_string()
 }
 
 fn import(words: &[&str]) -> Ran {
-    Directory::new().run(&[&["import"], words].concat())
+    quorate(&[&["import"], words].concat())
 }
 
 fn json_output(ran: &Ran) -> Value {

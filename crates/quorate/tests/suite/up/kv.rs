@@ -15,6 +15,7 @@ use quorate_etcd::messages::health::health_check_response::ServingStatus;
 use quorate_etcd::messages::health::{HealthCheckRequest, HealthCheckResponse};
 
 use super::cluster::{Cluster, kill, signal, until};
+use crate::exits_with;
 
 /// The number of puts that one client makes while nodes are being killed.
 const PUTS: i64 = 400;
@@ -91,8 +92,7 @@ fn each_write_takes_effect_once_while_nodes_are_killed() {
             if at % 100 == 90 {
                 let id = ((at / 100) % 3 + 1).to_string();
                 let words = ["node", "start", "--dir", &directory, "--id", &id];
-                let started = cluster.directory.run(&words);
-                assert_eq!(started.code, 0, "{started:?}");
+                exits_with(0, &words);
             }
             kv.put(put("counter", &at.to_string())).await.unwrap();
         }
@@ -126,8 +126,7 @@ fn an_alarm_is_listed_and_disarmed() {
     let cluster = Cluster::start(1);
     let server = endpoints(&cluster).remove(0);
     let alarm = |words: &[&str]| {
-        let ran = cluster.directory.run(&[&["kv", "--servers", &server, "alarm"], words].concat());
-        assert_eq!(ran.code, 0, "{words:?}: {ran:?}");
+        let ran = exits_with(0, &[&["kv", "--servers", &server, "alarm"], words].concat());
         (ran.stdout.trim().to_string(), ran.stderr)
     };
     let quiet = alarm(&["list"]);

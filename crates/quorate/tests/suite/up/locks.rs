@@ -9,6 +9,7 @@ use quorate_etcd::server::Request;
 use rustix::process::Signal;
 
 use super::cluster::{Cluster, ended, signal, until};
+use crate::quorate;
 
 /// A generous timeout that catches hangs.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -161,8 +162,7 @@ fn a_command_does_not_outlive_its_lock() {
     let servers = endpoint(&cluster.nodes()[0]);
     let file = cluster.directory.path.join("pid");
     let script = format!("echo $$ > {0}.new; mv {0}.new {0}; exec sleep 600", file.display());
-    let kv =
-        |words: &[&str]| cluster.directory.run(&[&["kv", "--servers", &servers], words].concat());
+    let kv = |words: &[&str]| quorate(&[&["kv", "--servers", &servers], words].concat());
     std::thread::scope(|scope| {
         let holding = scope.spawn(|| kv(&["lock", "backup", "--", "sh", "-c", &script]));
         until("the command runs", || file.exists());
@@ -194,9 +194,8 @@ fn status_needs_credentials_when_auth_is_enabled() {
             kv.call(Request::AuthChange(change)).await.unwrap();
         }
     });
-    let status = |user: &[&str]| {
-        cluster.directory.run(&[&["kv", "--servers", &servers, "status"], user].concat())
-    };
+    let status =
+        |user: &[&str]| quorate(&[&["kv", "--servers", &servers, "status"], user].concat());
     let known = status(&["--user", "root:secret"]);
     assert!(known.code == 0 && known.stdout.contains("leader"), "{known:?}");
     let unknown = status(&[]);

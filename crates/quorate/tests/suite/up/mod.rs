@@ -25,6 +25,8 @@ mod zoo_cfg;
 
 use cluster::{Cluster, Directory, ended, until};
 
+use crate::{exits_with, quorate};
+
 /// Runs the README's first command. Three nodes start, `cluster.json` and `status` describe them,
 /// and a client is served.
 #[test]
@@ -51,8 +53,7 @@ fn three_nodes_serve_and_stop_cleanly() {
     }
 
     let servers = cluster.servers();
-    let zk =
-        |words: &[&str]| cluster.directory.run(&[&["zk", "--servers", &servers], words].concat());
+    let zk = |words: &[&str]| quorate(&[&["zk", "--servers", &servers], words].concat());
     assert_eq!(zk(&["create", "/greeting", "hello"]).code, 0);
     let got = zk(&["get", "/greeting"]);
     assert_eq!((got.code, got.stdout.trim()), (0, "hello"), "{got:?}");
@@ -91,14 +92,13 @@ fn a_killed_node_is_left_dead_until_it_is_started_again() {
 
     let directory = cluster.directory.path.display().to_string();
     let start = ["node", "start", "--dir", &directory, "--id", "1"];
-    let started = cluster.directory.run(&start);
-    assert_eq!(started.code, 0, "{started:?}");
+    exits_with(0, &start);
     let new = cluster.nodes()[0]["pid"].as_u64().unwrap();
     assert_ne!(new, pid);
     assert_eq!(cluster.status()[0]["alive"], true);
     until("`up` adopts it", || cluster.stderr().contains("node 1 is back"));
 
-    let again = cluster.directory.run(&start);
+    let again = quorate(&start);
     assert_ne!(again.code, 0);
     assert!(again.stderr.contains("it is already running, as process"), "{again:?}");
     assert_eq!(cluster.interrupt(), Some(0));
@@ -121,8 +121,7 @@ fn the_killed_leader_of_a_quiescent_cluster_is_replaced() {
         cluster.status().iter().any(|node| leader(node) && node["id"] != old["id"])
     });
     let servers = cluster.servers();
-    let made = cluster.directory.run(&["zk", "--servers", &servers, "create", "/awake", "yes"]);
-    assert_eq!(made.code, 0, "{made:?}");
+    exits_with(0, &["zk", "--servers", &servers, "create", "/awake", "yes"]);
 }
 
 /// The nodes die with `up`, even after SIGKILL. The next `up` finds their data.
@@ -130,14 +129,13 @@ fn the_killed_leader_of_a_quiescent_cluster_is_replaced() {
 fn killing_up_stops_its_nodes_and_keeps_their_data() {
     let mut cluster = Cluster::start(1);
     let servers = cluster.servers();
-    let created = cluster.directory.run(&["zk", "--servers", &servers, "create", "/kept", "data"]);
-    assert_eq!(created.code, 0, "{created:?}");
+    exits_with(0, &["zk", "--servers", &servers, "create", "/kept", "data"]);
     let pid = cluster.nodes()[0]["pid"].as_u64().unwrap();
     cluster.kill();
     until("the child died with `up`", || ended(pid));
 
-    let cluster = cluster.start_again();
-    let got = cluster.directory.run(&["zk", "--servers", &servers, "get", "/kept"]);
+    let _running = cluster.start_again();
+    let got = quorate(&["zk", "--servers", &servers, "get", "/kept"]);
     assert_eq!((got.code, got.stdout.trim()), (0, "data"), "{got:?}");
 }
 
@@ -150,8 +148,7 @@ fn a_second_up_or_serve_on_the_same_directory_is_refused() {
     assert!(up.stderr.contains("`quorate up` is already running there"), "{up:?}");
 
     let config = cluster.directory.path.join("n1/serve.toml");
-    let node = cluster.directory.run(&["serve", "--config", &config.display().to_string()]);
-    assert_eq!(node.code, 74, "{node:?}");
+    let node = exits_with(74, &["serve", "--config", &config.display().to_string()]);
     assert!(node.stderr.contains("in use"), "{node:?}");
 }
 
@@ -161,8 +158,7 @@ fn up_refuses_the_data_directory_of_a_node() {
     let cluster = Cluster::start(1);
     let own = cluster.directory.path.join("n1");
     for path in [own.clone(), own.join("log")] {
-        let up = cluster.directory.run(&["up", "--dir", &path.display().to_string()]);
-        assert_eq!(up.code, 64, "{up:?}");
+        let up = exits_with(64, &["up", "--dir", &path.display().to_string()]);
         assert!(up.stderr.contains("is the data directory of a node"), "{up:?}");
     }
     assert!(!own.join("n1").exists());
@@ -203,7 +199,7 @@ fn a_damaged_log_is_refused_and_left_as_it_is() {
     let mut cluster = Cluster::start(1);
     let servers = cluster.servers();
     for name in ["/a", "/b", "/c"] {
-        cluster.directory.run(&["zk", "--servers", &servers, "create", name, "data"]);
+        quorate(&["zk", "--servers", &servers, "create", name, "data"]);
     }
     assert_eq!(cluster.interrupt(), Some(0));
     let segment = cluster.directory.path.join("n1/log/000001.log");
@@ -233,8 +229,7 @@ fn status_reports_when_no_majority_has_undamaged_logs() {
     let mut cluster = Cluster::start(3);
     let servers = cluster.servers();
     for name in ["/a", "/rot", "/c"] {
-        let ran = cluster.directory.run(&["zk", "--servers", &servers, "create", name, "data"]);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        exits_with(0, &["zk", "--servers", &servers, "create", name, "data"]);
     }
     // An idle log proves that its last batch was durable, so damage there is no torn write.
     std::thread::sleep(std::time::Duration::from_millis(500));
@@ -246,7 +241,7 @@ fn status_reports_when_no_majority_has_undamaged_logs() {
     let directory = cluster.directory.path.display().to_string();
     let mut output = String::new();
     until("status says that nobody can lead", || {
-        let ran = cluster.directory.run(&["status", "--dir", &directory]);
+        let ran = quorate(&["status", "--dir", &directory]);
         output = ran.stdout;
         ran.code == 1 && output.contains("no majority with undamaged data is up")
     });
@@ -272,8 +267,7 @@ fn each_kind_of_error_has_its_own_exit_code_and_hint() {
         (&["zk", "--servers", "127.0.0.1:1", "get", "/"], 69, "--servers"),
     ];
     for (words, code, tells) in table {
-        let ran = directory.run(words);
-        assert_eq!(ran.code, code, "{words:?}: {ran:?}");
+        let ran = exits_with(code, words);
         assert!(ran.stderr.contains(tells), "{words:?}: {ran:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of `quorate node` on nodes of every role.
 
 use super::cluster::{Cluster, until};
+use crate::quorate;
 
 #[test]
 fn nodes_of_every_role_are_changed_and_removed() {
@@ -8,7 +9,7 @@ fn nodes_of_every_role_are_changed_and_removed() {
     let directory = cluster.directory.path.display().to_string();
     let run = |line: &str| {
         let words: Vec<_> = line.split(' ').chain(["--cluster", &directory]).collect();
-        cluster.directory.run(&words)
+        quorate(&words)
     };
     // A change is refused while the one before it is under way.
     let change = |line: &str| until(line, || run(line).code == 0);

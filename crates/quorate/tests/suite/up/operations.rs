@@ -5,13 +5,14 @@ use std::os::unix::fs::PermissionsExt;
 use serde_json::Value;
 
 use super::cluster::{Cluster, Directory, kill, until};
+use crate::{exits_with, quorate};
 
 /// `doctor` recognizes a running cluster's own ports, and finds that its clocks agree.
 #[test]
 fn doctor_passes_on_a_running_cluster() {
     let cluster = Cluster::start(3);
     let directory = cluster.directory.path.display().to_string();
-    let ran = cluster.directory.run(&["doctor", "--dir", &directory, "--json"]);
+    let ran = quorate(&["doctor", "--dir", &directory, "--json"]);
     let report: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
     let findings = report["findings"].as_array().unwrap();
     let found = |topic: &str, word: &str| {
@@ -40,7 +41,7 @@ fn log_format_json_writes_events_as_json() {
     let text = format!("dataDir={}\nclientPort=1\nforceSync=no\n", directory.path.display());
     std::fs::write(&zoo, text).unwrap();
     let zoo = zoo.display().to_string();
-    let ran = directory.run(&["doctor", "--zoo-cfg", &zoo, "--log-format", "json"]);
+    let ran = quorate(&["doctor", "--zoo-cfg", &zoo, "--log-format", "json"]);
     let line = ran.stderr.lines().next().unwrap_or_else(|| panic!("{ran:?}"));
     let event: Value = serde_json::from_str(line).unwrap_or_else(|_| panic!("{ran:?}"));
     assert_eq!(event["level"], "WARN");
@@ -56,12 +57,12 @@ fn node_lead_transfers_leadership_of_every_group() {
         let number = id.to_string();
         let words = ["node", "lead", "--dir", &directory, "--id", &number];
         until("it leads every group", || {
-            cluster.directory.run(&words);
+            quorate(&words);
             let nodes = cluster.status();
             let mut groups = nodes.iter().flat_map(|node| node["groups"].as_array().unwrap());
             groups.all(|group| group["leader"] == id)
         });
-        let again = cluster.directory.run(&words);
+        let again = quorate(&words);
         assert!(again.code == 0 && again.stdout.contains("leads every group already"), "{again:?}");
     }
 }
@@ -72,11 +73,7 @@ fn a_backup_has_znodes_and_keys() {
     let cluster = Cluster::start(1);
     let node = cluster.nodes().remove(0);
     let at = |name: &str| node[name].as_str().unwrap().to_string();
-    let run = |words: &[&str]| {
-        let ran = cluster.directory.run(words);
-        assert_eq!(ran.code, 0, "{words:?}: {ran:?}");
-        ran.stdout
-    };
+    let run = |words: &[&str]| exits_with(0, words).stdout;
     run(&["zk", "--servers", &at("zookeeper"), "create", "/kept", "data"]);
     run(&["kv", "--servers", &at("etcd"), "put", "kept", "value"]);
     let place = Directory::new();
@@ -102,8 +99,7 @@ fn a_backup_that_may_lack_writes_is_refused() {
     let admin = nodes[0]["admin"].as_str().unwrap();
     let file = cluster.directory.path.join("backup");
     let refused =
-        cluster.directory.run(&["backup", "--admin", admin, "--to", &file.display().to_string()]);
-    assert_eq!(refused.code, 69, "{refused:?}");
+        exits_with(69, &["backup", "--admin", admin, "--to", &file.display().to_string()]);
     assert!(refused.stderr.contains("may lack acknowledged writes"), "{refused:?}");
     assert!(!file.exists());
 }

@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, kill};
+use crate::quorate;
 
 /// A timeout that catches hangs but is long enough for slow machines.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -53,15 +54,10 @@ fn run(test: impl Future<Output = ()>) {
 /// Starts a thread that kills and restarts the current leader up to `kills` times.
 fn storm(cluster: &Cluster, kills: usize) -> std::thread::JoinHandle<()> {
     let directory = cluster.directory.path.display().to_string();
-    let nodes = directory.clone();
-    let quorate = |words: &[&str]| {
-        let done = std::process::Command::new(env!("CARGO_BIN_EXE_quorate")).args(words).output();
-        String::from_utf8_lossy(&done.unwrap().stdout).into_owned()
-    };
     std::thread::spawn(move || {
         for _ in 0..kills {
             std::thread::sleep(Duration::from_millis(400));
-            let status = quorate(&["status", "--dir", &nodes, "--json"]);
+            let status = quorate(&["status", "--dir", &directory, "--json"]).stdout;
             let status: serde_json::Value = serde_json::from_str(&status).unwrap();
             let leader =
                 status["nodes"].as_array().unwrap().iter().find(|node| node["role"] == "leader");

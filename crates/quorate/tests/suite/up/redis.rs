@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::cluster::{Cluster, Directory, Ran, kill, until};
+use super::cluster::{Cluster, Directory, kill, until};
+use crate::{Ran, exits_with};
 
 fn address(cluster: &Cluster, node: usize, port: &str) -> String {
     cluster.nodes()[node - 1][port].as_str().unwrap().to_owned()
@@ -26,9 +27,7 @@ pub(crate) fn send(cluster: &Cluster, node: usize, commands: &str) -> String {
 fn run(directory: &Directory, line: &str, code: i32) -> Ran {
     let words: Vec<_> =
         line.split(' ').map(|word| word.replace("DIR", directory.path.to_str().unwrap())).collect();
-    let ran = directory.run(&words.iter().map(String::as_str).collect::<Vec<_>>());
-    assert_eq!(ran.code, code, "{line}: {ran:?}");
-    ran
+    exits_with(code, &words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 fn json(directory: &Directory, line: &str, code: i32) -> Value {

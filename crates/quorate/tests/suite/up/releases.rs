@@ -10,9 +10,10 @@ use quorate_client::Tls;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::cluster::{Cluster, Ran, until};
+use super::cluster::{Cluster, until};
 use super::formats::{Format, formats_in, run};
 use super::served::Served;
+use crate::{Ran, quorate};
 
 const RELEASES: &str = "tests/release-formats";
 const HOST: &str = "127.0.0.1";
@@ -54,7 +55,7 @@ fn the_backup_of_each_release_is_restored() {
         if Path::new(&secret).exists() {
             init.extend(["--recovery-secret-file", &secret]);
         }
-        let ran = served.directory.run(&init);
+        let ran = quorate(&init);
         assert_eq!(ran.code, 0, "{}: {ran:?}", release.name);
         let config = config_of(&served);
         let node = Node::start(&release, &mut served, &config);
@@ -131,7 +132,7 @@ impl<'a> Node<'a> {
     }
 
     fn run(&self, words: &[&str]) -> Ran {
-        self.release.files.run(&[words, &["--cluster", self.target.to_str().unwrap()]].concat())
+        quorate(&[words, &["--cluster", self.target.to_str().unwrap()]].concat())
     }
 
     fn output(&self, words: &[&str]) -> String {

@@ -1,11 +1,12 @@
 //! Nodes that a test starts individually with `quorate serve`. They are killed on drop.
 
 use std::collections::BTreeMap;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use serde_json::Value;
 
-use super::cluster::{Directory, Ran, free_offset};
+use super::cluster::{Directory, free_offset};
+use crate::{Ran, binary, exits_with, quorate};
 
 /// Nodes of one cluster, in one directory.
 pub(crate) struct Served {
@@ -29,8 +30,7 @@ impl Served {
     pub(crate) fn format(&self, node: u16) {
         let data = self.data_dir(node);
         let id = node.to_string();
-        let made = self.directory.run(&["format", "--dir", &data, "--node", &id, "--cluster", "7"]);
-        assert_eq!(made.code, 0, "{made:?}");
+        exits_with(0, &["format", "--dir", &data, "--node", &id, "--cluster", "7"]);
     }
 
     pub(crate) fn data_dir(&self, node: u16) -> String {
@@ -42,7 +42,7 @@ impl Served {
         self.stop(node);
         let file = self.directory.path.join(format!("n{node}.toml"));
         std::fs::write(&file, config).unwrap();
-        let mut serve = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut serve = binary();
         serve.args(["serve", "--config"]).arg(file).stdout(Stdio::null()).stderr(Stdio::null());
         self.running.insert(node, serve.spawn().unwrap());
     }
@@ -58,13 +58,13 @@ impl Served {
     /// Runs `quorate member` against a node.
     pub(crate) fn member(&self, by: u16, words: &[&str]) -> Ran {
         let server = format!("127.0.0.1:{}", self.port(2379, by));
-        self.directory.run(&[&["member", "--servers", &server, "--json"], words].concat())
+        quorate(&[&["member", "--servers", &server, "--json"], words].concat())
     }
 
     /// A node's status, or null if it does not answer.
     pub(crate) fn status(&self, node: u16) -> Value {
         let admin = format!("127.0.0.1:{}", self.port(8080, node));
-        let ran = self.directory.run(&["status", "--servers", &admin, "--json"]);
+        let ran = quorate(&["status", "--servers", &admin, "--json"]);
         serde_json::from_str::<Value>(&ran.stdout)
             .map_or(Value::Null, |all| all["nodes"][0].clone())
     }

@@ -11,6 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::cluster::{Cluster, Directory};
+use crate::exits_with;
 
 const SETTINGS: &str = r#"
 [member_tls]
@@ -30,8 +31,7 @@ ca = "ca.pem"
 #[test]
 fn nodes_serve_mutual_tls_with_generated_certificates() {
     let certs = Directory::new();
-    let made = certs.run(&["certs", "--dir", &certs.path.display().to_string()]);
-    assert_eq!(made.code, 0, "{made:?}");
+    exits_with(0, &["certs", "--dir", &certs.path.display().to_string()]);
     let config = certs.path.join("serve.toml");
     std::fs::write(&config, SETTINGS).unwrap();
     let cluster = Cluster::start_with(3, &["--config", &config.display().to_string()]);

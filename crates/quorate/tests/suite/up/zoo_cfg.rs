@@ -2,12 +2,19 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use super::cluster::{Directory, free_offset, until};
+use crate::{binary, exits_with, quorate};
 
 /// A node process that is killed when the test ends.
 struct Node(Child);
+
+impl Node {
+    fn start(zoo_cfg: &str) -> Self {
+        Self(binary().args(["serve", "--zoo-cfg", zoo_cfg]).stdout(Stdio::null()).spawn().unwrap())
+    }
+}
 
 impl Drop for Node {
     fn drop(&mut self) {
@@ -23,8 +30,7 @@ fn only_the_configured_ports_are_open() {
     let place = Directory::new();
     let offset = free_offset(1);
     let path = |name: &str| place.path.join(name).display().to_string();
-    let made = place.run(&["certs", "--dir", &path("")]);
-    assert_eq!(made.code, 0, "{made:?}");
+    exits_with(0, &["certs", "--dir", &path("")]);
     let stores = ["n1.key", "n1.pem"].map(|name| std::fs::read_to_string(path(name)).unwrap());
     std::fs::write(path("store.pem"), stores.concat()).unwrap();
     let [plain, secure, admin, member] = [2181, 2281, 8080, 7400].map(|port: u16| port + offset);
@@ -38,15 +44,12 @@ fn only_the_configured_ports_are_open() {
     );
     let file = path("zoo.cfg");
     std::fs::write(&file, text).unwrap();
-    let formatted = place.run(&["format", "--zoo-cfg", &file]);
-    assert_eq!(formatted.code, 0, "{formatted:?}");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let command = command.args(["serve", "--zoo-cfg", &file]).stdout(Stdio::null());
-    let _node = Node(command.spawn().unwrap());
+    exits_with(0, &["format", "--zoo-cfg", &file]);
+    let _node = Node::start(&file);
     let is_open = |port| TcpStream::connect(("127.0.0.1", port)).is_ok();
     until("the secure port being open", || is_open(secure));
     assert!(is_open(admin) && !is_open(plain));
-    let config = place.run(&["doctor", "--zoo-cfg", &file]);
+    let config = quorate(&["doctor", "--zoo-cfg", &file]);
     assert!(!config.stdout.contains(&plain.to_string()), "{config:?}");
 }
 
@@ -63,10 +66,8 @@ fn a_port_without_an_address_accepts_both_families() {
         data.display()
     );
     std::fs::write(&file, text).unwrap();
-    assert_eq!(place.run(&["format", "--zoo-cfg", &file]).code, 0);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let _node =
-        Node(command.args(["serve", "--zoo-cfg", &file]).stdout(Stdio::null()).spawn().unwrap());
+    exits_with(0, &["format", "--zoo-cfg", &file]);
+    let _node = Node::start(&file);
     let ask = |host: &str, word: &[u8]| {
         let mut socket = TcpStream::connect((host, port)).ok()?;
         socket.write_all(word).ok()?;
@@ -89,8 +90,7 @@ fn an_unsatisfiable_security_setting_prevents_startup() {
         place.path.display()
     );
     std::fs::write(&file, text).unwrap();
-    let ran = place.run(&["serve", "--zoo-cfg", &file]);
-    assert_eq!(ran.code, 78, "{ran:?}");
+    let ran = exits_with(78, &["serve", "--zoo-cfg", &file]);
     assert!(ran.stderr.contains("zoo.cfg, line 3: sessionRequireClientSASLAuth=true"), "{ran:?}");
     assert!(ran.stderr.contains("secureClientPort"), "no way out: {ran:?}");
 }
