@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus};
+use std::process::Child;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
@@ -80,26 +80,21 @@ impl Up {
     /// Sends Ctrl-C and returns the exit code.
     pub(crate) fn interrupt(&mut self) -> Option<i32> {
         signal(u64::from(self.child.id()), rustix::process::Signal::INT);
-        let mut status = None;
-        until("`quorate up` ends", || {
-            status = self.child.try_wait().unwrap();
-            status.is_some()
-        });
-        status.and_then(|status| status.code())
+        self.exit_code()
     }
 
     /// Waits for the process to exit on its own.
     pub(crate) fn wait(mut self) -> Ran {
-        let mut status: Option<ExitStatus> = None;
-        until("`quorate up` ends", || {
-            status = self.child.try_wait().unwrap();
-            status.is_some()
-        });
         Ran {
-            code: status.and_then(|status| status.code()).unwrap_or(-1),
+            code: self.exit_code().unwrap_or(-1),
             stdout: read(&self.stdout),
             stderr: read(&self.stderr),
         }
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        until("`quorate up` ends", || self.child.try_wait().unwrap().is_some());
+        self.child.wait().unwrap().code()
     }
 }
 
@@ -180,6 +175,16 @@ impl Cluster {
         file["nodes"].as_array().unwrap().clone()
     }
 
+    /// The address of a node's port, such as `etcd`. The first node is 1.
+    pub(crate) fn address(&self, node: usize, port: &str) -> String {
+        self.nodes()[node - 1][port].as_str().unwrap().to_owned()
+    }
+
+    /// Each node's address of a port.
+    pub(crate) fn addresses(&self, port: &str) -> Vec<String> {
+        self.nodes().iter().map(|node| node[port].as_str().unwrap().to_owned()).collect()
+    }
+
     /// The nodes in `quorate status --json`.
     pub(crate) fn status(&self) -> Vec<Value> {
         let directory = self.directory.path.display().to_string();
@@ -190,10 +195,7 @@ impl Cluster {
 
     /// The nodes' ZooKeeper addresses, separated by commas.
     pub(crate) fn servers(&self) -> String {
-        let nodes = self.nodes();
-        let servers: Vec<&str> =
-            nodes.iter().filter_map(|node| node["zookeeper"].as_str()).collect();
-        servers.join(",")
+        self.addresses("zookeeper").join(",")
     }
 
     /// The output of `up` so far.

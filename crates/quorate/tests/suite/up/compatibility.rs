@@ -1,12 +1,11 @@
 //! Tests that released names still exist: configuration keys, admin routes, fields, metrics and the commands' JSON.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use quorate_server::{ServeConfig, WEB, all_routes};
 use serde_json::Value;
 
+use super::clients::exchange;
 use super::cluster::{Cluster, Directory, until};
 use super::{metrics_page, redis};
 use crate::{exits_with, quorate};
@@ -63,7 +62,7 @@ fn released_json_fields_and_metrics_are_stable() {
     std::fs::write(&config, SETTINGS).unwrap();
     let cluster = Cluster::start_with(1, &["--config", &config.display().to_string()]);
     let directory = cluster.directory.path.display().to_string();
-    let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
+    let admin = cluster.address(1, "admin");
     assert_eq!(redis::send(&cluster, 1, "SET greeting hello"), "+OK\r\n");
     exits_with(0, &["redis", "--dir", &directory, "create", "shop"]);
     until("the key is counted", || get(&admin, "/metrics").contains("redis_db_keys"));
@@ -89,7 +88,7 @@ fn released_json_fields_and_metrics_are_stable() {
     list::check("fields.txt", fields);
 
     until("a request to S3 is counted", || {
-        get(cluster.nodes()[0]["s3"].as_str().unwrap(), "/");
+        get(&cluster.address(1, "s3"), "/");
         get(&admin, "/metrics").contains("quorate_s3_")
     });
     let metrics = get(&admin, "/metrics");
@@ -117,10 +116,8 @@ fn add_fields(found: &mut BTreeSet<String>, path: &str, value: &Value) {
 }
 
 fn get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let answer = exchange(address, &request);
     let (_, body) = answer.split_once("\r\n\r\n").unwrap();
     body.to_owned()
 }

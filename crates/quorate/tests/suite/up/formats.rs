@@ -4,15 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Write;
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_client::kv::{Kv, mvccpb, pb};
+use quorate_client::kv::{mvccpb, pb};
 use quorate_client::{Acl, Client, CreateMode, Options};
 use serde_json::Value;
 
+use super::clients::{client, exchange, run};
 use super::cluster::{Cluster, Directory};
 use super::redis;
 use crate::quorate;
@@ -78,10 +77,6 @@ impl Format {
     }
 }
 
-pub(super) fn run<T>(work: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
-}
-
 /// A node keeps its sessions, ephemerals, keys, users and members. Its new writes survive a restart.
 #[test]
 fn a_node_starts_on_the_data_of_each_format() {
@@ -94,7 +89,7 @@ fn a_node_starts_on_the_data_of_each_format() {
             znodes(&cluster, 1).await;
             keys(&cluster).await;
         });
-        let servers = cluster.nodes()[0]["etcd"].as_str().unwrap().to_owned();
+        let servers = cluster.address(1, "etcd");
         let listed =
             quorate(&["member", "--servers", &servers, "--user", "root:secret", "list", "--json"]);
         let members: Vec<Value> =
@@ -194,7 +189,7 @@ fn a_repository_of_each_format_is_restored() {
         };
         restore(&["--to", &format.file("n1")]);
         let cluster = Cluster::start_on(format.node("n1").0);
-        let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
+        let admin = cluster.address(1, "admin");
         restore(&["--finish", "--admin", &admin]);
         files(&cluster, &original);
         let read = quorate(&["kv", "--cluster", &admin, "get", "greeting"]);
@@ -212,7 +207,7 @@ fn the_redis_instances_of_each_repository_format_are_restored() {
             assert_eq!(quorate(&to).code, 0, "format {}", format.name);
             format.node("n1").0
         });
-        let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
+        let admin = cluster.address(1, "admin");
         let repository = format.file("repository");
         let ran = quorate(&["restore", "--repository", &repository, "--finish", "--admin", &admin]);
         assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
@@ -239,13 +234,12 @@ fn files(cluster: &Cluster, format: &Format) {
 
 /// Sends a WebHDFS request and returns the response body.
 fn webhdfs(cluster: &Cluster, method: &str, target: &str, body: &str) -> String {
-    let mut stream = TcpStream::connect(cluster.nodes()[0]["webhdfs"].as_str().unwrap()).unwrap();
     let head = format!(
         "{method} /webhdfs/v1{target}&data=true HTTP/1.0\r\nContent-Length: {}",
         body.len()
     );
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
-    std::io::read_to_string(stream).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned()
+    let answer = exchange(&cluster.address(1, "webhdfs"), &format!("{head}\r\n\r\n{body}"));
+    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
 async fn connect(cluster: &Cluster) -> Client {
@@ -288,10 +282,7 @@ async fn znodes(cluster: &Cluster, services: usize) {
 
 /// Checks keys and their history, a lease and its key, and users and their permissions.
 async fn keys(cluster: &Cluster) {
-    let server = cluster.nodes()[0]["etcd"].as_str().unwrap().to_owned();
-    let options =
-        quorate_client::kv::Options { patience: Duration::from_secs(60), ..Default::default() };
-    let client = Kv::new(&[server], options).unwrap();
+    let client = client(&cluster.addresses("etcd"));
     let range = |revision| pb::RangeRequest {
         key: "k/".into(),
         range_end: "k0".into(),

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use quorate_client::kv::{Kv, Options, pb};
 use serde_json::Value;
 
+use super::clients::run;
 use super::cluster::{Cluster, Directory};
 use crate::{Ran, quorate};
 
@@ -106,11 +107,10 @@ fn writes_found_only_in_the_etcd_wal_are_imported() {
     assert_eq!(named["read"], found["read"]);
 
     let cluster = Cluster::start_on(place);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
+    run(async {
         let user = Some(("root".to_owned(), "secret".to_owned()));
-        let server = cluster.nodes()[0]["etcd"].as_str().unwrap().to_owned();
-        let client = Kv::new(&[server], Options { user, ..Options::default() }).unwrap();
+        let client =
+            Kv::new(&cluster.addresses("etcd"), Options { user, ..Options::default() }).unwrap();
         for (key, value, revision) in
             [("a/1", "ann's", 35), ("k00", "root's", 36), ("t/2", "two", 33), ("leased", "x", 34)]
         {

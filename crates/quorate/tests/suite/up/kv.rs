@@ -1,6 +1,5 @@
 //! Tests the key/value service on real processes, with the Rust library and plain HTTP.
 
-use std::future::Future;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -14,25 +13,12 @@ use quorate_etcd::http2::{Connection, ErrorCode, Event, Field, Limits};
 use quorate_etcd::messages::health::health_check_response::ServingStatus;
 use quorate_etcd::messages::health::{HealthCheckRequest, HealthCheckResponse};
 
+use super::clients::{client, exchange, run};
 use super::cluster::{Cluster, kill, signal, until};
 use crate::exits_with;
 
 /// The number of puts that one client makes while nodes are being killed.
 const PUTS: i64 = 400;
-
-fn run<T>(work: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
-}
-
-fn endpoints(cluster: &Cluster) -> Vec<String> {
-    let etcd = |node: &serde_json::Value| node["etcd"].as_str().unwrap().to_string();
-    cluster.nodes().iter().map(etcd).collect()
-}
-
-fn client(endpoints: &[String]) -> Kv {
-    let options = Options { patience: Duration::from_secs(60), ..Options::default() };
-    Kv::new(endpoints, options).unwrap()
-}
 
 fn put(key: &str, value: &str) -> pb::PutRequest {
     pb::PutRequest {
@@ -56,7 +42,7 @@ fn a_write_is_read_and_watched_at_every_server() {
     let cluster = Cluster::start(3);
     run(async {
         let clients: Vec<Kv> =
-            endpoints(&cluster).into_iter().map(|endpoint| client(&[endpoint])).collect();
+            cluster.addresses("etcd").into_iter().map(|endpoint| client(&[endpoint])).collect();
         let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
         let mut watching = clients[1].watch(create).await.unwrap();
         assert!(watching.next().await.unwrap().unwrap().created);
@@ -84,7 +70,7 @@ fn each_write_takes_effect_once_while_nodes_are_killed() {
     let cluster = Cluster::start(3);
     let directory = cluster.directory.path.display().to_string();
     run(async {
-        let kv = client(&endpoints(&cluster));
+        let kv = client(&cluster.addresses("etcd"));
         for at in 1..=PUTS {
             if at % 100 == 50 {
                 kill(cluster.nodes()[(at / 100) as usize % 3]["pid"].as_u64().unwrap());
@@ -124,7 +110,7 @@ fn a_minority_acknowledges_nothing() {
 #[test]
 fn an_alarm_is_listed_and_disarmed() {
     let cluster = Cluster::start(1);
-    let server = endpoints(&cluster).remove(0);
+    let server = cluster.address(1, "etcd");
     let alarm = |words: &[&str]| {
         let ran = exits_with(0, &[&["kv", "--servers", &server, "alarm"], words].concat());
         (ran.stdout.trim().to_string(), ran.stderr)
@@ -150,7 +136,7 @@ fn an_alarm_is_listed_and_disarmed() {
 fn a_large_range_is_read_at_a_single_revision() {
     let cluster = Cluster::start(1);
     run(async {
-        let kv = client(&endpoints(&cluster));
+        let kv = client(&cluster.addresses("etcd"));
         let value = "x".repeat(64 << 10);
         for at in 0..100 {
             kv.put(put(&format!("large/{at:03}"), &value)).await.unwrap();
@@ -195,7 +181,7 @@ fn a_large_range_is_read_at_a_single_revision() {
 fn range_stream_splits_a_large_range_into_several_messages() {
     let cluster = Cluster::start(1);
     run(async {
-        let kv = client(&endpoints(&cluster));
+        let kv = client(&cluster.addresses("etcd"));
         let value = "x".repeat(64 << 10);
         for at in 0..50 {
             kv.put(put(&format!("large/{at:03}"), &value)).await.unwrap();
@@ -263,7 +249,7 @@ fn graceful_shutdown_sends_goaway() {
 fn the_health_of_an_unknown_service_can_be_watched() {
     let cluster = Cluster::start(1);
     run(async {
-        let kv = client(&endpoints(&cluster));
+        let kv = client(&cluster.addresses("etcd"));
         for (service, expected) in
             [("", ServingStatus::Serving), ("nobody's", ServingStatus::ServiceUnknown)]
         {
@@ -279,21 +265,17 @@ fn the_health_of_an_unknown_service_can_be_watched() {
 
 /// Sends a plain HTTP request, and returns the response.
 fn ask(endpoint: &str, head: &str, body: &str) -> String {
-    let mut socket = TcpStream::connect(endpoint).unwrap();
     let length = body.len();
     let rest =
         format!("Host: {endpoint}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}");
-    socket.write_all(format!("{head}\r\n{rest}").as_bytes()).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
-    answer
+    exchange(endpoint, &format!("{head}\r\n{rest}"))
 }
 
 /// KV-8: peer traffic and send failures are counted, since etcd's dashboard and alerts use them.
 #[test]
 fn traffic_between_members_is_counted() {
     let cluster = Cluster::start(3);
-    let endpoints = endpoints(&cluster);
+    let endpoints = cluster.addresses("etcd");
     let count = |endpoint: &String, series: &str| -> u64 {
         let metrics = ask(endpoint, "GET /metrics HTTP/1.1", "");
         let mut lines = metrics.lines();
@@ -318,7 +300,7 @@ fn traffic_between_members_is_counted() {
 #[test]
 fn probes_and_json_are_answered_on_the_same_port() {
     let cluster = Cluster::start(1);
-    let endpoint = endpoints(&cluster).remove(0);
+    let endpoint = cluster.address(1, "etcd");
     let ask = |head: &str, body: &str| ask(&endpoint, head, body);
     until("it is healthy", || ask("GET /health HTTP/1.1", "").contains(r#"{"health":"true""#));
     assert!(ask("GET /version HTTP/1.1", "").contains("etcdserver"));

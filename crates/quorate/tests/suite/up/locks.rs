@@ -1,24 +1,17 @@
 //! Tests paused servers, locks and leases on real processes.
 
-use std::future::Future;
 use std::time::Duration;
 
-use quorate_client::kv::{Kv, KvError, Options, pb, v3electionpb, v3lockpb};
+use quorate_client::kv::{Kv, KvError, pb, v3electionpb, v3lockpb};
 use quorate_etcd::command::AuthChange;
 use quorate_etcd::server::Request;
 use rustix::process::Signal;
 
+use super::clients::{client, run};
 use super::cluster::{Cluster, ended, signal, until};
 use crate::quorate;
 
-/// A generous timeout that catches hangs.
-const TIMEOUT: Duration = Duration::from_secs(120);
 const LOCK: &str = "/v3lockpb.Lock/Lock";
-
-fn run<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(TIMEOUT, work).await.expect("it hangs") })
-}
 
 async fn until_async(mut condition: impl AsyncFnMut() -> bool) {
     while !condition().await {
@@ -28,11 +21,6 @@ async fn until_async(mut condition: impl AsyncFnMut() -> bool) {
 
 fn endpoint(node: &serde_json::Value) -> String {
     node["etcd"].as_str().unwrap().to_string()
-}
-
-fn client(servers: &[String]) -> Kv {
-    let options = Options { patience: Duration::from_secs(60), ..Options::default() };
-    Kv::new(servers, options).unwrap()
 }
 
 async fn lease(kv: &Kv) -> i64 {

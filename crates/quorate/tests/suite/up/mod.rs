@@ -4,6 +4,7 @@
 //! `tests/` cover what real clients see when nodes fail.
 
 mod added_group;
+mod clients;
 mod cluster;
 mod compatibility;
 mod formats;
@@ -181,8 +182,7 @@ fn a_redis_port_in_use_moves_even_with_an_explicit_offset() {
     // The port moves by 10, so this test also reserves the ports of an eleventh node.
     let mut cluster = Cluster::start_at(Directory::new(), 1, cluster::free_offset(11));
     assert_eq!(cluster.interrupt(), Some(0));
-    let _taken =
-        std::net::TcpListener::bind(cluster.nodes()[0]["redis"].as_str().unwrap()).unwrap();
+    let _taken = std::net::TcpListener::bind(cluster.address(1, "redis")).unwrap();
     let cluster = cluster.start_again();
     assert!(
         cluster.stderr().contains("is in use: the Redis ports start at"),

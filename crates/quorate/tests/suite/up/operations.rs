@@ -71,8 +71,7 @@ fn node_lead_transfers_leadership_of_every_group() {
 #[test]
 fn a_backup_has_znodes_and_keys() {
     let cluster = Cluster::start(1);
-    let node = cluster.nodes().remove(0);
-    let at = |name: &str| node[name].as_str().unwrap().to_string();
+    let at = |port: &str| cluster.address(1, port);
     let run = |words: &[&str]| exits_with(0, words).stdout;
     run(&["zk", "--servers", &at("zookeeper"), "create", "/kept", "data"]);
     run(&["kv", "--servers", &at("etcd"), "put", "kept", "value"]);

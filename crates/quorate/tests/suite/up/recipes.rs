@@ -6,8 +6,6 @@
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -21,11 +19,9 @@ use quorate_client::{Acl, Client, CreateMode, Options, Zxid};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::clients::{TIMEOUT, exchange, run};
 use super::cluster::{Cluster, kill};
 use crate::quorate;
-
-/// A timeout that catches hangs but is long enough for slow machines.
-const TIMEOUT: Duration = Duration::from_secs(240);
 
 async fn connect(cluster: &Cluster) -> Client {
     connect_to(&cluster.servers()).await
@@ -43,12 +39,6 @@ async fn connect_many(cluster: &Cluster, count: usize) -> Vec<Client> {
         clients.push(connect(cluster).await);
     }
     clients
-}
-
-/// Runs a test with a timeout.
-fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(TIMEOUT, test).await.expect("it hangs") });
 }
 
 /// Starts a thread that kills and restarts the current leader up to `kills` times.
@@ -249,7 +239,7 @@ fn a_lagging_server_does_not_let_a_client_through_a_closed_barrier() {
     let nodes = cluster.status();
     let leader = nodes.iter().position(|node| node["role"] == "leader").unwrap();
     let follower = (leader + 1) % 3;
-    let at = |node: usize| cluster.nodes()[node]["zookeeper"].as_str().unwrap().to_owned();
+    let at = |node: usize| cluster.address(node + 1, "zookeeper");
     let cut = |cut: bool| {
         for other in (0..3).filter(|other| *other != follower) {
             cut_link(&cluster, [follower + 1, other + 1], cut);
@@ -284,10 +274,7 @@ fn cut_link(cluster: &Cluster, link: [usize; 2], cut: bool) {
          Content-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()
     );
-    let mut socket = TcpStream::connect(host).unwrap();
-    socket.write_all((head + &body).as_bytes()).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
+    let answer = exchange(host, &(head + &body));
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 }
 

@@ -1,25 +1,14 @@
 //! Tests the Redis service on real processes: failover, status commands, backups and recovery.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
-
 use serde_json::Value;
 
+use super::clients::exchange;
 use super::cluster::{Cluster, Directory, kill, until};
 use crate::{Ran, exits_with};
 
-fn address(cluster: &Cluster, node: usize, port: &str) -> String {
-    cluster.nodes()[node - 1][port].as_str().unwrap().to_owned()
-}
-
 /// Sends inline commands to a node, and returns the raw replies.
 pub(crate) fn send(cluster: &Cluster, node: usize, commands: &str) -> String {
-    let mut stream = TcpStream::connect(address(cluster, node, "redis")).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    stream.write_all(format!("{commands}\r\nQUIT\r\n").as_bytes()).unwrap();
-    let mut replies = String::new();
-    stream.read_to_string(&mut replies).unwrap();
+    let replies = exchange(&cluster.address(node, "redis"), &format!("{commands}\r\nQUIT\r\n"));
     replies.strip_suffix("+OK\r\n").unwrap_or(&replies).to_owned()
 }
 
@@ -65,7 +54,7 @@ fn every_node_reads_what_another_wrote() {
             assert_eq!(send(&cluster, reader, "GET writer"), format!("$1\r\n{writer}\r\n"));
         }
     }
-    let servers = [1, 2, 3].map(|node| address(&cluster, node, "redis")).join(",");
+    let servers = cluster.addresses("redis").join(",");
     run(&cluster.directory, &format!("verify --api redis --servers {servers} --seconds 1"), 0);
     let load = "--clients 3 --pipeline 4 --keys 50 --fill --rate 200 --seconds 1 --warmup 0";
     run(&cluster.directory, &format!("bench redis --servers {servers} {load}"), 0);
@@ -97,7 +86,7 @@ fn the_middle_replaces_a_killed_head() {
 fn an_unused_chain_is_neither_shown_nor_saved() {
     let cluster = Cluster::start(1);
     let place = &cluster.directory;
-    let admin = address(&cluster, 1, "admin");
+    let admin = cluster.address(1, "admin");
     assert_eq!(
         json(place, &format!("backup --admin {admin} --to DIR/backup"), 0)["redis_keys"],
         Value::Null
@@ -110,7 +99,7 @@ fn an_unused_chain_is_neither_shown_nor_saved() {
 #[test]
 fn a_backup_and_an_export_each_start_a_new_cluster() {
     let old = counting(3);
-    let admin = address(&old, 2, "admin");
+    let admin = old.address(2, "admin");
     for (save, load) in [("backup", "restore"), ("export redis", "import redis")] {
         let place = Directory::new();
         run(&place, &format!("{save} --admin {admin} --to DIR/saved"), 0);

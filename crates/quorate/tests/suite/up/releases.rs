@@ -10,8 +10,9 @@ use quorate_client::Tls;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::clients::run;
 use super::cluster::{Cluster, until};
-use super::formats::{Format, formats_in, run};
+use super::formats::{Format, formats_in};
 use super::served::Served;
 use crate::{Ran, quorate};
 
