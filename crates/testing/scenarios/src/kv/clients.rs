@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{Input, NodeId, Output, Process, Random, Time};
-use quorate_etcd::clerk::{Attempt, Clerk, ClerkMessage, ClerkReply, ClerkRequest};
+use quorate_etcd::clerk::{Attempt, Clerk, ClerkMessage, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_etcd::command::Tag;
 use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server,
 };
 use quorate_etcd::{ClientId, Refusal};
 use quorate_sim::{Violation, World};
+
+/// A timeout longer than any fault phase, so that requests never time out.
+const TIMEOUT: Duration = Duration::from_secs(10_000);
 
 /// A Clerk's index.
 pub(crate) type ClerkIndex = usize;
@@ -97,7 +100,14 @@ impl Clients {
         self.clerks.iter().map(Clerk::open_questions).sum()
     }
 
-    pub(crate) fn ask(&mut self, now: Time, clerk_index: ClerkIndex, ask: ClerkRequest) {
+    pub(crate) fn ask(
+        &mut self,
+        now: Time,
+        clerk_index: ClerkIndex,
+        id: ClerkRequestId,
+        request: Request,
+    ) {
+        let ask = ClerkRequest { id, request, timeout: TIMEOUT };
         self.step(now, clerk_index, Input::Requested(ask));
     }
 

@@ -12,7 +12,7 @@ use quorate_checker::models::kv::{Input, Output};
 use quorate_checker::models::{Kv, register};
 use quorate_checker::{ClientId, History, Nanos, OpId, Value};
 use quorate_contracts::{NodeId, Random, RequestId, Snapshottable, Time};
-use quorate_etcd::clerk::{Answer, ClerkRequest, ClerkRequestId};
+use quorate_etcd::clerk::{Answer, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Request, Response, Server, ServerConfig};
 use quorate_etcd::store::Store;
@@ -20,6 +20,7 @@ use quorate_raft::Limits as RaftLimits;
 use quorate_sim::{NetworkOptions, World, WorldOptions};
 
 use super::clients::{ClerkIndex, Clients};
+use super::requests::{self, put};
 use crate::labs::{INSTANT_STORE, TIMING};
 use crate::{Failure, Report, RunOptions, Summary, Test, check_history, guarded};
 
@@ -57,7 +58,7 @@ const fn generic(
     faults: &str,
     log_bytes: Option<u64>,
 ) -> Row {
-    Row { name, clients, servers, faults: Faults::of(faults), log_bytes, test: Lab::generic }
+    special(name, clients, servers, faults, log_bytes, Lab::generic)
 }
 
 const fn special(
@@ -170,7 +171,6 @@ impl Row {
 
 /// The clients' tick interval.
 const CLIENT_TICK: Duration = Duration::from_millis(2);
-const TIMEOUT: Duration = Duration::from_secs(10_000);
 /// The time limit for one test, as in the labs.
 const TEST_MAX: Duration = Duration::from_secs(120);
 
@@ -267,11 +267,7 @@ impl Lab {
     fn ask(&mut self, clerk_index: ClerkIndex, request: Request) -> ClerkRequestId {
         self.next_ask += 1;
         let id = ClerkRequestId(self.next_ask);
-        self.clients.ask(
-            self.world.now(),
-            clerk_index,
-            ClerkRequest { id, request, timeout: TIMEOUT },
-        );
+        self.clients.ask(self.world.now(), clerk_index, id, request);
         id
     }
 
@@ -299,7 +295,7 @@ impl Lab {
             clerk_index,
             key,
             register::Input::Write(Value::Text(value.into())),
-            put(key, value),
+            Request::Put(put(key, value)),
         )
     }
 
@@ -310,7 +306,7 @@ impl Lab {
         number: u64,
         piece: &str,
     ) -> ClerkRequestId {
-        let request = put(&format!("{key}/{clerk_index:02}-{number:06}"), piece);
+        let request = Request::Put(put(&format!("{key}/{clerk_index:02}-{number:06}"), piece));
         self.ask_of_key(
             clerk_index,
             key,
@@ -668,20 +664,10 @@ fn key_of(number: u64) -> String {
     format!("k{number:02}")
 }
 
-fn put(key: &str, value: &str) -> Request {
-    let key = key.to_string().into();
-    let value = value.to_string().into();
-    Request::Put(pb::PutRequest { key, value, ..Default::default() })
-}
-
 /// Builds a request that reads a key and all the values appended to it.
 fn get(key: &str) -> Request {
     let range_end = format!("{key}0").into();
-    Request::Range(pb::RangeRequest {
-        key: key.to_string().into(),
-        range_end,
-        ..Default::default()
-    })
+    Request::Range(pb::RangeRequest { range_end, ..requests::get(key) })
 }
 
 /// Reconstructs a key's value by concatenating its last put with the appends that followed.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_etcd::LeaseId;
-use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
+use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, Request, Response, Server, StreamId,
@@ -21,8 +21,6 @@ use crate::Failure;
 
 /// The first request id and stream id of this workload. Other workloads use lower ids.
 const FIRST: u64 = 2 << 32;
-/// A timeout longer than any fault phase.
-const TIMEOUT: Duration = Duration::from_secs(10_000);
 const TTL: i64 = 3;
 /// The minimum lifetime of a lease in true time. This value assumes that the leader's clock runs 5%
 /// fast, which is the most that `FaultProfile` allows.
@@ -119,7 +117,7 @@ impl LeaseOwners {
         self.all[at] = doing;
         self.next += 1;
         let id = ClerkRequestId(self.next * 10 + at as u64);
-        clients.ask(now, at, ClerkRequest { id, request, timeout: TIMEOUT });
+        clients.ask(now, at, id, request);
     }
 
     /// Handles a Clerk's result. Returns `false` if it belongs to another workload.

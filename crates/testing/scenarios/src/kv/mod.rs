@@ -12,6 +12,7 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | `clients` | Clerks and their network |
+//! | `requests` | the requests that several workloads send |
 //! | `watchers` | watches on all keys that survive server failures |
 //! | `work` | the main workload and its history |
 //! | `accounts` | transfers as transactions, for the checker |
@@ -29,6 +30,7 @@ pub mod labs;
 mod lease_owners;
 pub mod locks;
 mod progress_watchers;
+mod requests;
 pub(crate) mod run;
 mod stock;
 mod watchers;

@@ -9,7 +9,6 @@ use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, RequestId, StateMachine, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::prefix_end;
 use quorate_etcd::server::{Server, ServerConfig};
 use quorate_etcd::store::{EagerArchive, Store};
 use quorate_sim::{Cluster, World};
@@ -18,6 +17,7 @@ use super::Planted;
 use super::clients::Clients;
 use super::lease_owners::LeaseOwners;
 use super::progress_watchers::Readers;
+use super::requests::{self, get, get_prefix};
 use super::stock::StockClients;
 use super::watchers::Watchers;
 use super::work::{Work, log_key};
@@ -263,7 +263,7 @@ impl Run {
     /// duplicated.
     fn check_appends(&self, store: &Store) -> Result<(), Failure> {
         for (clerk_index, appended) in &self.work.appended {
-            let found = read(store, &log_key(*clerk_index), None);
+            let found = read(store, &get(&log_key(*clerk_index)));
             let found = found.first().map_or((0, String::new()), |kv| (kv.0, kv.1.clone()));
             let writes = u64::try_from(found.0).unwrap_or(0);
             let last = found.1.parse().unwrap_or(0);
@@ -290,7 +290,7 @@ impl Run {
     }
 
     fn check_leased(&self, store: &Store) -> Result<(), Failure> {
-        let left = read(store, "leased/", Some("leased/"));
+        let left = read(store, &get_prefix("leased/"));
         if left.is_empty() {
             Ok(())
         } else {
@@ -318,7 +318,7 @@ impl Run {
             range_end: vec![0].into(),
             ..Default::default()
         };
-        let found = store.range(&all).expect("the newest revision is there").kvs;
+        let found = requests::read(store, &all);
         let found: BTreeMap<Vec<u8>, Vec<u8>> =
             found.iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect();
         if replayed == found {
@@ -354,9 +354,7 @@ impl Scripted for Run {
 }
 
 /// Returns the version and value of each key in a range.
-fn read(store: &Store, key: &str, prefix: Option<&str>) -> Vec<(i64, String)> {
-    let range_end = prefix.map_or(Vec::new(), |prefix| prefix_end(prefix.as_bytes())).into();
-    let request = pb::RangeRequest { key: key.to_string().into(), range_end, ..Default::default() };
-    let found = store.range(&request).expect("the newest revision is there").kvs;
+fn read(store: &Store, request: &pb::RangeRequest) -> Vec<(i64, String)> {
+    let found = requests::read(store, request);
     found.iter().map(|kv| (kv.version, String::from_utf8_lossy(&kv.value).into_owned())).collect()
 }

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use quorate_contracts::{NodeId, Random};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
+use quorate_etcd::messages::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server,
 };
 use quorate_etcd::store::Store;
 use quorate_sim::World;
 
+use super::requests::{self, delete, equals, get, put_if, read};
 use crate::Failure;
 
 /// The first call id of this workload. The Clerks use lower ids.
@@ -142,8 +142,7 @@ impl StockClients {
     /// Checks that no write was applied twice, and that no acknowledged write was lost.
     pub(super) fn check(&self, store: &Store) -> Result<(), Failure> {
         for (number, known) in &self.keys {
-            let range = pb::RangeRequest { key: key(*number).into(), ..Default::default() };
-            let found = store.range(&range).expect("the newest revision is there").kvs.pop();
+            let found = read(store, &get(&key(*number))).pop();
             let fits = match (known, &found) {
                 (_, Some(kv)) if kv.version != 1 => false,
                 (Known::WrittenAt(at), found) => {
@@ -167,32 +166,15 @@ fn key(number: u64) -> String {
 
 impl Write {
     fn request(self) -> Request {
-        let put = |number| pb::PutRequest {
-            key: key(number).into(),
-            prev_kv: true,
-            ..Default::default()
-        };
+        let put = |number| pb::PutRequest { prev_kv: true, ..requests::put(&key(number), "") };
         match self {
             Self::Put(number) => Request::Put(put(number)),
             Self::CreateIfAbsent(number) => {
-                let is_absent = pb::Compare {
-                    result: CompareResult::Equal.into(),
-                    target: CompareTarget::Version.into(),
-                    key: key(number).into(),
-                    target_union: Some(TargetUnion::Version(0)),
-                    ..Default::default()
-                };
-                let success = vec![pb::RequestOp { request: Some(Op::RequestPut(put(number))) }];
-                Request::Txn(pb::TxnRequest {
-                    compare: vec![is_absent],
-                    success,
-                    failure: Vec::new(),
-                })
+                let is_absent =
+                    equals(&key(number), CompareTarget::Version, TargetUnion::Version(0));
+                put_if(vec![is_absent], vec![put(number)])
             }
-            Self::Delete(number) => Request::DeleteRange(pb::DeleteRangeRequest {
-                key: key(number).into(),
-                ..Default::default()
-            }),
+            Self::Delete(number) => delete(&key(number)),
             Self::GrantLease => Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 3, id: 0 }),
         }
     }

@@ -2,25 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
 use quorate_checker::models::kv::{Input, Output};
 use quorate_checker::models::register;
 use quorate_checker::{ClientId, History, Nanos, OpId, Value};
 use quorate_contracts::{Random, Time};
-use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
+use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_etcd::messages::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_etcd::messages::mvccpb::KeyValue;
-use quorate_etcd::prefix_end;
 use quorate_etcd::server::{Request, Response};
 
 use super::accounts::{Accounts, Holding, Span, Transfer};
 use super::clients::{ClerkIndex, Clients};
+use super::requests::{delete, equals, get, get_prefix, put, put_if};
 use crate::Failure;
 
-/// A timeout longer than any fault phase, so that requests never time out.
-const TIMEOUT: Duration = Duration::from_secs(10_000);
 const REGISTERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
 /// The number of keys that are put together, and deleted together in several slices.
@@ -80,8 +77,6 @@ pub(crate) struct Work {
     pub(crate) serializable: bool,
     /// Whether client ids expire quickly. If they do, an unknown outcome is not an error.
     pub(crate) clients_expire: bool,
-    /// The number of replies so far.
-    pub(crate) answered: u64,
 }
 
 /// The key to which only this Clerk appends.
@@ -103,7 +98,6 @@ impl Work {
             newest: 1,
             serializable: false,
             clients_expire: false,
-            answered: 0,
         }
     }
 
@@ -127,11 +121,7 @@ impl Work {
     ) {
         self.next_ask += 1;
         self.doing.insert(clerk_index, doing);
-        clients.ask(
-            now,
-            clerk_index,
-            ClerkRequest { id: ClerkRequestId(self.next_ask), request, timeout: TIMEOUT },
-        );
+        clients.ask(now, clerk_index, ClerkRequestId(self.next_ask), request);
     }
 
     fn draw(&mut self, now: Time, clerk_index: ClerkIndex) -> (PendingOperation, Request) {
@@ -140,13 +130,14 @@ impl Work {
                 let appended = self.appended.entry(clerk_index).or_default();
                 appended.asked += 1;
                 let number = appended.asked;
-                (
-                    PendingOperation::Append(number),
-                    put(&log_key(clerk_index), &number.to_string(), 0),
-                )
+                let request = put(&log_key(clerk_index), &number.to_string());
+                (PendingOperation::Append(number), Request::Put(request))
             }
             35..65 => self.draw_register(now, clerk_index),
-            65..85 => (PendingOperation::ReadAccounts { asked: now }, range("account/")),
+            65..85 => (
+                PendingOperation::ReadAccounts { asked: now },
+                Request::Range(get_prefix("account/")),
+            ),
             85..92 => (
                 PendingOperation::GrantLease,
                 Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 3, id: 0 }),
@@ -171,9 +162,8 @@ impl Work {
         let range_end = "batch0".into();
         match self.random.below(4) {
             0 => {
-                let success = (0..BATCH_KEYS).map(|n| put_op(&format!("batch/{n}"), "x")).collect();
-                let request = pb::TxnRequest { success, ..Default::default() };
-                (PendingOperation::Other, Request::Txn(request))
+                let puts = (0..BATCH_KEYS).map(|n| put(&format!("batch/{n}"), "x")).collect();
+                (PendingOperation::Other, put_if(Vec::new(), puts))
             }
             1 => {
                 let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
@@ -192,14 +182,19 @@ impl Work {
         self.next_value += 1;
         let new = self.next_value.to_string();
         let (wants, op, request) = match self.random.below(10) {
-            0..4 => ("value", register::Input::Read, get(&key, self.serializable)),
-            4..7 => ("done", register::Input::Write(text(&new)), put(&key, &new, 0)),
+            0..4 => {
+                let request = pb::RangeRequest { serializable: self.serializable, ..get(&key) };
+                ("value", register::Input::Read, Request::Range(request))
+            }
+            4..7 => ("done", register::Input::Write(text(&new)), Request::Put(put(&key, &new))),
             7 => ("done", register::Input::Delete, delete(&key)),
             _ => {
                 // Use a recently written value as the expected value, so that the comparison has a
                 // good chance of succeeding.
                 let old = self.next_value.saturating_sub(1 + self.random.below(6)).to_string();
-                let request = swap(&key, &old, &new);
+                let is_old =
+                    equals(&key, CompareTarget::Value, TargetUnion::Value(old.clone().into()));
+                let request = put_if(vec![is_old], vec![put(&key, &new)]);
                 ("swapped", register::Input::Cas(text(&old), text(&new)), request)
             }
         };
@@ -220,7 +215,6 @@ impl Work {
         clients: &mut Clients,
     ) -> Result<(), Failure> {
         let Some(doing) = self.doing.remove(&clerk_index) else { return Ok(()) };
-        self.answered += 1;
         let response = match (reply.answer, &doing) {
             (Answer::Done(response), _) => *response,
             // A request may be rejected only if it tries to compact a revision that is already
@@ -275,13 +269,8 @@ impl Work {
             }
             (PendingOperation::GrantLease, Response::LeaseGrant(lease)) => {
                 let key = format!("leased/{}", lease.id);
-                self.ask(
-                    now,
-                    clerk_index,
-                    PendingOperation::Other,
-                    put(&key, "x", lease.id),
-                    clients,
-                );
+                let request = pb::PutRequest { lease: lease.id, ..put(&key, "x") };
+                self.ask(now, clerk_index, PendingOperation::Other, Request::Put(request), clients);
             }
             _ => {}
         }
@@ -295,27 +284,20 @@ impl Work {
         let amount = self.random.between(1, 100) as i64;
         let to = (from + 1 + self.random.below(ACCOUNTS - 1)) % ACCOUNTS;
         let mut compare = Vec::new();
-        let mut success = Vec::new();
+        let mut puts = Vec::new();
         self.next_transfer += 1;
         let transfer = self.next_transfer;
         let between = [(from, -amount), (to, amount)].map(|(number, change)| {
             let key = account(number);
             let known = accounts.iter().find(|kv| kv.key == key.as_bytes());
             let revision = known.map_or(0, |kv| kv.mod_revision);
-            compare.push(pb::Compare {
-                result: CompareResult::Equal.into(),
-                target: CompareTarget::Mod.into(),
-                key: key.clone().into(),
-                target_union: Some(TargetUnion::ModRevision(revision)),
-                ..Default::default()
-            });
+            compare.push(equals(&key, CompareTarget::Mod, TargetUnion::ModRevision(revision)));
             let held = known.map(Holding::of).unwrap_or_default();
             let holds = Holding { money: held.money + change, transfer };
-            success.push(put_op(&key, &holds.to_string()));
+            puts.push(put(&key, &holds.to_string()));
             (key, held.transfer)
         });
-        let request = pb::TxnRequest { compare, success, failure: Vec::new() };
-        (Transfer { number: transfer, between }, Request::Txn(request))
+        (Transfer { number: transfer, between }, put_if(compare, puts))
     }
 }
 
@@ -357,58 +339,4 @@ fn revision_of(response: &Response) -> i64 {
 
 fn text(value: &str) -> Value {
     Value::Text(value.into())
-}
-
-fn get(key: &str, serializable: bool) -> Request {
-    Request::Range(pb::RangeRequest {
-        key: key.to_string().into(),
-        serializable,
-        ..Default::default()
-    })
-}
-
-fn range(prefix: &str) -> Request {
-    let range_end = prefix_end(prefix.as_bytes()).into();
-    Request::Range(pb::RangeRequest {
-        key: prefix.to_string().into(),
-        range_end,
-        ..Default::default()
-    })
-}
-
-fn put(key: &str, value: &str, lease: i64) -> Request {
-    let key = key.to_string().into();
-    let value = value.to_string().into();
-    Request::Put(pb::PutRequest { key, value, lease, ..Default::default() })
-}
-
-fn put_op(key: &str, value: &str) -> pb::RequestOp {
-    let put = pb::PutRequest {
-        key: key.to_string().into(),
-        value: value.to_string().into(),
-        ..Default::default()
-    };
-    pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
-}
-
-fn delete(key: &str) -> Request {
-    Request::DeleteRange(pb::DeleteRangeRequest {
-        key: key.to_string().into(),
-        ..Default::default()
-    })
-}
-
-fn swap(key: &str, old: &str, new: &str) -> Request {
-    let compare = pb::Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Value.into(),
-        key: key.to_string().into(),
-        target_union: Some(TargetUnion::Value(old.to_string().into())),
-        ..Default::default()
-    };
-    Request::Txn(pb::TxnRequest {
-        compare: vec![compare],
-        success: vec![put_op(key, new)],
-        failure: Vec::new(),
-    })
 }

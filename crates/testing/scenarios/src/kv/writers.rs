@@ -7,23 +7,20 @@
 //! cached summary.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
-use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
+use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
+use quorate_etcd::messages::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_etcd::server::{Request, Response};
 use quorate_etcd::store::Store;
 
 use super::clients::{ClerkIndex, Clients};
+use super::requests::{equals, get, put, put_if, read};
 use crate::Failure;
 
 /// The first request id of this workload. Other workloads use lower ids.
 const FIRST_ASK: u64 = 1 << 32;
-/// A timeout longer than any fault phase.
-const TIMEOUT: Duration = Duration::from_secs(10_000);
 /// A size that exceeds any reply that the store caches in full.
 const LARGE_BYTES: usize = 1_500;
 /// The maximum number of Clerks with extra callers.
@@ -68,8 +65,7 @@ impl Writers {
             self.next_ask += 1;
             let id = ClerkRequestId(self.next_ask);
             self.asked.insert(id, at);
-            let request = Request::Txn(writer.request());
-            clients.ask(now, writer.clerk, ClerkRequest { id, request, timeout: TIMEOUT });
+            clients.ask(now, writer.clerk, id, writer.request());
         }
     }
 
@@ -100,9 +96,7 @@ impl Writers {
     /// Checks that each key holds its last acknowledged number.
     pub(super) fn check(&self, store: &Store) -> Result<(), Failure> {
         for Writer { key, count, .. } in &self.all {
-            let range = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
-            let found = store.range(&range).expect("the newest revision is there").kvs;
-            let writes = found.first().map_or(0, |kv| kv.version);
+            let writes = read(store, &get(key)).first().map_or(0, |kv| kv.version);
             if writes != *count as i64 {
                 let what = format!("{key} was written {writes} times, its caller knows of {count}");
                 return Err(Failure::safety("exactly once", what));
@@ -113,24 +107,11 @@ impl Writers {
 }
 
 impl Writer {
-    fn request(&self) -> pb::TxnRequest {
-        let key = self.key.clone();
-        let is_last = pb::Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Version.into(),
-            key: key.clone().into(),
-            target_union: Some(TargetUnion::Version(self.count as i64)),
-            ..Default::default()
-        };
+    fn request(&self) -> Request {
+        let version = TargetUnion::Version(self.count as i64);
+        let is_last = equals(&self.key, CompareTarget::Version, version);
         let value = format!("{:>LARGE_BYTES$}", self.count + 1);
-        let put = pb::PutRequest {
-            key: key.into(),
-            value: value.into(),
-            prev_kv: true,
-            ..Default::default()
-        };
-        let success = vec![pb::RequestOp { request: Some(Op::RequestPut(put)) }];
-        pb::TxnRequest { compare: vec![is_last], success, failure: Vec::new() }
+        put_if(vec![is_last], vec![pb::PutRequest { prev_kv: true, ..put(&self.key, &value) }])
     }
 }
 
