@@ -196,6 +196,15 @@ impl From<Violation> for Failure {
     }
 }
 
+/// Returns a safety failure unless the property holds.
+pub(crate) fn ensure(
+    holds: bool,
+    property: &str,
+    what: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    if holds { Ok(()) } else { Err(Failure::safety(property, what())) }
+}
+
 /// Runs a closure and converts a panic to a failure.
 pub(crate) fn guarded(run: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {

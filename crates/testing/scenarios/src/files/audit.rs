@@ -9,8 +9,8 @@ use quorate_namespace::{ChunkId, Extent};
 
 use super::deployment::Deployment;
 use super::faults::Faults;
-use super::model::require;
 use crate::Failure;
+use crate::report::ensure;
 
 /// Returns the committed range of every chunk that a file references.
 pub(super) fn committed(site: &Deployment) -> Vec<Extent> {
@@ -37,7 +37,7 @@ pub(super) fn check_durability(site: &Deployment, faults: &Faults) -> Result<(),
     committed(site).into_iter().try_for_each(|range| {
         let holders = holders(site, range);
         let is_safe = holders.len() + faults.wipes >= faults.replicas_min;
-        require(is_safe, "enough durable replicas", || format!("{range:?} is only on {holders:?}"))
+        ensure(is_safe, "enough durable replicas", || format!("{range:?} is only on {holders:?}"))
     })
 }
 
@@ -48,7 +48,7 @@ pub(super) fn check_crashed(site: &mut Deployment, faults: &Faults) -> Result<()
         torn.retain(|it| {
             faults.rotten.get(&file_name(it.chunk)).is_none_or(|on| !on.contains(&node))
         });
-        require(torn.is_empty(), "replicas stay intact", || {
+        ensure(torn.is_empty(), "replicas stay intact", || {
             format!("{node} cannot verify {torn:?}")
         })?;
     }

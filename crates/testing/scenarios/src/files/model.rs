@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quorate_contracts::{Random, Time};
 
 use crate::Failure;
+use crate::report::ensure;
 
 pub(super) const BODY_BYTES_MAX: u64 = 250_000;
 
@@ -64,14 +65,6 @@ pub(super) struct Model {
     pub(super) writes: Vec<Write>,
 }
 
-pub(super) fn require(
-    holds: bool,
-    property: &str,
-    what: impl FnOnce() -> String,
-) -> Result<(), Failure> {
-    if holds { Ok(()) } else { Err(Failure::safety(property, what())) }
-}
-
 impl Model {
     pub(super) fn new() -> Self {
         Self { noise: noise(BODY_BYTES_MAX as usize + 1_000), writes: Vec::new() }
@@ -93,7 +86,7 @@ impl Model {
 
     fn check_refusal(&self, number: usize) -> Result<(), Failure> {
         let Write { file, seen, is_refused, .. } = self.writes[number];
-        require(!is_refused || seen.is_none(), "a refused write has no effect", || {
+        ensure(!is_refused || seen.is_none(), "a refused write has no effect", || {
             format!("write {number} is in {file:?}")
         })
     }
@@ -101,7 +94,7 @@ impl Model {
     /// Records that a write was acknowledged, or that a read returned it.
     pub(super) fn see(&mut self, now: Time, number: usize, offset: u64) -> Result<(), Failure> {
         let (_, first) = *self.writes[number].seen.get_or_insert((now, offset));
-        require(first == offset, "exactly once", || {
+        ensure(first == offset, "exactly once", || {
             format!("write {number} is at {first} and at {offset}")
         })?;
         self.check_refusal(number)
@@ -126,7 +119,7 @@ impl Model {
         };
         for (number, write) in self.writes.iter().enumerate() {
             let is_due = write.file == file && write.is_seen_before(began);
-            require(!is_due || is_reflected(number, write), "reads are up to date", || {
+            ensure(!is_due || is_reflected(number, write), "reads are up to date", || {
                 format!("a read of {file:?} misses write {number}")
             })?;
         }
@@ -144,7 +137,7 @@ impl Model {
                 .writes
                 .get(number)
                 .is_some_and(|it| it.file == file && rest.starts_with(&it.body));
-            require(is_whole, "every region is defined", || {
+            ensure(is_whole, "every region is defined", || {
                 format!("{file:?} has no whole write at {offset}")
             })?;
             found.insert(offset as u64, number);

@@ -14,9 +14,9 @@ use quorate_namespace::objects::{
 use quorate_namespace::{Change, Done, ErrorKind, QueryKind};
 
 use super::deployment::Deployment;
-use super::model::require;
 use super::operation::{Ending, Operation};
 use crate::Failure;
+use crate::report::ensure;
 
 const BUCKET: &str = "/bucket";
 /// These keys displace each other, and share an implied directory.
@@ -310,7 +310,7 @@ impl Objects {
     fn finish(&mut self, now: Nanos, it: &Running, ending: Ending) -> Result<(), Failure> {
         let Some(op) = it.recorded else {
             self.has_bucket |= matches!(ending, Ending::Written(Ok(_)));
-            return require(!matches!(ending, Ending::Read(_)), "objects are whole", || {
+            return ensure(!matches!(ending, Ending::Read(_)), "objects are whole", || {
                 format!("{:?} finds nothing", it.step)
             });
         };
@@ -330,7 +330,7 @@ impl Objects {
                 }
             }
             (Step::Download(etag), Ending::Read(content)) => {
-                require(content == body(number(etag)), "objects are whole", || {
+                ensure(content == body(number(etag)), "objects are whole", || {
                     format!("{etag} has other bytes")
                 })?;
                 Some(Output::Value(value(Some(etag))))

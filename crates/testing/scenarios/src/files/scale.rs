@@ -16,9 +16,10 @@ use quorate_sim::WorldOptions;
 use super::deployment::Deployment;
 use super::host::Host;
 use super::links::Traffic;
-use super::model::{noise, require};
+use super::model::noise;
 use super::operation::{Operation, create};
 use super::stock::Stock;
+use crate::report::ensure;
 use crate::{Failure, guarded};
 
 const VOTERS: u64 = 3;
@@ -111,7 +112,7 @@ pub fn run(seed: u64, size: Size) -> Result<[Figures; 2], Failure> {
     for (few, many) in [(small.idle, large.idle), (small.repairing, large.repairing)] {
         let is_linear =
             many.messages <= few.messages * GROWTH_MAX && many.bytes <= few.bytes * GROWTH_MAX;
-        require(is_linear, "control traffic grows linearly", || format!("\n{small}\n{large}"))?;
+        ensure(is_linear, "control traffic grows linearly", || format!("\n{small}\n{large}"))?;
     }
     Ok([small, large])
 }
@@ -191,7 +192,7 @@ fn apply(site: &mut Deployment, commands: Vec<Command>) -> Result<(), Failure> {
     while left > 0 {
         world.run_until_reply(world.now() + STEP_MAX)?;
         for (_, reply) in world.take_replies() {
-            require(matches!(reply, Reply::Changed(_, Ok(_))), "files are created", || {
+            ensure(matches!(reply, Reply::Changed(_, Ok(_))), "files are created", || {
                 format!("{reply:?}")
             })?;
             left -= 1;
@@ -312,7 +313,7 @@ fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
 
     let copies = (run.copies().min().unwrap_or(0), run.copies().max().unwrap_or(0));
     let share = lost / run.workers().count() as u64;
-    require(copies.0 >= share / 4 && copies.1 <= share * 2 + 4, "all workers repair", || {
+    ensure(copies.0 >= share / 4 && copies.1 <= share * 2 + 4, "all workers repair", || {
         format!("each should copy about {share} chunks, and they have copied from {copies:?}")
     })?;
     let loading = loaded.since(started);

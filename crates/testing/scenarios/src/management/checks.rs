@@ -12,6 +12,7 @@ use quorate_roster::{Edit, Promotion, Role, RoleChange, node_name};
 use super::host::Trust;
 use super::site::{Knowledge, Site};
 use crate::Failure;
+use crate::report::ensure;
 
 type Checked = Result<(), Failure>;
 
@@ -35,14 +36,6 @@ impl Checks {
     pub(super) fn note_heard(&mut self, now: Time, node: NodeId, heard: &BTreeSet<NodeId>) {
         self.heard_at.extend(heard.iter().map(|other| ((node, *other), now)));
     }
-}
-
-pub(super) fn ensure(
-    holds: bool,
-    property: &'static str,
-    what: impl FnOnce() -> String,
-) -> Checked {
-    if holds { Ok(()) } else { Err(Failure::safety(property, what())) }
 }
 
 impl Site {

@@ -14,11 +14,11 @@ use quorate_controller::{levels, operation, rotation};
 use quorate_roster::users::User;
 use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section, TableEdit};
 
-use super::checks::ensure;
 use super::chores::credential;
 use super::host::{CONTROLLER, DAY_S, Host, Trust, applicant};
 use super::site::{Knowledge, Site, Then};
 use crate::Failure;
+use crate::report::ensure;
 use crate::roster::FOUNDERS;
 
 type Checked = Result<(), Failure>;

@@ -10,11 +10,11 @@ use quorate_contracts::NodeId;
 use quorate_controller::guard::{MemberChange, may_change};
 use quorate_roster::{Change, Convergence, Edit, List};
 
-use super::checks::ensure;
 use super::site::Site;
 use crate::Failure;
 use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::plan::TICK;
+use crate::report::ensure;
 
 /// Long enough to notice a failure and to elect leaders, or to change the members.
 const SETTLE: Duration = Duration::from_secs(10);
