@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, Serve, Unavailable, error_response, refuse_backup_unless};
+use quorate_admin::{AdminHandle, ApiError, Serve, refuse_backup_unless};
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Command, Extent};
 use quorate_runtime::os::{file_date_ms, unix_ms};
@@ -19,7 +19,7 @@ use crate::queries::IsUsed;
 const LEASE_MS: i64 = 300_000;
 const READ_BYTES_MAX: u64 = 4 << 20;
 
-type Answer = Result<Response, Unavailable>;
+type Answer = Result<Response, ApiError>;
 
 pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
     let routes = Router::new()
@@ -34,10 +34,8 @@ async fn lease(
     State(admin): State<AdminHandle>,
     Path((backup, below)): Path<(u64, u64)>,
 ) -> Answer {
-    if let Err(behind) = admin.catch_up(crate::DESCRIPTOR.name).await? {
-        return Ok(behind.into_response());
-    }
-    if !admin.query(GROUP, IsUsed).await?.ok_or(Unavailable)? {
+    admin.catch_up(crate::DESCRIPTOR.name).await?;
+    if !admin.query(GROUP, IsUsed).await?.ok_or_else(ApiError::unanswered)? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let until_ms = file_date_ms(unix_ms().cast_signed()) + LEASE_MS;
@@ -57,9 +55,7 @@ async fn read(State(admin): State<AdminHandle>, body: Bytes) -> Answer {
         {
             call(admin, BackupCall::Read(extents)).await
         }
-        _ => {
-            Ok(error_response(StatusCode::BAD_REQUEST, "expected extents of at most 4 MiB in all"))
-        }
+        _ => Err(ApiError::invalid("expected extents of at most 4 MiB in all")),
     }
 }
 
@@ -68,5 +64,5 @@ async fn write(State(admin): State<AdminHandle>, body: Body) -> Answer {
 }
 
 async fn call(admin: AdminHandle, call: BackupCall) -> Answer {
-    admin.export::<FileSystem>().await?.back_up(call).await.map_err(|_| Unavailable)
+    admin.export::<FileSystem>().await?.back_up(call).await.map_err(|_| ApiError::unanswered())
 }

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use quorate_admin::ApiError;
 use quorate_contracts::GroupId;
 use quorate_jobs::{Answer, Call, Event, Rejection, Reply, Request, Server};
@@ -173,7 +172,7 @@ impl Inspect<Server> for JobsAdapter {
 
     fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
         if let Some(outage) = replica.outage() {
-            let error = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, outage);
+            let error = ApiError::unavailable(outage);
             return pending.answer(|_: JobsQuery| Some(error.with_code(outage.code())));
         }
         let Some((query, _)) = pending.take::<JobsQuery>() else { return };

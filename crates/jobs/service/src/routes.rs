@@ -80,10 +80,7 @@ impl FromRequestParts<AdminHandle> for Client {
     async fn from_request_parts(request: &mut Parts, node: &AdminHandle) -> Result<Self, ApiError> {
         let caller = request.extensions.get::<Caller>();
         let Some(caller) = caller.filter(|caller| caller.has(GRANT) || caller.has(STATUS)) else {
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                "this needs the grant `jobs` or `status`",
-            ));
+            return Err(ApiError::forbidden("this needs the grant `jobs` or `status`"));
         };
         let user = caller.user.as_ref().map(|user| user.name.clone());
         let only_of = user.clone().filter(|_| caller.role != Role::Admin);
@@ -92,7 +89,7 @@ impl FromRequestParts<AdminHandle> for Client {
             client.require_operator()?;
             if ["origin", "sec-fetch-site"].iter().any(|it| request.headers.contains_key(*it)) {
                 let cause = "a web page cannot submit or kill jobs; use `quorate mr`";
-                return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
+                return Err(ApiError::forbidden(cause));
             }
         }
         Ok(client)
@@ -109,7 +106,7 @@ fn is_operator(Parts { extensions, .. }: &Parts) -> bool {
 impl Client {
     fn require_operator(&self) -> Result<(), ApiError> {
         let cause = "jobs and their logs are for admins of `admin_access`, or for clients on loopback if that is not set";
-        if self.is_operator { Ok(()) } else { Err(ApiError::new(StatusCode::FORBIDDEN, cause)) }
+        if self.is_operator { Ok(()) } else { Err(ApiError::forbidden(cause)) }
     }
 
     fn controls(&self, job: &JobStatus) -> bool {
@@ -126,8 +123,7 @@ impl Client {
 
     async fn require_control(&self, id: JobId) -> Result<(), ApiError> {
         self.require_operator()?;
-        let refusal =
-            || ApiError::new(StatusCode::FORBIDDEN, format!("job {id} belongs to another user"));
+        let refusal = || ApiError::forbidden(format!("job {id} belongs to another user"));
         self.controls_id(id).await?.then_some(()).ok_or_else(refusal)
     }
 
@@ -146,7 +142,7 @@ impl Client {
         let status = self.node.status().await;
         if status.is_ok_and(|status| status.services.get::<crate::Status>().slots.is_none()) {
             let cause = "jobs are off on this node; set `slots` in `[jobs]`, or ask another node";
-            return Err(ApiError::new(StatusCode::NOT_FOUND, cause));
+            return Err(ApiError::not_found(cause));
         }
         Err(rejected(Rejection::Unknown))
     }
@@ -285,17 +281,13 @@ async fn log(
         _ => None,
     };
     drop(turn);
-    let attempt = attempt
-        .ok_or(ApiError::new(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
+    let attempt = attempt.ok_or(ApiError::not_found(format!("job {job} has no attempt {id}")))?;
     let node = NodeId(attempt.node);
     let log = client.ask(|answer| JobsQuery::Log(LogRequest { id, node, answer })).await?;
     let log = log.or_else(|error| {
         let cause =
             format!("the log of {id} is on node {}, which does not answer: {error}", node.0);
-        attempt
-            .failure
-            .map(|failure| failure.stderr.into_bytes())
-            .ok_or(ApiError::new(StatusCode::NOT_FOUND, cause))
+        attempt.failure.map(|failure| failure.stderr.into_bytes()).ok_or(ApiError::not_found(cause))
     })?;
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),

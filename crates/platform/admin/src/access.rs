@@ -21,7 +21,7 @@ use quorate_runtime::net::http::token_of;
 use crate::audit::{self, until_revoked};
 use crate::connections::Origin;
 use crate::rules::{self, is_read};
-use crate::{Peer, Web, error_response};
+use crate::{ApiError, Peer, Web};
 
 /// The name of an anonymous user.
 pub(crate) const ANONYMOUS: &str = "anybody";
@@ -198,13 +198,13 @@ pub(crate) async fn authorize(
 /// prompt for credentials. Users who have already authenticated are not prompted again.
 fn refuse(text: &str, challenge: bool) -> Response {
     if !challenge {
-        return error_response(StatusCode::FORBIDDEN, text);
+        return ApiError::forbidden(text).into_response();
     }
     let question = [(
         header::WWW_AUTHENTICATE,
         "Basic realm=\"Quorate: your token is the password\", charset=\"UTF-8\"",
     )];
-    (question, error_response(StatusCode::UNAUTHORIZED, text)).into_response()
+    (question, ApiError::new(StatusCode::UNAUTHORIZED, text)).into_response()
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
 use super::catch_up::check_groups;
-use super::{AdminHandle, Serve, Unavailable, error_response};
+use super::{AdminHandle, ApiError, Serve};
 
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
 /// leave disk bandwidth for the log.
@@ -77,38 +77,34 @@ pub(super) fn scheduled_caller(records: &Records, token: &str) -> Option<Caller>
 }
 
 /// Stores the current time under `key`. Afterwards, this node has all earlier records too.
-async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), Response> {
+async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), ApiError> {
     let time = (unix_ms() / 1_000).to_string();
     let stored =
         admin.records().update(|it| Ok((vec![it.put(Section::BACKUPS, key, time.clone())], ())));
-    stored.await.map_err(|error| unavailable(&error))
-}
-
-fn unavailable(cause: &dyn std::fmt::Display) -> Response {
-    error_response(StatusCode::SERVICE_UNAVAILABLE, &cause.to_string())
+    stored.await.map_err(ApiError::unavailable)
 }
 
 /// Sends a file, or status 204 if there is nothing to save.
-pub fn send(file: io::Result<Option<File>>) -> Response {
-    match file.and_then(|file| file.map(|file| FileStream::begin(vec![file])).transpose()) {
-        Ok(Some(body)) => Body::new(body).into_response(),
-        Ok(None) => StatusCode::NO_CONTENT.into_response(),
-        Err(error) => unavailable(&error),
-    }
+pub fn send(file: io::Result<Option<File>>) -> Result<Response, ApiError> {
+    let Some(file) = file.map_err(ApiError::unavailable)? else {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    };
+    let body = FileStream::begin(vec![file]).map_err(ApiError::unavailable)?;
+    Ok(Body::new(body).into_response())
 }
 
 /// Begins a backup into a repository, and sends the users and settings.
-async fn give_records(State(admin): State<AdminHandle>) -> Result<Response, Response> {
+async fn give_records(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     record_time(&admin, BEGUN).await?;
-    Ok(send(for_backup(&admin.records().current())))
-}
-
-/// Sends the users and settings for a single file, which the metrics do not count as a backup.
-async fn read_records(State(admin): State<AdminHandle>) -> Response {
     send(for_backup(&admin.records().current()))
 }
 
-async fn finish(State(admin): State<AdminHandle>) -> Result<(), Response> {
+/// Sends the users and settings for a single file, which the metrics do not count as a backup.
+async fn read_records(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
+    send(for_backup(&admin.records().current()))
+}
+
+async fn finish(State(admin): State<AdminHandle>) -> Result<(), ApiError> {
     record_time(&admin, FINISHED).await
 }
 
@@ -133,19 +129,17 @@ pub(super) fn metrics(records: &Records) -> String {
 async fn give_service(
     State(admin): State<AdminHandle>,
     Path(name): Path<String>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let service = admin.catalog.services().find(|service| service.name == name);
     let status = admin.status().await?;
-    Ok(match service.map(|service| (service.name, service.backup)) {
-        Some((name, Backup::Group(group, _))) => match admin.catch_up(name).await? {
-            Ok(()) => admin.send_snapshot(group).await?,
-            Err(behind) => behind.into_response(),
-        },
+    match service.map(|service| (service.name, service.backup)) {
+        Some((name, Backup::Group(group, _))) => {
+            admin.catch_up(name).await?;
+            admin.send_snapshot(group).await
+        }
         Some((name, Backup::Chain(..))) => {
             // Without its view, a chain would look unused.
-            if let Err(failed) = check_groups(&status, |it| it.id == views::GROUP) {
-                return Ok(failed.into_response());
-            }
+            check_groups(&status, |it| it.id == views::GROUP)?;
             let take = async move |node: Rc<NodeHandle>| match node.services.get(name) {
                 Some(service) => service.back_up(&status).await,
                 None if status.views.iter().all(|view| view.name != name) => Ok(None),
@@ -153,69 +147,63 @@ async fn give_service(
             };
             send(admin.ask(TIMEOUT, take).await?)
         }
-        _ => error_response(StatusCode::NOT_FOUND, "no service of that name has a snapshot"),
-    })
+        _ => Err(ApiError::not_found("no service of that name has a snapshot")),
+    }
 }
 
 /// Sends a backup in a single file.
-async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+async fn give(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     for service in admin.catalog.services().filter(|service| !service.groups.is_empty()) {
-        if let Err(behind) = admin.catch_up(service.name).await? {
-            return Ok(behind.into_response());
-        }
+        admin.catch_up(service.name).await?;
     }
     let status = admin.status().await?;
-    if let Err(failed) = check_groups(&status, |it| it.id != GroupId::SYSTEM) {
-        return Ok(failed.into_response());
-    }
+    check_groups(&status, |it| it.id != GroupId::SYSTEM)?;
     let groups = admin.catalog.groups().map(|group| group.id).rev();
     let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == *group));
     // Start all snapshots together, so that they are taken at nearly the same time.
     let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();
     let client = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);
-    let mut files = match client.await? {
-        Ok(files) => files,
-        Err(error) => return Ok(unavailable(&error)),
-    };
-    let records = for_backup(&admin.records().current()).map_err(|_| Unavailable)?;
+    let mut files = client.await?.map_err(ApiError::unavailable)?;
+    let records = for_backup(&admin.records().current()).map_err(|_| ApiError::unanswered())?;
     files.splice(..0, records);
     for snapshot in taken {
-        files.push(snapshot.await.map_err(|_| Unavailable)??);
+        files.push(snapshot.await.map_err(|_| ApiError::unanswered())??);
     }
-    let Ok(body) = FileStream::begin(files) else { return Err(Unavailable) };
+    let body = FileStream::begin(files).map_err(|_| ApiError::unanswered())?;
     Ok(Body::new(body).into_response())
 }
 
 impl AdminHandle {
     /// The snapshot file of a state on disk is useless elsewhere, so such a state is exported.
-    async fn send_snapshot(self, group: GroupId) -> Result<Response, Unavailable> {
+    async fn send_snapshot(self, group: GroupId) -> Result<Response, ApiError> {
         let export =
             async move |node: Rc<NodeHandle>| node.reporter.client().inbox.export(group).await;
-        let Some(export) = self.ask(TIMEOUT, export).await?.map_err(|_| Unavailable)? else {
-            return Ok(send(Ok(Some(self.snapshot(group).await?))));
+        let Some(export) = self.ask(TIMEOUT, export).await?.map_err(|_| ApiError::unanswered())?
+        else {
+            return send(Ok(Some(self.snapshot(group).await?)));
         };
-        let body = FileStream::of(vec![export], None).map_err(|_| Unavailable)?;
+        let body = FileStream::of(vec![export], None).map_err(|_| ApiError::unanswered())?;
         Ok(Body::new(body).into_response())
     }
 
     /// Takes a new snapshot of a group and opens the file.
-    async fn snapshot(self, group: GroupId) -> Result<File, Unavailable> {
-        open_pinned(&self.take_snapshot(group).await?).map_err(|_| Unavailable)
+    async fn snapshot(self, group: GroupId) -> Result<File, ApiError> {
+        open_pinned(&self.take_snapshot(group).await?).map_err(|_| ApiError::unanswered())
     }
 
     /// Takes a snapshot of a group and returns its path. The snapshot file stays on disk.
-    pub async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, Unavailable> {
+    pub async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, ApiError> {
         let taken = self
             .ask(TIMEOUT, async move |node| node.reporter.client().inbox.take_snapshot(group).await)
             .await?;
-        Ok(self.log.join(finished_name(group, taken.ok_or(Unavailable)?)))
+        Ok(self.log.join(finished_name(group, taken.ok_or_else(ApiError::unanswered)?)))
     }
 }
 
 /// Refuses a backup request. This handler is used when the admin port listens on a non-loopback
 /// address without authentication.
-async fn refuse() -> Response {
-    error_response(StatusCode::FORBIDDEN, OPEN_PORT)
+async fn refuse() -> ApiError {
+    ApiError::forbidden(OPEN_PORT)
 }
 
 /// A response body that streams files. The files are read on a separate thread.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Extension, Path, RawQuery, State};
-use axum::http::StatusCode;
 use quorate_management::authority::Signer;
 use quorate_management::enrolment::api::{
     self, Generation, ListedToken, NewToken, PublicAuthority, RetireRequest, Revoked, RotateRequest,
@@ -103,8 +102,8 @@ async fn run<T: Send + 'static, F: Future<Output = Result<T, EnrolError>> + 'sta
         task(enrolment).await
     });
     answer.await?.map(Json).map_err(|error| match error {
-        EnrolError::Denied(cause) => ApiError::new(StatusCode::FORBIDDEN, cause),
+        EnrolError::Denied(cause) => ApiError::forbidden(cause),
         EnrolError::Refused(cause) => ApiError::conflict(cause),
-        EnrolError::Unavailable(cause) => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, cause),
+        EnrolError::Unavailable(cause) => ApiError::unavailable(cause),
     })
 }

@@ -16,7 +16,7 @@ use quorate_runtime::threads::tasks::spawn_blocking;
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use super::{AdminHandle, Serve, Unavailable, error_response, json_response};
+use super::{AdminHandle, ApiError, Serve, json_response};
 
 /// How long one assessment answers all requests, and what each worker adds to that.
 const FRESH_FOR: Duration = Duration::from_millis(500);
@@ -52,7 +52,7 @@ pub(crate) fn routes() -> Router<AdminHandle> {
 
 impl AdminHandle {
     /// The cluster's health, as this node sees it.
-    pub(crate) async fn health(&self) -> Result<Arc<Health>, Unavailable> {
+    pub(crate) async fn health(&self) -> Result<Arc<Health>, ApiError> {
         let mut last = self.assessor.last.lock().await;
         if let Some((health, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(health.clone());
@@ -60,10 +60,11 @@ impl AdminHandle {
         let cluster = self.cluster().await?;
         let fresh_for = FRESH_FOR + FRESH_PER_WORKER * cluster.workers.len() as u32;
         let assess = self.assessor.model.assess;
-        let assessed = spawn_blocking(move || assess(cluster)).await.map_err(|_| Unavailable)?;
+        let assessed =
+            spawn_blocking(move || assess(cluster)).await.map_err(|_| ApiError::unanswered())?;
         let health = assessed.map(Arc::new).map_err(|error| {
             tracing::warn!(%error, "cannot assess the cluster's health: a node's status is malformed");
-            Unavailable
+            ApiError::unanswered()
         })?;
         *last = Some((health.clone(), Instant::now() + fresh_for));
         Ok(health)
@@ -79,7 +80,7 @@ impl AdminHandle {
     }
 }
 
-async fn give_findings(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+async fn give_findings(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     Ok(json_response(StatusCode::OK, json!(*admin.health().await?)))
 }
 
@@ -104,10 +105,10 @@ async fn give_health(State(admin): State<AdminHandle>) -> Response {
 async fn give_readiness(
     State(admin): State<AdminHandle>,
     Path(protocol): Path<String>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let status = admin.status().await?;
     let Some(is_ready) = (admin.assessor.model.is_ready)(&status, &protocol) else {
-        return Ok(error_response(StatusCode::NOT_FOUND, "no service speaks that protocol"));
+        return Err(ApiError::not_found("no service speaks that protocol"));
     };
     let is_ready = is_ready && !TRANSFERS.is_stopping();
     let code = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use quorate_contracts::GroupId;
@@ -66,7 +66,7 @@ pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
 pub use health::HealthModel;
-pub use replies::{Answer, ApiError, Json, Serve, Unavailable, error_response, json_response};
+pub use replies::{Answer, ApiError, Json, Serve, json_response};
 pub use rules::{all_routes, find_route};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -181,12 +181,14 @@ pub struct AdminHandle {
 
 impl AdminHandle {
     /// This node's status.
-    pub async fn status(&self) -> Result<NodeStatus, Unavailable> {
-        self.ask(TIMEOUT, async |node| node.reporter.status().await).await?.ok_or(Unavailable)
+    pub async fn status(&self) -> Result<NodeStatus, ApiError> {
+        self.ask(TIMEOUT, async |node| node.reporter.status().await)
+            .await?
+            .ok_or_else(ApiError::unanswered)
     }
 
     /// The status of every member and worker.
-    async fn cluster(&self) -> Result<ClusterStatus, Unavailable> {
+    async fn cluster(&self) -> Result<ClusterStatus, ApiError> {
         let gather = async |node: Rc<NodeHandle>| {
             let client = node.reporter.client();
             let (cluster, workers) = tokio::join!(client.cluster(), client.workers());
@@ -200,16 +202,16 @@ impl AdminHandle {
         &self,
         group: GroupId,
         query: Q,
-    ) -> Result<Option<Q::Answer>, Unavailable> {
+    ) -> Result<Option<Q::Answer>, ApiError> {
         self.ask(TIMEOUT, async move |node| node.reporter.client().inbox.query(group, query).await)
             .await
     }
 
     /// A handle that a running service has exported.
-    pub async fn export<T: Clone + Send + Sync + 'static>(&self) -> Result<T, Unavailable> {
+    pub async fn export<T: Clone + Send + Sync + 'static>(&self) -> Result<T, ApiError> {
         self.ask(TIMEOUT, async |node| node.services.exports.get().cloned())
             .await?
-            .ok_or(Unavailable)
+            .ok_or_else(ApiError::unanswered)
     }
 
     /// The cluster's users and settings.
@@ -227,9 +229,9 @@ impl AdminHandle {
         &self,
         timeout: Duration,
         task: impl FnOnce(Rc<NodeHandle>) -> F + Send + 'static,
-    ) -> Result<F::Output, Unavailable> {
+    ) -> Result<F::Output, ApiError> {
         let answer = tokio::time::timeout(timeout, self.node.ask(task)).await;
-        answer.ok().and_then(Result::ok).ok_or(Unavailable)
+        answer.ok().and_then(Result::ok).ok_or_else(ApiError::unanswered)
     }
 }
 
@@ -253,7 +255,7 @@ fn router(
         .serve(api::NODE_STATUS, give_status)
         .serve(api::CLUSTER, give_cluster)
         .serve(api::METRICS, give_metrics)
-        .fallback(async || error_response(StatusCode::NOT_FOUND, NO_ROUTE))
+        .fallback(async || ApiError::not_found(NO_ROUTE))
         .with_state(admin)
         .merge(dashboard)
         .merge(logins.clone().routes())
@@ -271,7 +273,7 @@ async fn give_cluster(State(admin): State<AdminHandle>) -> Answer<ClusterStatus>
     Ok(Json(admin.cluster().await?))
 }
 
-async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     let status = admin.status().await?;
     let health = admin.health_metrics(status.is_worker()).await;
     let text = admin.ask(TIMEOUT, async move |node| {
@@ -290,9 +292,9 @@ async fn refuse_other_sites(
     State(names): State<Vec<String>>,
     request: Request,
     next: Next,
-) -> Response {
+) -> Result<Response, ApiError> {
     match cross_site_error(request.headers(), &names) {
-        None => next.run(request).await,
-        Some(cause) => error_response(StatusCode::FORBIDDEN, cause),
+        None => Ok(next.run(request).await),
+        Some(cause) => Err(ApiError::forbidden(cause)),
     }
 }

@@ -113,9 +113,7 @@ async fn operate(admin: AdminHandle, operation: Operation) -> Answer<Value> {
     let timeout = Operation::TIMEOUT + Duration::from_secs(1);
     let outcome = admin.ask(timeout, async move |node| node.roles.operate(operation).await).await?;
     outcome.map(Json).map_err(|error| match error {
-        OperationError::NotFound => {
-            ApiError::new(StatusCode::NOT_FOUND, "the cluster has no such node")
-        }
+        OperationError::NotFound => ApiError::not_found("the cluster has no such node"),
         OperationError::Refused(cause) => ApiError::conflict(cause),
         OperationError::Unknown(cause) => ApiError::new(StatusCode::GATEWAY_TIMEOUT, cause),
     })

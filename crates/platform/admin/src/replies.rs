@@ -55,9 +55,29 @@ impl ApiError {
         Self::new(StatusCode::BAD_REQUEST, cause)
     }
 
+    /// The caller may not make the request.
+    pub fn forbidden(cause: impl ToString) -> Self {
+        Self::new(StatusCode::FORBIDDEN, cause)
+    }
+
+    /// What the request names does not exist.
+    pub fn not_found(cause: impl ToString) -> Self {
+        Self::new(StatusCode::NOT_FOUND, cause)
+    }
+
     /// The cluster's state forbids the request.
     pub fn conflict(cause: impl ToString) -> Self {
         Self::new(StatusCode::CONFLICT, cause)
+    }
+
+    /// A later attempt, or another node, may succeed.
+    pub fn unavailable(cause: impl ToString) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, cause)
+    }
+
+    /// The event loop did not answer, because the node is shutting down or overloaded.
+    pub fn unanswered() -> Self {
+        Self::unavailable("the node is stopping, or too busy to answer")
     }
 
     /// Sets the code on which clients act.
@@ -87,29 +107,9 @@ impl From<MalformedRecord> for ApiError {
     }
 }
 
-/// The event loop did not answer, because the node is shutting down or overloaded.
-pub struct Unavailable;
-
-impl From<Unavailable> for ApiError {
-    fn from(_: Unavailable) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping, or too busy to answer")
-    }
-}
-
-impl IntoResponse for Unavailable {
-    fn into_response(self) -> Response {
-        ApiError::from(self).into_response()
-    }
-}
-
 /// Builds a response from the text of its JSON.
 pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
     let headers =
         [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     (status, headers, text.to_string()).into_response()
-}
-
-/// A response that gives the cause of an error.
-pub fn error_response(status: StatusCode, cause: &str) -> Response {
-    ApiError::new(status, cause).into_response()
 }

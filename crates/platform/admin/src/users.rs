@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Extension, FromRequest, FromRequestParts, Path, RawQuery, Request, State};
-use axum::http::StatusCode;
 use bytes::Bytes;
 use quorate_contracts::{Feature, NodeId};
 use quorate_management::api::GRANTS;
@@ -85,7 +84,7 @@ impl FromRequest<AdminHandle> for Call {
         let login = head.extensions.remove::<Login>().filter(|login| login.user.name == name);
         if login.is_none() && !head.extensions.get::<Caller>().is_some_and(|it| it.has(ADMIN)) {
             let cause = "another user's credentials need the grant `admin`";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
+            return Err(ApiError::forbidden(cause));
         }
         let text = Bytes::from_request(Request::from_parts(head, body), admin)
             .await
@@ -422,7 +421,7 @@ async fn remove_key(Path(Named { id, .. }): Path<Named>, call: Call) -> Audited<
 
 async fn refusals(call: Call) -> Answer<RefusalList> {
     if read_users(&call.admin.records().current()).by_name(&call.name).is_none() {
-        return Err(ApiError::new(StatusCode::NOT_FOUND, call.missing()));
+        return Err(ApiError::not_found(call.missing()));
     }
     let name = call.name.clone();
     let asked = call

@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use quorate_admin::{AdminHandle, Serve, Unavailable, json_response, refuse_backup_unless};
+use axum::response::Response;
+use quorate_admin::{AdminHandle, ApiError, Serve, json_response, refuse_backup_unless};
 use quorate_contracts::GroupId;
 use quorate_contracts::admin::{Effect, Need, Route};
 use quorate_runtime::catalog::query::Query;
@@ -67,20 +67,18 @@ impl Query for Command {
 async fn give_command(
     State(admin): State<AdminHandle>,
     Path(name): Path<String>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let text = if commands::LAST_SNAPSHOT.contains(&&*name) {
         commands::last_snapshot(&admin.status().await?, admin.log()).to_string()
     } else {
-        admin.query(GroupId::COORDINATION, Command(name)).await?.ok_or(Unavailable)?
+        admin.query(GroupId::COORDINATION, Command(name)).await?.ok_or_else(ApiError::unanswered)?
     };
     Ok(json_response(StatusCode::OK, text))
 }
 
 /// Implements the AdminServer's `snapshot` command, without the option to stream the snapshot.
-async fn take_snapshot(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    if let Err(behind) = admin.catch_up(crate::DESCRIPTOR.name).await? {
-        return Ok(behind.into_response());
-    }
+async fn take_snapshot(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
+    admin.catch_up(crate::DESCRIPTOR.name).await?;
     let path = admin.take_snapshot(GroupId::COORDINATION).await?;
     let bytes = path.metadata().map_or(0, |file| file.len());
     let zxid = admin.status().await?.services.get::<Status>().snapshot_zxid.clone();

@@ -14,7 +14,7 @@ mod watches;
 use axum::Router;
 use axum::extract::{Extension, Path, RawQuery, State};
 use axum::response::Response;
-use quorate_admin::{Dashboard, Page, Serve, Unavailable};
+use quorate_admin::{ApiError, Dashboard, Page, Serve};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
@@ -71,7 +71,7 @@ async fn give_all_keys(
     caller: Extension<Caller>,
     Path(revision): Path<i64>,
     query: RawQuery,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     give_keys(dashboard, caller, Path((revision, String::new())), query).await
 }
 
@@ -80,7 +80,7 @@ async fn give_keys(
     Extension(caller): Extension<Caller>,
     Path((revision, prefix)): Path<(i64, String)>,
     RawQuery(query): RawQuery,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let from = keys::named("from", query.as_deref());
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     let shown = KeysQuery::Keys { prefix, from, at };
@@ -92,7 +92,7 @@ async fn give_key(
     Extension(caller): Extension<Caller>,
     Path((revision, key)): Path<(i64, String)>,
     RawQuery(query): RawQuery,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     dashboard.show_data(GroupId::KEY_VALUE, "key", KeysQuery::Key { key, at }).await
@@ -101,7 +101,7 @@ async fn give_key(
 async fn give_all_watches(
     dashboard: State<Dashboard>,
     caller: Extension<Caller>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     give_watches(dashboard, caller, Path(String::new())).await
 }
 
@@ -109,7 +109,7 @@ async fn give_watches(
     State(dashboard): State<Dashboard>,
     Extension(caller): Extension<Caller>,
     Path(prefix): Path<String>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let all = dashboard.has_all(&caller);
     dashboard.show_watches(watched(&prefix, all)).await
 }

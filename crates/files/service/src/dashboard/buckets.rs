@@ -16,9 +16,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{
-    AuditDetail, Dashboard, Peer, Serve, Unavailable, error_response, json_response,
-};
+use quorate_admin::{ApiError, AuditDetail, Dashboard, Peer, Serve, json_response};
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::cluster::users::Login;
 use quorate_runtime::config::Caller;
@@ -41,7 +39,7 @@ const DOWNLOAD: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
-type Answer = Result<Response, Unavailable>;
+type Answer = Result<Response, ApiError>;
 
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
@@ -61,19 +59,19 @@ struct Client {
 }
 
 impl FromRequestParts<Dashboard> for Client {
-    type Rejection = Response;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(head: &mut Parts, dashboard: &Dashboard) -> Result<Self, Response> {
-        let refuse = |cause: &str| error_response(StatusCode::FORBIDDEN, cause);
-        dashboard.data_refusal().map_or(Ok(()), Err)?;
-        let caller = head.extensions.get::<Caller>().ok_or_else(|| refuse("log in first"))?;
+    async fn from_request_parts(head: &mut Parts, dashboard: &Dashboard) -> Result<Self, ApiError> {
+        dashboard.check_shows_data()?;
+        let caller = head.extensions.get::<Caller>().ok_or(ApiError::forbidden("log in first"))?;
         let login = head.extensions.get::<Login>().cloned();
         let name = caller.name.clone();
         if !login.as_ref().map_or(dashboard.has_all(caller), |it| it.user.may_enter(GRANT.name)) {
-            return Err(refuse(&format!("this needs the grant `s3`, which {name} does not have")));
+            let cause = format!("this needs the grant `s3`, which {name} does not have");
+            return Err(ApiError::forbidden(cause));
         }
         let address = head.extensions.get::<ConnectInfo<Peer>>().map(|peer| peer.address.ip());
-        let files = dashboard.admin().export().await.map_err(IntoResponse::into_response)?;
+        let files = dashboard.admin().export().await?;
         let user = DashboardUser { name, login, address, has_tls: dashboard.has_tls() };
         Ok(Self { dashboard: dashboard.clone(), files, user })
     }
@@ -88,12 +86,9 @@ impl Client {
         mut request: Request,
     ) -> Answer {
         let uri = format!("{}?{query}", path_of(target));
-        let Ok(uri) = uri.parse() else {
-            return Ok(error_response(StatusCode::BAD_REQUEST, "the name is too long"));
-        };
         *request.method_mut() = method;
-        *request.uri_mut() = uri;
-        self.files.call_s3(self.user.clone(), request).await.map_err(|_| Unavailable)
+        *request.uri_mut() = uri.parse().map_err(|_| ApiError::invalid("the name is too long"))?;
+        self.files.call_s3(self.user.clone(), request).await.map_err(|_| ApiError::unanswered())
     }
 
     async fn read(&self, target: &str, query: &str) -> Answer {
@@ -141,48 +136,42 @@ async fn pass_on(client: Client, Path(target): Path<String>, request: Request) -
 
 async fn size(client: Client, Path(bucket): Path<String>) -> Answer {
     if !is_bucket_name(&bucket) {
-        return Ok(error_response(StatusCode::BAD_REQUEST, "this is not a bucket's name"));
+        return Err(ApiError::invalid("this is not a bucket's name"));
     }
     let listing = client.read(&bucket, "list-type=2&max-keys=1").await?;
     if !listing.status().is_success() {
         return Ok(as_download(listing, &bucket));
     }
     let target = format!("/webhdfs/v1/{bucket}?op=GETCONTENTSUMMARY");
-    let reply =
-        client.files.call("", "GET", &target, Bytes::new()).await.map_err(|_| Unavailable)?;
-    let status = StatusCode::from_u16(reply.status).map_err(|_| Unavailable)?;
+    let reply = client
+        .files
+        .call("", "GET", &target, Bytes::new())
+        .await
+        .map_err(|_| ApiError::unanswered())?;
+    let status = StatusCode::from_u16(reply.status).map_err(|_| ApiError::unanswered())?;
     Ok(json_response(status, String::from_utf8_lossy(&reply.body)))
 }
 
 async fn link(client: Client, Path((target, seconds)): Path<(String, u32)>) -> Answer {
     let Some(login) = &client.user.login else {
         let cause = "a link is signed with a user's key, and this cluster has no users; run `aws s3 presign`";
-        return Ok(error_response(StatusCode::CONFLICT, cause));
+        return Err(ApiError::conflict(cause));
     };
     let is_object = target.split_once('/').is_some_and(|(_, key)| !key.is_empty());
     if !is_object || !(1..=LINK_SECONDS_MAX).contains(&i64::from(seconds)) {
         let cause = "a link names an object, and lasts from a second to a week";
-        return Ok(error_response(StatusCode::BAD_REQUEST, cause));
+        return Err(ApiError::invalid(cause));
     }
     let found = client.send(Method::HEAD, &target, "", Request::new(Body::empty())).await?;
     let port = client.dashboard.admin().status().await?.ports.remove("s3");
     let port = match (found.status(), port) {
         (StatusCode::OK, Some(port)) => port,
-        (status @ StatusCode::FORBIDDEN, _) => {
-            return Ok(error_response(
-                status,
-                &format!("{} may not read this object", login.user.name),
-            ));
+        (StatusCode::FORBIDDEN, _) => {
+            let cause = format!("{} may not read this object", login.user.name);
+            return Err(ApiError::forbidden(cause));
         }
-        (status @ StatusCode::NOT_FOUND, _) => {
-            return Ok(error_response(status, "there is no such object"));
-        }
-        _ => {
-            return Ok(error_response(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "S3 is not available on this node",
-            ));
-        }
+        (StatusCode::NOT_FOUND, _) => return Err(ApiError::not_found("there is no such object")),
+        _ => return Err(ApiError::unavailable("S3 is not available on this node")),
     };
     let key = login.credential();
     let path = path_of(&target);

@@ -8,7 +8,7 @@ use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{Dashboard, Serve, Unavailable, error_response};
+use quorate_admin::{ApiError, Dashboard, Serve};
 use quorate_runtime::config::Caller;
 
 use super::adapter::GROUP;
@@ -26,7 +26,7 @@ async fn read(
     State(dashboard): State<Dashboard>,
     Extension(caller): Extension<Caller>,
     uri: Uri,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     let target = uri.path_and_query().and_then(|it| it.as_str().strip_prefix("/dashboard"));
     let Some(target) = target.filter(|target| *target == HEALTH || dashboard.has_all(&caller))
     else {
@@ -34,19 +34,18 @@ async fn read(
             r#"{"error":"files are shown only on loopback, or to an admin of `admin_access`"}"#;
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     };
-    if let Some(refusal) = dashboard.data_refusal() {
-        return Ok(refusal);
-    }
+    dashboard.check_shows_data()?;
     let Some(files) = dashboard.admin().query(GROUP, HandleRequest).await? else {
-        return Ok(error_response(StatusCode::NOT_FOUND, "there is no such file"));
+        return Err(ApiError::not_found("there is no such file"));
     };
-    let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Unavailable)?;
+    let reply =
+        files.call("", "GET", target, Bytes::new()).await.map_err(|_| ApiError::unanswered())?;
     // These headers prevent the browser from running a stored HTML file under the dashboard's
     // origin.
     let no_sniffing = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
-    Ok((StatusCode::from_u16(reply.status).map_err(|_| Unavailable)?, no_sniffing, reply.body)
-        .into_response())
+    let status = StatusCode::from_u16(reply.status).map_err(|_| ApiError::unanswered())?;
+    Ok((status, no_sniffing, reply.body).into_response())
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
-use quorate_admin::{BodyReader, error_response};
+use quorate_admin::{ApiError, BodyReader};
 use quorate_contracts::{Feature, WireReader};
 use quorate_files::{Error, PIECE_BYTES_MAX};
 use quorate_namespace::objects::ObjectChange;
@@ -49,7 +49,7 @@ pub(super) async fn answer(api: &Api, call: BackupCall) -> Response {
         outage.map_or(refusal, |why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))
     };
     let result = execute(api, call).await.map_err(explain);
-    result.map_err(|Refusal(status, cause)| error_response(status, &cause)).into_response()
+    result.map_err(|Refusal(status, cause)| ApiError::new(status, cause)).into_response()
 }
 
 async fn execute(api: &Api, call: BackupCall) -> Result<Bytes, Refusal> {

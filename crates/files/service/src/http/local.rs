@@ -6,10 +6,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::rc::Rc;
 
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use http_body::Body;
-use hyper::StatusCode;
-use quorate_admin::error_response;
+use quorate_admin::ApiError;
 use quorate_files::webhdfs::{Context, Grant, Request};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
@@ -45,7 +45,7 @@ pub(crate) async fn serve_services(
                 spawn_local(async move {
                     _ = answer.send(match gateway {
                         Some(gateway) => gateway.pass_on(&api, user, request).await,
-                        None => Ok(error_response(StatusCode::CONFLICT, "S3 is off on this node")),
+                        None => Ok(ApiError::conflict("S3 is off on this node").into_response()),
                     });
                 });
             }

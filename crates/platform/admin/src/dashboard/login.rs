@@ -194,9 +194,7 @@ fn digest_of(secret: &[u8]) -> Digest {
 fn new_secret() -> Result<String, ApiError> {
     let parts = (0..4).map(|_| random_u64().map(|part| format!("{part:016x}")));
     let secret: Result<String, _> = parts.collect();
-    secret.map_err(|_| {
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers")
-    })
+    secret.map_err(|_| ApiError::unavailable("the system gives no random numbers"))
 }
 
 /// Calls `entry` with the request's credential, and stores the result under a new secret. Returns

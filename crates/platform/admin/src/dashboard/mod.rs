@@ -36,7 +36,7 @@ use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{AdminHandle, Peer, Serve, TIMEOUT, Unavailable, Web, error_response, json_response};
+use crate::{AdminHandle, ApiError, Peer, Serve, TIMEOUT, Web, json_response};
 use broadcast::Broadcaster;
 
 pub use assets::{Page, give as dashboard_file};
@@ -112,14 +112,14 @@ async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
 }
 
 /// Responds with this node's clients and the cluster's sessions.
-async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
+async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, ApiError> {
     let clients = dashboard.admin.ask(TIMEOUT, async |node| node.reporter.clients().await).await?;
     dashboard.show_with_sessions(clients).await
 }
 
 /// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
 /// all nodes.
-async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
+async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, ApiError> {
     let all = dashboard.admin.ask(TIMEOUT, async |node| node.reporter.all_clients().await).await?;
     dashboard.show_with_sessions(json!({ "nodes": all })).await
 }
@@ -152,18 +152,14 @@ async fn make_edit(
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
     body: Bytes,
-) -> Response {
+) -> Result<Response, ApiError> {
     if !dashboard.may_edit() {
-        let why = "editing is disabled: `dashboard_edits` is off";
-        return error_response(StatusCode::FORBIDDEN, why);
+        return Err(ApiError::forbidden("editing is disabled: `dashboard_edits` is off"));
     }
     if !headers.contains_key(EDIT_HEADER) {
-        return error_response(StatusCode::FORBIDDEN, "an edit needs the header x-quorate-edit");
+        return Err(ApiError::forbidden("an edit needs the header x-quorate-edit"));
     }
-    let edit: Value = match serde_json::from_slice(&body) {
-        Ok(edit) => edit,
-        Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.to_string()),
-    };
+    let edit: Value = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
     let author = Author { name: caller.name, address: peer.address };
     // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
     // errors.
@@ -171,7 +167,7 @@ async fn make_edit(
         .admin
         .ask(EDIT_TIMEOUT, async move |node| node.services.edit(&edit, &author).await);
     let body = match edited.await.unwrap_or(Err(EditError::Unknown)) {
-        Err(EditError::Malformed(why)) => return error_response(StatusCode::BAD_REQUEST, &why),
+        Err(EditError::Malformed(why)) => return Err(ApiError::invalid(why)),
         Ok(revision) => json!({ "done": true, "revision": revision }),
         Err(EditError::Moved) => {
             let why = "it was changed, created or deleted meanwhile; nothing was done";
@@ -182,7 +178,7 @@ async fn make_edit(
             json!({ "error": "the outcome is unknown: check before you try again" })
         }
     };
-    json_response(StatusCode::OK, body)
+    Ok(json_response(StatusCode::OK, body))
 }
 
 impl Dashboard {
@@ -196,9 +192,10 @@ impl Dashboard {
         self.has_tls
     }
 
-    /// The response for a request for the services' data, if that is hidden.
-    pub fn data_refusal(&self) -> Option<Response> {
-        (!self.data).then(not_shown)
+    /// Fails if the services' data is hidden.
+    pub fn check_shows_data(&self) -> Result<(), ApiError> {
+        let cause = "the services' data is hidden: `dashboard_data` is off";
+        if self.data { Ok(()) } else { Err(ApiError::forbidden(cause)) }
     }
 
     /// Whether the user may see all data. This is allowed for users who can take a backup, because
@@ -219,28 +216,23 @@ impl Dashboard {
         group: GroupId,
         thing: &str,
         query: impl Query<Answer = Value>,
-    ) -> Result<Response, Unavailable> {
-        if !self.data {
-            return Ok(not_shown());
-        }
-        Ok(match self.admin.query(group, query).await? {
-            Some(json) => json_response(StatusCode::OK, json),
-            None => error_response(StatusCode::NOT_FOUND, &format!("there is no such {thing}")),
-        })
+    ) -> Result<Response, ApiError> {
+        self.check_shows_data()?;
+        let json = self.admin.query(group, query).await?;
+        let json = json.ok_or_else(|| ApiError::not_found(format!("there is no such {thing}")))?;
+        Ok(json_response(StatusCode::OK, json))
     }
 
     /// Lists the clients that are watching an item on each member. A member that does not respond
     /// is listed as null.
-    pub async fn show_watches(&self, watched: Watched) -> Result<Response, Unavailable> {
-        if !self.data {
-            return Ok(not_shown());
-        }
+    pub async fn show_watches(&self, watched: Watched) -> Result<Response, ApiError> {
+        self.check_shows_data()?;
         let all =
             self.admin.ask(TIMEOUT, async |node| node.reporter.all_watches(watched).await).await?;
         Ok(json_response(StatusCode::OK, json!({ "nodes": all })))
     }
 
-    async fn show_with_sessions(&self, clients: impl Serialize) -> Result<Response, Unavailable> {
+    async fn show_with_sessions(&self, clients: impl Serialize) -> Result<Response, ApiError> {
         #[derive(Serialize)]
         struct ClientsPage<C, S> {
             #[serde(flatten)]
@@ -252,9 +244,4 @@ impl Dashboard {
         let sessions = self.admin.ask(TIMEOUT, async |node| node.reporter.sessions().await).await?;
         Ok(json_response(StatusCode::OK, json!(ClientsPage { clients, sessions })))
     }
-}
-
-fn not_shown() -> Response {
-    let cause = "the services' data is hidden: `dashboard_data` is off";
-    error_response(StatusCode::FORBIDDEN, cause)
 }

@@ -12,13 +12,13 @@ use serde_json::json;
 use std::time::Duration;
 
 use super::{Dashboard, api};
-use crate::{Serve, TIMEOUT, Unavailable, error_response, json_response};
+use crate::{ApiError, Serve, TIMEOUT, json_response};
 
 /// Nodes that do not answer are waited for in batches.
 const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(20);
 const TEXT_BYTES_MAX: usize = 256;
 
-type Answer = Result<Response, Unavailable>;
+type Answer = Result<Response, ApiError>;
 
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
@@ -36,11 +36,10 @@ async fn audit(
     let text = percent_decode_str(&query.unwrap_or_default()).decode_utf8_lossy().into_owned();
     if !dashboard.has_users {
         let cause = "only a cluster that `quorate init` has made keeps an audit log";
-        return Ok(error_response(StatusCode::CONFLICT, cause));
+        return Err(ApiError::conflict(cause));
     }
     if text.len() > TEXT_BYTES_MAX {
-        let cause = format!("search for at most {TEXT_BYTES_MAX} bytes");
-        return Ok(error_response(StatusCode::BAD_REQUEST, &cause));
+        return Err(ApiError::invalid(format!("search for at most {TEXT_BYTES_MAX} bytes")));
     }
     let search = AuditSearch { through_ms, text };
     let page = dashboard
@@ -64,8 +63,6 @@ async fn history(
 async fn described_settings(State(Dashboard { admin, .. }): State<Dashboard>) -> Answer {
     let describe = admin.ask(TIMEOUT, async |node| node.settings.describe).await?;
     let own = admin.status().await?.settings;
-    Ok(match settings::read(&admin.records().current()) {
-        Ok(values) => json_response(StatusCode::OK, describe(&values, &own)),
-        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
-    })
+    let values = settings::read(&admin.records().current())?;
+    Ok(json_response(StatusCode::OK, describe(&values, &own)))
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{
@@ -59,11 +58,10 @@ async fn ask<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + 'stati
     admin: &AdminHandle,
     task: impl FnOnce(Rc<Manager>) -> F + Send + 'static,
 ) -> Result<T, ApiError> {
-    let unavailable = |cause: &str| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, cause);
     let manager = admin.export::<Remote<Manager>>().await;
-    let manager =
-        manager.map_err(|_| unavailable("Redis is off on this node, or the node is stopping"))?;
-    manager.ask(task).await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
+    let cause = "Redis is off on this node, or the node is stopping";
+    let manager = manager.map_err(|_| ApiError::unavailable(cause))?;
+    manager.ask(task).await.unwrap_or_else(|_| Err(ApiError::unavailable("the node is stopping")))
 }
 
 fn describe(name: &str, instance: &Instance) -> Answer<InstanceReply> {
@@ -73,9 +71,9 @@ fn describe(name: &str, instance: &Instance) -> Answer<InstanceReply> {
 
 /// Looks up an instance whose record and settings can be read.
 fn find(instances: &Instances, name: &str) -> Result<Instance, ApiError> {
-    let instance = instances.get(name)?.ok_or_else(|| {
-        ApiError::new(StatusCode::NOT_FOUND, missing(name)).with_code(Some(ErrorCode::NoInstance))
-    })?;
+    let instance = instances
+        .get(name)?
+        .ok_or_else(|| ApiError::not_found(missing(name)).with_code(Some(ErrorCode::NoInstance)))?;
     Stored::of(name, instance)?;
     Ok(instance.clone())
 }
@@ -159,12 +157,9 @@ async fn back_up(
     ask(&admin, async move |manager| {
         let instance = find(&manager.chains.current(), &name)?;
         if shard >= instance.shards.len() {
-            return Err(ApiError::new(
-                StatusCode::NOT_FOUND,
-                format!("{name} has no shard {shard}"),
-            ));
+            return Err(ApiError::not_found(format!("{name} has no shard {shard}")));
         }
-        Ok(send_backup(manager.chains.back_up(&instance.chain(&name, shard)).await.map(Some)))
+        send_backup(manager.chains.back_up(&instance.chain(&name, shard)).await.map(Some))
     })
     .await
 }

@@ -11,7 +11,7 @@ mod znodes;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use quorate_admin::{Dashboard, Page, Serve, Unavailable};
+use quorate_admin::{ApiError, Dashboard, Page, Serve};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_runtime::catalog::query::{ListClients, ListSessions, PendingQuery, Query, Watched};
 use quorate_runtime::cluster::users::ADMIN;
@@ -57,14 +57,14 @@ impl Query for ZnodeAt {
 async fn give_znode(
     State(dashboard): State<Dashboard>,
     below: Option<Path<String>>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     dashboard.show_data(GroupId::COORDINATION, "znode", ZnodeAt(path(below))).await
 }
 
 async fn give_watches(
     State(dashboard): State<Dashboard>,
     below: Option<Path<String>>,
-) -> Result<Response, Unavailable> {
+) -> Result<Response, ApiError> {
     dashboard.show_watches(watched(&path(below))).await
 }
 
