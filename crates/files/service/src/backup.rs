@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, ApiError, Serve, refuse_backup_unless};
+use quorate_admin::{AdminHandle, ApiError, Serve};
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Command, Extent};
 use quorate_runtime::os::{file_date_ms, unix_ms};
@@ -21,13 +21,12 @@ const READ_BYTES_MAX: u64 = 4 << 20;
 
 type Answer = Result<Response, ApiError>;
 
-pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
-    let routes = Router::new()
+pub(super) fn routes() -> Router<AdminHandle> {
+    Router::new()
         .serve(api::LEASE, lease)
         .serve(api::MARK, mark)
         .serve(api::READ, read)
-        .serve(api::WRITE, write);
-    refuse_backup_unless(may_back_up, routes)
+        .serve(api::WRITE, write)
 }
 
 async fn lease(

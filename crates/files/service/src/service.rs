@@ -103,7 +103,7 @@ pub const WEB: Web = Web {
         ("s3-objects.js", include_str!("dashboard/s3-objects.js")),
     ],
     dashboard_routes: crate::dashboard::routes,
-    admin_routes: crate::backup::routes,
+    backup_routes: crate::backup::routes,
     routes: &[crate::api::ROUTES],
     grants: &[
         scope::GRANT,

@@ -5,12 +5,12 @@
 
 use axum::Router;
 use axum::body::{Body, HttpBody};
-use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path};
+use axum::extract::{FromRequestParts, Path};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{AdminHandle, ApiError, BodyError, Json, Peer, Serve, discard_body, read_body};
+use quorate_admin::{AdminHandle, ApiError, BodyError, Json, Serve, discard_body, read_body};
 use quorate_contracts::{NodeId, WireFormat, WireReader};
 use quorate_guests::{
     Action, CONTROL_BYTES_MAX, FILES_BYTES_MAX, Hash, MODULE_BYTES_MAX, Spec, check_name,
@@ -61,9 +61,8 @@ pub(super) fn refusal(code: u16, cause: &str) -> ApiError {
     error
 }
 
-/// Builds the routes of the guest API. `is_guarded` is true if the port authenticates its users, or
-/// listens only on loopback.
-pub(super) fn routes(is_guarded: bool) -> Router<AdminHandle> {
+/// Builds the routes of the guest API.
+pub(super) fn routes() -> Router<AdminHandle> {
     Router::new()
         .serve(routes::RUN, run)
         .serve(routes::STOP, async |it: Named| it.ask(Call::Act(Action::Remove)).await)
@@ -75,11 +74,7 @@ pub(super) fn routes(is_guarded: bool) -> Router<AdminHandle> {
         .serve(routes::NAMES, async |it: Named| it.ask(Call::Names).await)
         .serve(routes::SAVE, async |it: Named| it.transfer(Transfer::Save).await)
         .serve(routes::RESTORE, restore)
-        .route_layer(Extension(IsGuarded(is_guarded)))
 }
-
-#[derive(Clone, Copy)]
-struct IsGuarded(bool);
 
 /// The guest that a permitted request names, if any.
 struct Named {
@@ -96,9 +91,7 @@ impl FromRequestParts<AdminHandle> for Named {
     type Rejection = ApiError;
 
     async fn from_request_parts(head: &mut Parts, node: &AdminHandle) -> Result<Self, ApiError> {
-        let peer = head.extensions.get::<ConnectInfo<Peer>>();
-        let is_local = peer.is_some_and(|peer| peer.address.ip().to_canonical().is_loopback());
-        if !is_local && !matches!(head.extensions.get(), Some(IsGuarded(true))) {
+        if !node.may_run_programs(head) {
             let cause = "without `[admin_access]`, only the node's own machine may manage guests";
             return Err(refusal(403, cause));
         }

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{ConnectInfo, Extension, FromRequestParts, Path, RawQuery};
+use axum::extract::{FromRequestParts, Path, RawQuery};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use quorate_admin::{
-    AdminHandle, ApiError, BodyError, Peer, Serve, discard_body, json_response, read_body,
+    AdminHandle, ApiError, BodyError, Serve, discard_body, json_response, read_body,
 };
 use quorate_contracts::NodeId;
 use quorate_jobs::api::{self, GRANT, JobSpec, JobStatus};
@@ -34,11 +34,7 @@ use super::worker::LogRequest;
 /// A request or reply of at most this size does not count against the memory for requests.
 const SMALL_BYTES: u64 = 32 << 10;
 
-/// Whether the admin port authenticates its clients or listens on loopback.
-#[derive(Clone, Copy)]
-struct IsGuarded(bool);
-
-pub(super) fn router(is_guarded: bool) -> Router<AdminHandle> {
+pub(super) fn router() -> Router<AdminHandle> {
     Router::new()
         .serve(api::SUBMIT, submit)
         .serve(api::LIST, async |it: Client| it.respond(Call::List).await)
@@ -50,7 +46,6 @@ pub(super) fn router(is_guarded: bool) -> Router<AdminHandle> {
             it.respond(Call::Kill(id)).await
         })
         .serve(api::LOG, log)
-        .route_layer(Extension(IsGuarded(is_guarded)))
 }
 
 fn rejected(rejection: Rejection) -> ApiError {
@@ -84,7 +79,8 @@ impl FromRequestParts<AdminHandle> for Client {
         };
         let user = caller.user.as_ref().map(|user| user.name.clone());
         let only_of = user.clone().filter(|_| caller.role != Role::Admin);
-        let client = Self { node: node.clone(), is_operator: is_operator(request), only_of, user };
+        let is_operator = caller.has(GRANT) && node.may_run_programs(request);
+        let client = Self { node: node.clone(), is_operator, only_of, user };
         if request.method == Method::POST {
             client.require_operator()?;
             if ["origin", "sec-fetch-site"].iter().any(|it| request.headers.contains_key(*it)) {
@@ -94,13 +90,6 @@ impl FromRequestParts<AdminHandle> for Client {
         }
         Ok(client)
     }
-}
-
-fn is_operator(Parts { extensions, .. }: &Parts) -> bool {
-    let peer = extensions.get::<ConnectInfo<Peer>>();
-    let is_local = peer.is_some_and(|peer| peer.0.address.ip().to_canonical().is_loopback());
-    extensions.get::<Caller>().is_some_and(|caller| caller.has(GRANT))
-        && (is_local || matches!(extensions.get(), Some(IsGuarded(true))))
 }
 
 impl Client {

@@ -40,7 +40,7 @@ use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
 use super::catch_up::check_groups;
-use super::{AdminHandle, ApiError, Serve};
+use super::{AdminHandle, ApiError, Serve, Web};
 
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
 /// leave disk bandwidth for the log.
@@ -53,18 +53,15 @@ const PIECE_BYTES: usize = 256 << 10;
 /// How many chunks to read ahead when the client is slower than the disk.
 const PIECES_AHEAD: usize = 4;
 
-pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
-    let routes = Router::new()
+/// The node's and the services' routes for backups. They refuse all requests unless `may_back_up`.
+pub(super) fn routes(web: &[&Web], may_back_up: bool) -> Router<AdminHandle> {
+    let own = Router::new()
         .serve(api::WHOLE_BACKUP, give)
         .serve(api::SNAPSHOT, give_service)
         .serve(api::RECORDS, read_records)
         .serve(api::BEGIN_BACKUP, give_records)
         .serve(api::FINISH_BACKUP, finish);
-    refuse_unless(may_back_up, routes)
-}
-
-/// Makes routes refuse all requests, unless the port may serve backups.
-pub fn refuse_unless(may_back_up: bool, routes: Router<AdminHandle>) -> Router<AdminHandle> {
+    let routes = web.iter().map(|web| (web.backup_routes)()).fold(own, Router::merge);
     if may_back_up { routes } else { routes.route_layer(from_fn(|_: Request, _: Next| refuse())) }
 }
 

@@ -34,8 +34,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header;
+use axum::http::request::Parts;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use quorate_contracts::GroupId;
@@ -61,7 +62,7 @@ use access::Access;
 use audit::Audited;
 
 pub use audit::AuditDetail;
-pub use backup::{refuse_unless as refuse_backup_unless, send as send_backup};
+pub use backup::send as send_backup;
 pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
@@ -82,8 +83,10 @@ pub struct Web {
     pub modules: &'static [(&'static str, &'static str)],
     /// Returns the routes that serve the data for the page.
     pub dashboard_routes: fn() -> Router<Dashboard>,
-    /// Returns further routes. `may_back_up` says whether admins can download all data.
-    pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
+    /// Returns further routes.
+    pub admin_routes: fn() -> Router<AdminHandle>,
+    /// Returns the routes that reach all data. A port that serves no backups refuses them.
+    pub backup_routes: fn() -> Router<AdminHandle>,
     /// The declarations of all those routes. The first that matches a request applies.
     pub routes: &'static [&'static [&'static Route]],
     /// The grants that the service enforces.
@@ -98,7 +101,8 @@ impl Web {
             other_pages: &[],
             modules: &[],
             dashboard_routes: Router::new,
-            admin_routes: |_| Router::new(),
+            admin_routes: Router::new,
+            backup_routes: Router::new,
             routes: &[],
             grants: &[],
         }
@@ -153,15 +157,15 @@ pub fn open(
         let log = node.log.clone();
         let records = node.records.clone();
         let assessor = health::Assessor::new(health);
-        let admin =
-            AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records, assessor };
+        let node = Remote::new(Rc::new(node));
+        let admin = AdminHandle { node, catalog, log, records, assessor, may_back_up };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router = Router::new().serve(api::METRICS, give_metrics).with_state(admin.clone());
             let port = port.with(options(OwnPort::Metrics, metrics_tls));
             spawn_essential("metrics port", serve_router(port, router));
         }
-        let router = router(admin, &config, web, access, may_back_up);
+        let router = router(admin, &config, web, access);
         spawn_essential(
             "admin port",
             serve_router(port.with(options(OwnPort::Admin, tls)), router),
@@ -177,6 +181,9 @@ pub struct AdminHandle {
     log: PathBuf,
     records: ClusterRecords,
     assessor: Arc<health::Assessor>,
+    /// Whether the port authenticates its clients or listens on loopback. Only then can admins take a
+    /// backup, which gives them access to all data.
+    may_back_up: bool,
 }
 
 impl AdminHandle {
@@ -214,6 +221,13 @@ impl AdminHandle {
             .ok_or_else(ApiError::unanswered)
     }
 
+    /// Whether a request may run programs on the nodes. A port without authentication allows that
+    /// only to clients on loopback.
+    pub fn may_run_programs(&self, request: &Parts) -> bool {
+        let peer = request.extensions.get::<ConnectInfo<Peer>>();
+        self.may_back_up || peer.is_some_and(|peer| peer.address.ip().to_canonical().is_loopback())
+    }
+
     /// The cluster's users and settings.
     pub fn records(&self) -> &ClusterRecords {
         &self.records
@@ -240,18 +254,17 @@ fn router(
     config: &NodeConfig,
     web: &'static [&'static Web],
     access: Arc<Access>,
-    may_back_up: bool,
 ) -> Router {
-    let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
+    let dashboard = dashboard::router(admin.clone(), config, web);
     let logins = dashboard::login::Logins::new(config, web);
-    let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
+    let of_services = web.iter().map(|web| (web.admin_routes)());
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
         .merge(health::routes())
         .merge(users::routes(web, config.managed))
-        .merge(backup::routes(may_back_up))
-        .merge(backup_schedule::routes(config, may_back_up))
+        .merge(backup::routes(web, admin.may_back_up))
+        .merge(backup_schedule::routes(config, admin.may_back_up))
         .serve(api::NODE_STATUS, give_status)
         .serve(api::CLUSTER, give_cluster)
         .serve(api::METRICS, give_metrics)

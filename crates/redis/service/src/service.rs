@@ -80,6 +80,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 pub const WEB: Web = Web {
     modules: &[("redis-instances.js", include_str!("dashboard/redis-instances.js"))],
     admin_routes: instances::routes,
+    backup_routes: instances::backup_routes,
     routes: &[instances::api::ROUTES],
     grants: &[
         GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) },

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use quorate_admin::{AdminHandle, ApiError, Serve, json_response, refuse_backup_unless};
+use quorate_admin::{AdminHandle, ApiError, Serve, json_response};
 use quorate_contracts::GroupId;
 use quorate_contracts::admin::{Effect, Need, Route};
 use quorate_runtime::catalog::query::Query;
@@ -49,12 +49,14 @@ quorate_contracts::admin_routes! {
     SNAPSHOT = POST "/commands/snapshot", Grant(BACKUP), Change;
 }
 
-/// Builds the AdminServer routes. Taking a snapshot requires the same permission as taking a
-/// backup, because a snapshot contains all the data.
-pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
-    refuse_backup_unless(may_back_up, Router::new().serve(SNAPSHOT, take_snapshot))
-        .serve(INDEX, async || commands::index())
-        .serve(COMMAND, give_command)
+pub(super) fn routes() -> Router<AdminHandle> {
+    Router::new().serve(INDEX, async || commands::index()).serve(COMMAND, give_command)
+}
+
+/// Taking a snapshot requires the same permission as taking a backup, because a snapshot contains all
+/// the data.
+pub(super) fn backup_routes() -> Router<AdminHandle> {
+    Router::new().serve(SNAPSHOT, take_snapshot)
 }
 
 /// The name of an AdminServer command.

@@ -81,16 +81,15 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
-    other_pages: &[],
-    modules: &[],
-    page: dashboard::PAGE,
     dashboard_routes: dashboard::routes,
     admin_routes: admin::routes,
+    backup_routes: admin::backup_routes,
     routes: &[admin::RESETS, admin::STATUS_COMMANDS, admin::ROUTES, dashboard::ROUTES],
     grants: &[
         GrantKind { name: GRANT, check_scope: Some(Scope::check_path) },
         GrantKind { name: READ_GRANT, check_scope: Some(Scope::check_path) },
     ],
+    ..Web::new(dashboard::PAGE)
 };
 
 /// In an entry of `members`, ZooKeeper's plaintext address. A node needs this or `zookeeper_tls`.

@@ -53,8 +53,6 @@ pub struct Dashboard {
     /// Whether the services' data is shown.
     data: bool,
     edits: DashboardEdits,
-    /// Whether admins can take a backup, which gives them access to all data.
-    backups: bool,
     /// Whether users can sign in.
     guarded: bool,
     /// Whether the cluster has users, and with them an audit log.
@@ -62,13 +60,11 @@ pub struct Dashboard {
     has_tls: bool,
 }
 
-/// Builds the dashboard's routes. `backups` says whether admins may download a backup from this
-/// port.
+/// Builds the dashboard's routes.
 pub(crate) fn router(
     admin: AdminHandle,
     config: &NodeConfig,
     web: &'static [&'static Web],
-    backups: bool,
 ) -> Router {
     let broadcaster = Broadcaster::start(admin.clone(), config.node);
     let data = config.dashboard_data;
@@ -89,16 +85,7 @@ pub(crate) fn router(
         .serve(api::RIGHTS, give_rights)
         .serve(api::SIGN_IN, async || Redirect::to("/"))
         .serve(api::EDIT, make_edit)
-        .with_state(Dashboard {
-            admin,
-            broadcaster,
-            data,
-            edits,
-            backups,
-            guarded,
-            has_users,
-            has_tls,
-        })
+        .with_state(Dashboard { admin, broadcaster, data, edits, guarded, has_users, has_tls })
 }
 
 async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
@@ -201,7 +188,7 @@ impl Dashboard {
     /// Whether the user may see all data. This is allowed for users who can take a backup, because
     /// a backup contains all data anyway.
     pub fn has_all(&self, caller: &Caller) -> bool {
-        self.backups && caller.role == Role::Admin
+        self.admin.may_back_up && caller.role == Role::Admin
     }
 
     /// Whether admins may edit the displayed data.

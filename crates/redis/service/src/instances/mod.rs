@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::ProcessLimits;
 use crate::replica::{InstanceSettings, KnownMaster, Settings};
 pub use options::{Described, DescribedShard, Options};
-pub(crate) use routes::{Manager, routes};
+pub(crate) use routes::{Manager, backup_routes, routes};
 pub use status::InstanceStatus;
 pub(crate) use status::add_metrics;
 

@@ -7,9 +7,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_admin::{
-    AdminHandle, Answer, ApiError, Json, Serve, refuse_backup_unless, send_backup,
-};
+use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
 use quorate_chain::{Instance, Instances};
 use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::{Feature, hex};
@@ -41,16 +39,19 @@ pub(crate) struct Manager {
     pub(crate) master_name: String,
 }
 
+pub(crate) fn routes() -> Router<AdminHandle> {
+    Router::new().serve(api::LIST, list)
+}
+
 /// A port that serves no backups shows no password and deletes no data either.
-pub(crate) fn routes(may_back_up: bool) -> Router<AdminHandle> {
-    let guarded = Router::new()
+pub(crate) fn backup_routes() -> Router<AdminHandle> {
+    Router::new()
         .serve(api::CREATE, create)
         .serve(api::CHANGE, change)
         .serve(api::DELETE, delete)
         .serve(api::PASSWORD, password)
         .serve(api::BACKUP_LIST, list_for_backup)
-        .serve(api::SNAPSHOT, back_up);
-    refuse_backup_unless(may_back_up, guarded).serve(api::LIST, list)
+        .serve(api::SNAPSHOT, back_up)
 }
 
 /// Runs a task on the control thread.
