@@ -8,20 +8,17 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, HttpBody};
+use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http_body::{Frame, SizeHint};
 use quorate_contracts::{Export, GroupId};
 use quorate_management::api;
 use quorate_management::backups::Schedule;
@@ -39,6 +36,7 @@ use quorate_runtime::threads::supervision::spawn_temporary_thread;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
+use super::bodies::StreamedBody;
 use super::catch_up::check_groups;
 use super::{AdminHandle, ApiError, Serve, Web};
 
@@ -83,11 +81,10 @@ async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), ApiError> {
 
 /// Sends a file, or status 204 if there is nothing to save.
 pub fn send(file: io::Result<Option<File>>) -> Result<Response, ApiError> {
-    let Some(file) = file.map_err(ApiError::unavailable)? else {
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    };
-    let body = FileStream::begin(vec![file]).map_err(ApiError::unavailable)?;
-    Ok(Body::new(body).into_response())
+    match file.map_err(ApiError::unavailable)? {
+        Some(file) => stream_files(vec![file]).map_err(ApiError::unavailable),
+        None => Ok(StatusCode::NO_CONTENT.into_response()),
+    }
 }
 
 /// Begins a backup into a repository, and sends the users and settings.
@@ -166,8 +163,7 @@ async fn give(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     for snapshot in taken {
         files.push(snapshot.await.map_err(|_| ApiError::unanswered())??);
     }
-    let body = FileStream::begin(files).map_err(|_| ApiError::unanswered())?;
-    Ok(Body::new(body).into_response())
+    stream_files(files).map_err(|_| ApiError::unanswered())
 }
 
 impl AdminHandle {
@@ -179,8 +175,7 @@ impl AdminHandle {
         else {
             return send(Ok(Some(self.snapshot(group).await?)));
         };
-        let body = FileStream::of(vec![export], None).map_err(|_| ApiError::unanswered())?;
-        Ok(Body::new(body).into_response())
+        stream(vec![export], None).map_err(|_| ApiError::unanswered())
     }
 
     /// Takes a new snapshot of a group and opens the file.
@@ -203,27 +198,21 @@ async fn refuse() -> ApiError {
     ApiError::forbidden(OPEN_PORT)
 }
 
-/// A response body that streams files. The files are read on a separate thread.
-struct FileStream {
-    pieces: mpsc::Receiver<io::Result<Bytes>>,
-    left: Option<u64>,
+/// Streams files, and announces their total length.
+fn stream_files(files: Vec<File>) -> io::Result<Response> {
+    let mut left = 0;
+    for file in &files {
+        left += file.metadata()?.len();
+    }
+    stream(files.into_iter().map(|file| Box::new(file) as Export).collect(), Some(left))
 }
 
-impl FileStream {
-    fn begin(files: Vec<File>) -> io::Result<Self> {
-        let mut left = 0;
-        for file in &files {
-            left += file.metadata()?.len();
-        }
-        Self::of(files.into_iter().map(|file| Box::new(file) as Export).collect(), Some(left))
-    }
-
-    fn of(files: Vec<Export>, left: Option<u64>) -> io::Result<Self> {
-        let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
-        let read = move || files.into_iter().all(|file| read(file, &sender));
-        spawn_temporary_thread("backup", read)?;
-        Ok(Self { pieces, left })
-    }
+/// Streams files, which are read on a separate thread.
+fn stream(files: Vec<Export>, left: Option<u64>) -> io::Result<Response> {
+    let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
+    let read = move || files.into_iter().all(|file| read(file, &sender));
+    spawn_temporary_thread("backup", read)?;
+    Ok(Body::new(StreamedBody { pieces, left }).into_response())
 }
 
 /// Sends a whole file. Returns false if reading failed or the receiver is gone.
@@ -236,26 +225,5 @@ fn read(mut file: Export, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
         if ended || sender.blocking_send(read.map(|_| Bytes::from(piece))).is_err() || failed {
             return ended;
         }
-    }
-}
-
-impl HttpBody for FileStream {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        self.pieces.poll_recv(context).map(|piece| {
-            let piece = piece?;
-            let read = piece.as_ref().map_or(0, |piece| piece.len() as u64);
-            self.left = self.left.map(|left| left.saturating_sub(read));
-            Some(piece.map(Frame::data))
-        })
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.left.map(SizeHint::with_exact).unwrap_or_default()
     }
 }

@@ -1,12 +1,17 @@
-//! Reads the bodies of requests, for as long as their clients keep the minimum rate.
+//! Reads the bodies of requests, for as long as their clients keep the minimum rate, and streams the
+//! bodies of responses.
 
 use std::future::poll_fn;
+use std::io;
 use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
+use http_body::{Frame, SizeHint};
 use quorate_runtime::net::TimeCredit;
+use tokio::sync::mpsc;
 
 /// How long a client may pause in a body.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -64,5 +69,33 @@ pub async fn discard_body(body: Body, mut left: usize) {
         && let Ok(Some(bytes)) = reader.next().await
     {
         left = left.saturating_sub(bytes.len());
+    }
+}
+
+/// A response's body, whose pieces come from another task or thread.
+pub(crate) struct StreamedBody {
+    pub(crate) pieces: mpsc::Receiver<io::Result<Bytes>>,
+    /// The number of bytes to come, if it is known.
+    pub(crate) left: Option<u64>,
+}
+
+impl HttpBody for StreamedBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.pieces.poll_recv(context).map(|piece| {
+            let piece = piece?;
+            let read = piece.as_ref().map_or(0, |piece| piece.len() as u64);
+            self.left = self.left.map(|left| left.saturating_sub(read));
+            Some(piece.map(Frame::data))
+        })
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.left.map(SizeHint::with_exact).unwrap_or_default()
     }
 }

@@ -4,18 +4,15 @@
 //! it never delays the other pages.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use axum::body::{Body, HttpBody};
+use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http_body::Frame;
 use quorate_contracts::NodeId;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::threads::sync::lock;
@@ -23,6 +20,7 @@ use quorate_runtime::threads::tasks::keep_running;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::bodies::StreamedBody;
 use crate::dashboard::state::ClusterState;
 use crate::{AdminHandle, TIMEOUT};
 
@@ -91,7 +89,7 @@ impl Broadcaster {
     }
 
     /// Opens a stream for a new page. Returns `None` if too many pages are open.
-    pub(super) fn subscribe(self: &Arc<Self>) -> Option<Stream> {
+    pub(super) fn subscribe(self: &Arc<Self>) -> Option<Response> {
         if self.latest.receiver_count() >= PAGES_MAX {
             return None;
         }
@@ -104,18 +102,23 @@ impl Broadcaster {
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(self.clone().pass_on(latest, sender));
         self.opened.notify_one();
-        Some(Stream(pieces))
+        let headers = [
+            (header::CONTENT_TYPE, "text/event-stream"),
+            (header::CACHE_CONTROL, "no-store"),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        ];
+        Some((headers, Body::new(StreamedBody { pieces, left: None })).into_response())
     }
 
     /// Sends the latest update whenever the page is ready for one, until the page closes.
     async fn pass_on(
         self: Arc<Self>,
         mut latest: watch::Receiver<Patch>,
-        page: mpsc::Sender<Bytes>,
+        page: mpsc::Sender<io::Result<Bytes>>,
     ) {
         let mut piece = Bytes::from_static(HELLO.as_bytes());
         let mut known = None;
-        while page.send(piece).await.is_ok() {
+        while page.send(Ok(piece)).await.is_ok() {
             tokio::select! {
                 changed = latest.changed() => if changed.is_err() { return },
                 () = page.closed() => return,
@@ -148,31 +151,5 @@ impl Clock {
 
     fn now_ms(&self) -> u64 {
         self.start_ms + self.start.elapsed().as_millis() as u64
-    }
-}
-
-/// The response body for one page.
-pub(super) struct Stream(mpsc::Receiver<Bytes>);
-
-impl HttpBody for Stream {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        self.0.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
-    }
-}
-
-impl IntoResponse for Stream {
-    fn into_response(self) -> Response {
-        let headers = [
-            (header::CONTENT_TYPE, "text/event-stream"),
-            (header::CACHE_CONTROL, "no-store"),
-            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        ];
-        (headers, Body::new(self)).into_response()
     }
 }

@@ -89,13 +89,10 @@ pub(crate) fn router(
 }
 
 async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
-    dashboard.broadcaster.subscribe().map_or_else(
-        || {
-            let text = "too many dashboards are open on this node; close some of them";
-            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
-        },
-        IntoResponse::into_response,
-    )
+    dashboard.broadcaster.subscribe().unwrap_or_else(|| {
+        let text = "too many dashboards are open on this node; close some of them";
+        (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+    })
 }
 
 /// Responds with this node's clients and the cluster's sessions.
