@@ -2,11 +2,10 @@
 
 use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
 use quorate_zk::server::{ClientRequest, Rights};
-use quorate_zk::tree::{anyone, perms};
-use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteReader, JuteWriter, opcode};
+use quorate_zk::tree::perms;
+use quorate_zk::wire::{ConnectResponse, JuteReader, JuteWriter, opcode};
 
-use crate::bench::{Bench, Client, Received};
-use crate::order::create;
+use crate::bench::{Bench, Client, Received, attach_to, create, new_session, open_acl};
 
 fn entry(perms: i32, scheme: &str, id: &str) -> AclEntry {
     AclEntry { perms, identity: Identity { scheme: scheme.into(), id: id.into() } }
@@ -30,10 +29,7 @@ fn secret(path: &str) -> Op<'_> {
 }
 
 fn add_watch(bench: &mut Bench, client: Client, path: &str, mode: i32) {
-    bench.ask(client, 1, opcode::ADD_WATCH, |out| {
-        out.str(path);
-        out.int(mode);
-    });
+    bench.add_watch(client, 1, path, mode);
     assert_eq!(bench.transcript(client), ["1 ok"]);
 }
 
@@ -44,9 +40,9 @@ fn watch_events_require_read_permission() {
     let (owner, stranger) = owner_and_stranger(&mut bench);
     add_watch(&mut bench, stranger, "/secret", 0);
     add_watch(&mut bench, owner, "/secret", 0);
-    bench.write(owner, 2, opcode::CREATE, &secret("/secret"));
+    bench.write(owner, 2, &secret("/secret"));
     bench.set(owner, 3, "/secret", "x");
-    bench.write(owner, 4, opcode::DELETE, &Op::Delete { path: "/secret", version: -1 });
+    bench.write(owner, 4, &Op::Delete { path: "/secret", version: -1 });
     bench.run_until_idle();
     let reported =
         ["event 1 /secret", "2 ok", "event 3 /secret", "3 ok", "event 2 /secret", "4 ok"];
@@ -59,7 +55,7 @@ fn watch_events_require_read_permission() {
 fn each_event_of_a_multi_is_checked_against_its_own_znodes_acl() {
     let mut bench = Bench::new(1);
     let (owner, stranger) = owner_and_stranger(&mut bench);
-    bench.write(owner, 1, opcode::CREATE, &secret("/secret"));
+    bench.write(owner, 1, &secret("/secret"));
     bench.run_until_idle();
     bench.heard(owner);
     add_watch(&mut bench, stranger, "/secret", 0);
@@ -68,7 +64,7 @@ fn each_event_of_a_multi_is_checked_against_its_own_znodes_acl() {
         Op::Delete { path: "/secret", version: -1 },
         Op::Create { path: "/open", data: None, acl: open, mode: CreateMode::Persistent },
     ];
-    bench.multi(owner, 2, &[(opcode::DELETE, &multi[0]), (opcode::CREATE, &multi[1])]);
+    bench.multi(owner, 2, &multi.each_ref());
     bench.run_until_idle();
     assert_eq!(
         (bench.transcript(owner), bench.transcript(stranger)),
@@ -82,7 +78,7 @@ fn set_watches_sends_no_events_for_unreadable_znodes() {
     let mut bench = Bench::new(1);
     let (owner, stranger) = owner_and_stranger(&mut bench);
     for (xid, path) in [(1, "/data"), (2, "/exist"), (3, "/child"), (4, "/child/c")] {
-        bench.write(owner, xid, opcode::CREATE, &secret(path));
+        bench.write(owner, xid, &secret(path));
     }
     bench.run_until_idle();
     bench.heard(owner);
@@ -109,7 +105,7 @@ fn the_auth_scheme_does_not_expand_to_the_super_identity() {
     let mut bench = Bench::new(1);
     let (root, _) = bench.client(0);
     bench.auth(root, "super:test");
-    bench.write(root, 1, opcode::CREATE, &secret("/s"));
+    bench.write(root, 1, &secret("/s"));
     bench.run_until_idle();
     bench.heard(root);
     bench.ask(root, 2, opcode::GET_ACL, |out| out.str("/s"));
@@ -127,49 +123,46 @@ fn checks_come_in_zookeepers_order() {
     let reader = vec![entry(perms::READ, "world", "anyone"), own()[0].clone()];
     for (xid, path, acl) in [(1, "/p", reader), (2, "/p/c", own())] {
         let op = Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
-        bench.write(owner, xid, opcode::CREATE, &op);
+        bench.write(owner, xid, &op);
     }
-    bench.write(owner, 3, opcode::CREATE, &create("/open", CreateMode::Persistent));
+    bench.write(owner, 3, &create("/open", CreateMode::Persistent));
     bench.run_until_idle();
     bench.heard(owner);
-    let anybody = || vec![AclEntry { perms: perms::ALL, identity: anyone() }];
     let made = |path, acl| Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
     let set = |path, version| Op::SetData { path, data: None, version };
-    let cases: [(Op<'_>, i32, i32); 21] = [
+    let cases: [(Op<'_>, i32); 21] = [
         // The order of checks for create: ACL, parent, permission, path, existence.
-        (made("/none/c", vec![]), opcode::CREATE, -114),
-        (made("/none/", anybody()), opcode::CREATE, -101),
-        (made("/p/", anybody()), opcode::CREATE, -102),
-        (made("/p/c", anybody()), opcode::CREATE, -102),
-        (made("/open/", vec![]), opcode::CREATE, -114),
-        (made("/open/..", anybody()), opcode::CREATE, -8),
-        (made("a", vec![]), opcode::CREATE, -8),
-        (made("/", anybody()), opcode::CREATE, -110),
+        (made("/none/c", vec![]), -114),
+        (made("/none/", open_acl()), -101),
+        (made("/p/", open_acl()), -102),
+        (made("/p/c", open_acl()), -102),
+        (made("/open/", vec![]), -114),
+        (made("/open/..", open_acl()), -8),
+        (made("a", vec![]), -8),
+        (made("/", open_acl()), -110),
         // For delete: path, parent, permission, existence, version, children.
-        (Op::Delete { path: "a", version: -1 }, opcode::DELETE, -8),
-        (Op::Delete { path: "/zookeeper/config", version: -1 }, opcode::DELETE, -8),
-        (Op::Delete { path: "/none/c", version: -1 }, opcode::DELETE, -101),
-        (Op::Delete { path: "/p/none", version: 9 }, opcode::DELETE, -102),
-        (Op::Delete { path: "/open/none", version: 9 }, opcode::DELETE, -101),
-        (Op::Delete { path: "/p", version: 9 }, opcode::DELETE, -103),
+        (Op::Delete { path: "a", version: -1 }, -8),
+        (Op::Delete { path: "/zookeeper/config", version: -1 }, -8),
+        (Op::Delete { path: "/none/c", version: -1 }, -101),
+        (Op::Delete { path: "/p/none", version: 9 }, -102),
+        (Op::Delete { path: "/open/none", version: 9 }, -101),
+        (Op::Delete { path: "/p", version: 9 }, -103),
         // For setData: path, existence, permission, version.
-        (set("/none/", -1), opcode::SET_DATA, -8),
-        (set("a", -1), opcode::SET_DATA, -8),
-        (set("/none", 9), opcode::SET_DATA, -101),
-        (set("/p", 9), opcode::SET_DATA, -102),
+        (set("/none/", -1), -8),
+        (set("a", -1), -8),
+        (set("/none", 9), -101),
+        (set("/p", 9), -102),
         // For setACL: path, ACL, existence, permission.
-        (Op::SetAcl { path: "/p/", acl: vec![], version: -1 }, opcode::SET_ACL, -8),
-        (Op::SetAcl { path: "/none", acl: vec![], version: -1 }, opcode::SET_ACL, -114),
-        (Op::SetAcl { path: "/p", acl: anybody(), version: 9 }, opcode::SET_ACL, -102),
+        (Op::SetAcl { path: "/p/", acl: vec![], version: -1 }, -8),
+        (Op::SetAcl { path: "/none", acl: vec![], version: -1 }, -114),
+        (Op::SetAcl { path: "/p", acl: open_acl(), version: 9 }, -102),
     ];
-    for (op, opcode, error) in cases {
-        bench.write(stranger, 9, opcode, &op);
-        bench.run_until_idle();
-        assert_eq!(bench.transcript(stranger), [format!("9 error {error}")], "{op:?}");
+    for (op, error) in cases {
+        assert_eq!(bench.run(stranger, 9, &op), format!("9 error {error}"), "{op:?}");
     }
     for (path, version, error) in [("/p/c/", 1, -8), ("/none", 1, -101), ("/p/c", 1, -102)] {
         let op = Op::Check { path, version };
-        bench.multi(stranger, 9, &[(opcode::CHECK, &op)]);
+        bench.multi(stranger, 9, &[&op]);
         bench.run_until_idle();
         assert_eq!(bench.multi_errors(stranger), [error], "{op:?}");
     }
@@ -183,7 +176,7 @@ fn a_multi_with_an_invalid_operation_changes_nothing() {
     let (client, _) = bench.client(0);
     let made = create("/a", CreateMode::Persistent);
     let acl = Op::SetAcl { path: "/", acl: own(), version: -1 };
-    bench.multi(client, 1, &[(opcode::CREATE, &made), (opcode::SET_ACL, &acl)]);
+    bench.multi(client, 1, &[&made, &acl]);
     bench.run_until_idle();
     assert_eq!(bench.transcript(client), ["1 error -5"]);
     assert!(bench.tree(0).znode("/a").is_none() && !bench.is_closed(client));
@@ -194,7 +187,7 @@ fn a_multi_with_an_invalid_operation_changes_nothing() {
             out.int(-1);
             out.str(path);
             out.buffer(None);
-            out.acl(&[AclEntry { perms: perms::ALL, identity: anyone() }]);
+            out.acl(&open_acl());
             out.int(flags);
         }
         out.int(-1);
@@ -228,11 +221,7 @@ fn an_auth_reply_echoes_the_xid_of_its_request() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     for xid in [-4, 7] {
-        bench.ask(client, xid, opcode::AUTH, |out| {
-            out.int(0);
-            out.str("digest");
-            out.buffer(Some(b"bob:pw"));
-        });
+        bench.send_credentials(client, xid, "digest", "bob:pw");
         assert_eq!(bench.transcript(client), [format!("{xid} ok")]);
     }
 }
@@ -250,11 +239,7 @@ fn unsupported_auth_schemes_fail_and_close_the_connection() {
         ("super", "", "-4 error -115"),
     ] {
         let (client, _) = bench.client(0);
-        bench.ask(client, -4, opcode::AUTH, |out| {
-            out.int(0);
-            out.str(scheme);
-            out.buffer(Some(data.as_bytes()));
-        });
+        bench.send_credentials(client, -4, scheme, data);
         assert_eq!(bench.transcript(client), [expected], "{scheme}");
         assert_eq!(bench.is_closed(client), expected != "-4 ok", "{scheme}");
     }
@@ -272,9 +257,7 @@ fn a_client_certificate_grants_an_x509_identity() {
         [(1, "/named", vec![entry(perms::ALL, "x509", "CN=app,O=Example")]), (2, "/auth", own())]
     {
         let op = Op::Create { path, data: Some(b"x"), acl, mode: CreateMode::Persistent };
-        bench.write(owner, xid, opcode::CREATE, &op);
-        bench.run_until_idle();
-        assert_eq!(bench.transcript(owner), [format!("{xid} ok")]);
+        assert_eq!(bench.run(owner, xid, &op), format!("{xid} ok"));
         for (client, expected) in
             [(owner, "9 ok"), (stranger, "9 error -102"), (plain, "9 error -102")]
         {
@@ -294,9 +277,7 @@ fn the_configured_x509_subject_is_the_superuser() {
     for (client, reported) in [(other, "1 error -102"), (root, "1 ok")] {
         let acl = vec![entry(perms::ALL, "world", "anyone")];
         let set = Op::SetAcl { path: "/zookeeper/config", acl, version: -1 };
-        bench.write(client, 1, opcode::SET_ACL, &set);
-        bench.run_until_idle();
-        assert_eq!(bench.transcript(client), [reported]);
+        assert_eq!(bench.run(client, 1, &set), reported);
     }
 }
 
@@ -308,9 +289,8 @@ fn a_request_outside_the_users_scope_is_refused_in_order() {
     let rights = Box::new(Rights { subtrees: Some(vec!["/app".into()]), ..Rights::default() });
     bench.submit(0, ClientRequest::Confined { connection: user.connection, rights });
     for (xid, path) in [(1, "/app"), (2, "/apple"), (3, "/app/x")] {
-        let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
-        let op = Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
-        bench.write(user, xid, opcode::CREATE, &op);
+        let op = Op::Create { path, data: None, acl: open_acl(), mode: CreateMode::Persistent };
+        bench.write(user, xid, &op);
     }
     bench.read(user, 4, opcode::GET_CHILDREN, "/", true);
     bench.run_until_idle();
@@ -326,18 +306,11 @@ fn reconnect_with_a(
     let client = bench.open(0);
     let rights = Box::new(Rights { subtrees: Some(vec!["/a".into()]), ..Rights::default() });
     bench.submit(0, ClientRequest::Confined { connection: client.connection, rights });
-    let request = ConnectRequest {
-        timeout_ms: 6_000,
-        session: session.session,
-        password: session.password.to_vec(),
-        ..Default::default()
-    };
-    (client, bench.join(client, &request))
+    (client, bench.join(client, &attach_to(session)))
 }
 
 fn create_open(bench: &mut Bench, client: Client, xid: i32, path: &str, mode: CreateMode) {
-    let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
-    bench.write(client, xid, opcode::CREATE, &Op::Create { path, data: None, acl, mode });
+    bench.write(client, xid, &Op::Create { path, data: None, acl: open_acl(), mode });
     bench.run_until_idle();
 }
 
@@ -395,12 +368,7 @@ fn anonymous(
 ) -> (Client, Option<ConnectResponse>) {
     let client = bench.open(0);
     bench.submit(0, ClientRequest::Anonymous { connection: client.connection });
-    let request = ConnectRequest {
-        timeout_ms: 6_000,
-        session: session.map_or(0, |it| it.session),
-        password: session.map_or([0; 16], |it| it.password).to_vec(),
-        ..Default::default()
-    };
+    let request = session.map_or_else(new_session, attach_to);
     (client, bench.join(client, &request))
 }
 
@@ -422,11 +390,7 @@ fn an_anonymous_connection_gets_nothing_and_leaves_no_session() {
         if hangs_up {
             bench.hang_up(client)
         } else {
-            bench.ask(client, -4, opcode::AUTH, |out| {
-                out.int(0);
-                out.str("digest");
-                out.str("ann:wrong");
-            });
+            bench.send_credentials(client, -4, "digest", "ann:wrong");
             assert_eq!(bench.transcript(client), ["-4 error -115"]);
         }
         bench.run_until_idle();

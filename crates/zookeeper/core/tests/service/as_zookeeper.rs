@@ -8,8 +8,7 @@ use quorate_zk::server::{ClientRequest, HostFacts};
 use quorate_zk::wire::opcode;
 use serde_json::Value;
 
-use crate::bench::Bench;
-use crate::order::create;
+use crate::bench::{Bench, create};
 
 const SERVERS: &str = "server.1=127.0.0.1:2888:3888:participant;127.0.0.1:2181\n\
                        server.2=127.0.0.1:2889:3889:participant;127.0.0.1:2182\n\
@@ -40,8 +39,8 @@ fn bench(role: &str) -> (Bench, usize) {
         bench.submit(at, ClientRequest::HostFacts(Box::new(facts)));
     }
     let (client, _) = bench.client(server);
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
-    bench.write(client, 2, opcode::CREATE, &create("/a/e", CreateMode::Ephemeral));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
+    bench.write(client, 2, &create("/a/e", CreateMode::Ephemeral));
     bench.run_until_idle();
     bench.read(client, 3, opcode::GET_DATA, "/a", true);
     bench.read(client, 4, opcode::GET_CHILDREN, "/a", true);

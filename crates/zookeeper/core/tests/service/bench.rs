@@ -9,13 +9,13 @@ use quorate_contracts::{
     EntryId, LogIndex, NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
     StateMachine, Term, Time,
 };
-use quorate_zk::command::{Body, Command, ErrorCode, Op, Stat, Zxid};
+use quorate_zk::command::{AclEntry, Body, Command, CreateMode, ErrorCode, Op, Stat, Zxid};
 use quorate_zk::ensemble::Reconfiguration;
 use quorate_zk::limits::{Limit, LimitUse};
 use quorate_zk::server::{
     ClientReply, ClientRequest, ConnectionId, Server, ServerConfig, ServerMessage,
 };
-use quorate_zk::tree::Tree;
+use quorate_zk::tree::{Tree, anyone, perms};
 use quorate_zk::wire::framing::{Frame, Framer};
 use quorate_zk::wire::{
     ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode,
@@ -89,20 +89,13 @@ impl Bench {
         Self::leaderless(servers, change).led()
     }
 
-    /// Like `configured`, but without a leader.
-    pub(crate) fn configured_without_leader(
-        servers: u64,
-        change: impl Fn(&mut ServerConfig),
-    ) -> Self {
-        Self::leaderless(servers, change)
-    }
-
     /// Creates servers without a leader.
     pub(crate) fn without_leader(servers: u64) -> Self {
         Self::leaderless(servers, |_| {})
     }
 
-    fn leaderless(servers: u64, change: impl Fn(&mut ServerConfig)) -> Self {
+    /// Like `configured`, but without a leader.
+    pub(crate) fn leaderless(servers: u64, change: impl Fn(&mut ServerConfig)) -> Self {
         let site = |id: u64| {
             let first = RequestId(id << 32);
             let mut config = ServerConfig::new(NodeId(id + 1), first);
@@ -262,7 +255,7 @@ impl Bench {
         self.asked = kept;
         for (at, connection) in &asked {
             let out = ClientRequest::Out { connection: *connection };
-            self.step(*at, ServiceInput::Requested(out));
+            self.submit(*at, out);
         }
         !asked.is_empty()
     }
@@ -344,9 +337,7 @@ impl Bench {
     /// Connects a client with a verified certificate for this subject and creates its session.
     pub(crate) fn client_with_certificate(&mut self, server: usize, subject: &str) -> Client {
         let client = self.open_as(server, Some(subject.to_string()));
-        let request =
-            ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
-        self.join(client, &request).expect("a session is created");
+        self.join(client, &new_session()).expect("a session is created");
         client
     }
 
@@ -357,14 +348,14 @@ impl Bench {
         let port = 4_000;
         let secret = [self.next_connection as u8; 16];
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
-        self.step(server, ServiceInput::Requested(opened));
+        self.submit(server, opened);
         Client { connection, server }
     }
 
     /// Closes the connection from the client's side.
     pub(crate) fn hang_up(&mut self, client: Client) {
         let closed = ClientRequest::Closed { connection: client.connection };
-        self.step(client.server, ServiceInput::Requested(closed));
+        self.submit(client.server, closed);
     }
 
     /// Lets time pass, in which the driver reports every second that the clients make progress.
@@ -376,10 +367,10 @@ impl Bench {
     ) {
         for _ in 0..seconds {
             for Client { server, connection, .. } in sending.iter().copied() {
-                self.step(server, ServiceInput::Requested(ClientRequest::Sending { connection }));
+                self.submit(server, ClientRequest::Sending { connection });
             }
             for Client { server, connection, .. } in reading.iter().copied() {
-                self.step(server, ServiceInput::Requested(ClientRequest::Reading { connection }));
+                self.submit(server, ClientRequest::Reading { connection });
             }
             self.pass(1_000);
         }
@@ -388,14 +379,14 @@ impl Bench {
     /// Half-closes the client's connection.
     pub(crate) fn half_close(&mut self, client: Client) {
         let half_closed = ClientRequest::HalfClosed { connection: client.connection };
-        self.step(client.server, ServiceInput::Requested(half_closed));
+        self.submit(client.server, half_closed);
     }
 
     /// Sends a packet from the client.
     pub(crate) fn send(&mut self, client: Client, packet: impl Into<Bytes>) {
         let connection = client.connection;
         let request = ClientRequest::Packet { connection, packet: packet.into() };
-        self.step(client.server, ServiceInput::Requested(request));
+        self.submit(client.server, request);
     }
 
     pub(crate) fn word(&mut self, server: usize, word: [u8; 4]) -> String {
@@ -417,16 +408,13 @@ impl Bench {
     fn ask_word(&mut self, server: usize, word: [u8; 4], by_administrator: bool) -> String {
         let client = self.open(server);
         let connection = client.connection;
-        self.step(
-            server,
-            ServiceInput::Requested(ClientRequest::FourLetterWord {
-                connection,
-                word,
-                by_administrator,
-            }),
-        );
+        self.submit(server, ClientRequest::FourLetterWord { connection, word, by_administrator });
         assert!(self.is_closed(client), "the connection ends with the answer");
         String::from_utf8(self.replies.remove(&connection).unwrap_or_default()).expect("it is text")
+    }
+
+    pub(crate) fn begin_handshake(&mut self, client: Client, request: &ConnectRequest) {
+        self.send(client, request.encode().slice(4..));
     }
 
     /// Performs the handshake and returns the response.
@@ -435,7 +423,7 @@ impl Bench {
         client: Client,
         request: &ConnectRequest,
     ) -> Option<ConnectResponse> {
-        self.send(client, request.encode().slice(4..));
+        self.begin_handshake(client, request);
         self.run_until_idle();
         let bytes = self.replies.remove(&client.connection)?;
         ConnectResponse::decode(&bytes[4..]).ok()
@@ -444,9 +432,7 @@ impl Bench {
     /// Connects a client and creates its session.
     pub(crate) fn client(&mut self, server: usize) -> (Client, ConnectResponse) {
         let client = self.open(server);
-        let request =
-            ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
-        let response = self.join(client, &request).expect("a session is created");
+        let response = self.join(client, &new_session()).expect("a session is created");
         (client, response)
     }
 
@@ -465,25 +451,36 @@ impl Bench {
         self.send(client, out.finish().slice(4..));
     }
 
+    pub(crate) fn send_credentials(&mut self, client: Client, xid: i32, scheme: &str, text: &str) {
+        self.ask(client, xid, opcode::AUTH, |out| {
+            out.int(0);
+            out.str(scheme);
+            out.buffer(Some(text.as_bytes()));
+        });
+    }
+
     /// Authenticates the client as `user:password`.
     pub(crate) fn auth(&mut self, client: Client, user_and_password: &str) {
-        self.ask(client, -4, opcode::AUTH, |out| {
-            out.int(0);
-            out.str("digest");
-            out.buffer(Some(user_and_password.as_bytes()));
-        });
+        self.send_credentials(client, -4, "digest", user_and_password);
         assert_eq!(self.transcript(client), ["-4 ok"]);
     }
 
-    pub(crate) fn write(&mut self, client: Client, xid: i32, opcode: i32, op: &Op<'_>) {
-        self.ask(client, xid, opcode, |out| op.encode_request(out));
+    pub(crate) fn write(&mut self, client: Client, xid: i32, op: &Op<'_>) {
+        self.ask(client, xid, opcode_of(op), |out| op.encode_request(out));
     }
 
-    /// Sends a multi. Each operation is paired with its opcode.
-    pub(crate) fn multi(&mut self, client: Client, xid: i32, ops: &[(i32, &Op<'_>)]) {
+    /// Completes a write, and returns the client's transcript, which must hold only the reply.
+    pub(crate) fn run(&mut self, client: Client, xid: i32, op: &Op<'_>) -> String {
+        self.write(client, xid, op);
+        self.run_until_idle();
+        let [reply]: [String; 1] = self.transcript(client).try_into().expect("one reply");
+        reply
+    }
+
+    pub(crate) fn multi(&mut self, client: Client, xid: i32, ops: &[&Op<'_>]) {
         self.ask(client, xid, opcode::MULTI, |out| {
-            for (opcode, op) in ops {
-                out.int(*opcode);
+            for op in ops {
+                out.int(opcode_of(op));
                 out.bool(false);
                 out.int(-1);
                 op.encode_request(out);
@@ -513,13 +510,20 @@ impl Bench {
 
     pub(crate) fn set(&mut self, client: Client, xid: i32, path: &str, data: &str) {
         let op = Op::SetData { path, data: Some(data.as_bytes()), version: -1 };
-        self.write(client, xid, opcode::SET_DATA, &op);
+        self.write(client, xid, &op);
     }
 
     pub(crate) fn read(&mut self, client: Client, xid: i32, opcode: i32, path: &str, watch: bool) {
         self.ask(client, xid, opcode, |out| {
             out.str(path);
             out.bool(watch);
+        });
+    }
+
+    pub(crate) fn add_watch(&mut self, client: Client, xid: i32, path: &str, mode: i32) {
+        self.ask(client, xid, opcode::ADD_WATCH, |out| {
+            out.str(path);
+            out.int(mode);
         });
     }
 
@@ -555,6 +559,40 @@ impl Bench {
         };
         self.heard(client).into_iter().map(describe).collect()
     }
+}
+
+fn opcode_of(op: &Op<'_>) -> i32 {
+    match op {
+        Op::Create { mode: CreateMode::Container, .. } => opcode::CREATE_CONTAINER,
+        Op::Create { mode: CreateMode::Ttl(_), .. } => opcode::CREATE_TTL,
+        Op::Create { .. } => opcode::CREATE,
+        Op::Delete { .. } => opcode::DELETE,
+        Op::SetData { .. } => opcode::SET_DATA,
+        Op::SetAcl { .. } => opcode::SET_ACL,
+        Op::Check { .. } => opcode::CHECK,
+        Op::CloseSession => opcode::CLOSE_SESSION,
+        other => panic!("no test sends {other:?}"),
+    }
+}
+
+pub(crate) fn new_session() -> ConnectRequest {
+    ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() }
+}
+
+pub(crate) fn attach_to(session: &ConnectResponse) -> ConnectRequest {
+    ConnectRequest {
+        session: session.session,
+        password: session.password.to_vec(),
+        ..new_session()
+    }
+}
+
+pub(crate) fn open_acl() -> Vec<AclEntry> {
+    vec![AclEntry { perms: perms::ALL, identity: anyone() }]
+}
+
+pub(crate) fn create(path: &str, mode: CreateMode) -> Op<'_> {
+    Op::Create { path, data: Some(b""), acl: open_acl(), mode }
 }
 
 /// The data and Stat in a getData reply.

@@ -3,11 +3,9 @@
 use quorate_contracts::{NodeId, ServiceInput, StateMachine};
 use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
 use quorate_zk::limits::{Limit, Limits};
-use quorate_zk::tree::{anyone, perms};
-use quorate_zk::wire::{ConnectRequest, opcode};
+use quorate_zk::wire::opcode;
 
-use crate::bench::{Bench, Client};
-use crate::order::create;
+use crate::bench::{Bench, Client, attach_to, create, new_session, open_acl};
 
 /// Creates two servers. Only the leader has these limits.
 fn limited(change: impl Fn(&mut Limits)) -> Bench {
@@ -25,20 +23,10 @@ fn create_with<'a>(path: &'a str, data: &'a [u8], acl: Vec<AclEntry>) -> Op<'a> 
     Op::Create { path, data: Some(data), acl, mode: CreateMode::Persistent }
 }
 
-fn open_acl() -> Vec<AclEntry> {
-    vec![AclEntry { perms: perms::ALL, identity: anyone() }]
-}
-
 /// An ACL that grants everything to everybody, after 999 other entries.
 fn long_acl() -> Vec<AclEntry> {
     let user = |n| Identity { scheme: "digest".into(), id: format!("u{n}:h") };
     (0..999).map(|n| AclEntry { perms: 1, identity: user(n) }).chain(open_acl()).collect()
-}
-
-fn run(bench: &mut Bench, client: Client, opcode: i32, op: &Op<'_>) -> String {
-    bench.write(client, 1, opcode, op);
-    bench.run_until_idle();
-    bench.transcript(client).concat()
 }
 
 #[test]
@@ -46,16 +34,16 @@ fn writes_in_flight_count_and_a_refusal_keeps_the_sessions_order() {
     let mut bench = limited(|limits| limits.data_bytes = 25_000);
     let (client, _) = bench.client(1);
     for (xid, path) in (1..).zip(["/a", "/b", "/c"]) {
-        bench.write(client, xid, opcode::CREATE, &create_with(path, &[0; 10_000], open_acl()));
+        bench.write(client, xid, &create_with(path, &[0; 10_000], open_acl()));
     }
     bench.read(client, 4, opcode::EXISTS, "/c", false);
-    bench.write(client, 5, opcode::DELETE, &Op::Delete { path: "/a", version: -1 });
+    bench.write(client, 5, &Op::Delete { path: "/a", version: -1 });
     bench.run_until_idle();
     assert_eq!(bench.transcript(client), ["1 ok", "2 ok", "3 error -125", "4 error -101", "5 ok"]);
     assert_eq!(bench.tree(0).digest(), bench.tree(1).digest());
     assert!(bench.word(0, *b"mntr").contains("zk_budget_data_refusals\t1\n"));
     let again = create_with("/c", &[0; 10_000], open_acl());
-    assert_eq!(run(&mut bench, client, opcode::CREATE, &again), "1 ok");
+    assert_eq!(bench.run(client, 1, &again), "1 ok");
 }
 
 #[test]
@@ -64,14 +52,14 @@ fn a_full_tree_accepts_what_does_not_grow_it() {
     let (client, _) = bench.client(0);
     let large = create_with("/a", &[0; 10_000], open_acl());
     let set = |data| Op::SetData { path: "/a", data: Some(data), version: -1 };
-    for (opcode, op, expected) in [
-        (opcode::CREATE, &large, "1 ok"),
-        (opcode::CREATE, &large, "1 error -110"),
-        (opcode::SET_DATA, &set(&[1; 10_000]), "1 ok"),
-        (opcode::SET_DATA, &set(&[1; 11_000]), "1 error -125"),
-        (opcode::SET_ACL, &Op::SetAcl { path: "/a", acl: long_acl(), version: -1 }, "1 error -125"),
+    for (op, expected) in [
+        (&large, "1 ok"),
+        (&large, "1 error -110"),
+        (&set(&[1; 10_000]), "1 ok"),
+        (&set(&[1; 11_000]), "1 error -125"),
+        (&Op::SetAcl { path: "/a", acl: long_acl(), version: -1 }, "1 error -125"),
     ] {
-        assert_eq!(run(&mut bench, client, opcode, op), expected);
+        assert_eq!(bench.run(client, 1, op), expected);
     }
 }
 
@@ -83,7 +71,7 @@ fn a_follower_applies_writes_beyond_its_own_limit() {
     bench.admits = true;
     let (client, _) = bench.client(1);
     let op = create("/a", CreateMode::Persistent);
-    assert_eq!(run(&mut bench, client, opcode::CREATE, &op), "1 ok");
+    assert_eq!(bench.run(client, 1, &op), "1 ok");
 }
 
 #[test]
@@ -91,15 +79,10 @@ fn deleting_gives_back_all_memory() {
     let mut bench = limited(|_| {});
     let (client, _) = bench.client(0);
     let empty = bench.tree(0).memory_bytes();
-    run(&mut bench, client, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
-    run(
-        &mut bench,
-        client,
-        opcode::SET_ACL,
-        &Op::SetAcl { path: "/e", acl: long_acl(), version: -1 },
-    );
+    bench.run(client, 1, &create("/e", CreateMode::Ephemeral));
+    bench.run(client, 1, &Op::SetAcl { path: "/e", acl: long_acl(), version: -1 });
     assert!(bench.tree(0).memory_bytes() > empty + 80_000);
-    run(&mut bench, client, opcode::CLOSE_SESSION, &Op::CloseSession);
+    bench.run(client, 1, &Op::CloseSession);
     assert_eq!(bench.tree(0).memory_bytes(), empty);
 }
 
@@ -107,10 +90,9 @@ fn deleting_gives_back_all_memory() {
 fn at_the_limit_of_sessions_only_new_ones_are_refused() {
     let mut bench = limited(|limits| limits.sessions = 1);
     let (_, first) = bench.client(0);
-    let new = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
     let refused = bench.open(1);
-    assert!(bench.join(refused, &new).is_none() && bench.is_closed(refused));
-    let old = ConnectRequest { session: first.session, password: first.password.into(), ..new };
+    assert!(bench.join(refused, &new_session()).is_none() && bench.is_closed(refused));
+    let old = attach_to(&first);
     let moved = bench.open(1);
     assert_eq!(bench.join(moved, &old).map(|response| response.session), Some(first.session));
 }
@@ -120,8 +102,8 @@ fn a_session_has_a_limit_of_ephemeral_znodes() {
     let mut bench = limited(|limits| limits.ephemerals_per_session = 2);
     let [(greedy, _), (other, _)] = [1, 1].map(|server| bench.client(server));
     let op = create("/e", CreateMode::EphemeralSequential);
-    (1..=3).for_each(|xid| bench.write(greedy, xid, opcode::CREATE, &op));
-    assert_eq!(run(&mut bench, other, opcode::CREATE, &op), "1 ok");
+    (1..=3).for_each(|xid| bench.write(greedy, xid, &op));
+    assert_eq!(bench.run(other, 1, &op), "1 ok");
     assert_eq!(bench.transcript(greedy), ["1 ok", "2 ok", "3 error -125"]);
 }
 
@@ -131,7 +113,7 @@ fn large_sessions_do_not_all_end_in_one_tick() {
     let op = create("/e", CreateMode::EphemeralSequential);
     for _ in 0..3 {
         let (client, _) = bench.client(0);
-        bench.multi(client, 1, &[(opcode::CREATE, &op); 300]);
+        bench.multi(client, 1, &[&op; 300]);
         bench.run_until_idle();
         bench.hang_up(client);
     }
@@ -150,11 +132,11 @@ fn requests_that_multiply_their_work_are_refused() {
     let (client, _) = bench.client(0);
     let check = Op::Check { path: "/a", version: -1 };
     // The long ACL has not been applied when the leader sees the multis.
-    bench.write(client, 1, opcode::CREATE, &create_with("/a", b"", long_acl()));
-    bench.multi(client, 2, &[(opcode::CHECK, &check); 1_000]);
-    bench.multi(client, 3, &[(opcode::CHECK, &check); 10]);
+    bench.write(client, 1, &create_with("/a", b"", long_acl()));
+    bench.multi(client, 2, &[&check; 1_000]);
+    bench.multi(client, 3, &[&check; 10]);
     let limits = create_with("/zookeeper/quota/a/zookeeper_limits", &[b','; 1_000], open_acl());
-    bench.write(client, 4, opcode::CREATE, &limits);
+    bench.write(client, 4, &limits);
     bench.run_until_idle();
     bench.ask(client, 5, opcode::MULTI_READ, |out| {
         for _ in 0..1_000 {
@@ -176,7 +158,7 @@ fn requests_that_multiply_their_work_are_refused() {
 fn costly_reads_are_spread_over_rounds() {
     let mut bench = limited(|_| {});
     let (client, _) = bench.client(0);
-    run(&mut bench, client, opcode::CREATE, &create_with("/a", b"", long_acl()));
+    bench.run(client, 1, &create_with("/a", b"", long_acl()));
     (0..900).for_each(|xid| bench.read(client, xid, opcode::EXISTS, "/a", false));
     let first = bench.transcript(client).len();
     bench.run_until_idle();
@@ -192,7 +174,7 @@ fn costly_reads_are_spread_over_rounds() {
 fn clients_that_do_not_read_lose_their_memory_to_those_that_do() {
     let mut bench = limited(|limits| limits.reply_bytes = 400_000);
     let (good, _) = bench.client(0);
-    run(&mut bench, good, opcode::CREATE, &create_with("/a", &[0; 50_000], open_acl()));
+    bench.run(good, 1, &create_with("/a", &[0; 50_000], open_acl()));
     let flood: Vec<Client> = (0..20).map(|_| bench.client(0).0).collect();
     for client in &flood {
         bench.stall(*client, true);
@@ -211,7 +193,7 @@ fn clients_that_do_not_read_lose_their_memory_to_those_that_do() {
 fn slow_clients_keep_their_replies_and_their_sessions() {
     let mut bench = limited(|limits| limits.reply_bytes = 400_000);
     let (writer, _) = bench.client(0);
-    run(&mut bench, writer, opcode::CREATE, &create_with("/a", &[0; 50_000], open_acl()));
+    bench.run(writer, 1, &create_with("/a", &[0; 50_000], open_acl()));
     let readers: Vec<Client> = (0..20).map(|_| bench.client(0).0).collect();
     for reader in &readers {
         bench.stall(*reader, true);
@@ -233,13 +215,10 @@ fn events_that_fan_out_stay_within_the_memory_for_replies() {
     let watchers: Vec<Client> = (0..10).map(|_| bench.client(0).0).collect();
     for watcher in &watchers {
         bench.stall(*watcher, true);
-        bench.ask(*watcher, 1, opcode::ADD_WATCH, |out| {
-            out.str("/");
-            out.int(1);
-        });
+        bench.add_watch(*watcher, 1, "/", 1);
     }
     let op = create("/a", CreateMode::PersistentSequential);
-    bench.multi(writer, 1, &[(opcode::CREATE, &op); 2_000]);
+    bench.multi(writer, 1, &[&op; 2_000]);
     bench.run_until_idle();
     assert_eq!(bench.transcript(writer), ["1 ok"]);
     assert!(bench.is_closed(watchers[0]) && bench.limit_use(0, Limit::Replies).used < 120_000);

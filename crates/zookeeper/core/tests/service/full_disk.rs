@@ -5,12 +5,11 @@ use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::server::{ClientRequest, HostFacts, Server};
 use quorate_zk::wire::{ConnectRequest, opcode};
 
-use crate::bench::{Bench, Client};
-use crate::order::create;
+use crate::bench::{Bench, Client, create};
 
 /// Sends a write and has it refused for lack of disk space.
 fn write_refused(bench: &mut Bench, client: Client, xid: i32, path: &str) {
-    bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
+    bench.write(client, xid, &create(path, CreateMode::Persistent));
     bench.refuse_for(0, Refusal::NoRoom);
 }
 
@@ -30,8 +29,8 @@ fn writes_are_refused_at_once_and_leave_no_gap() {
     write_refused(&mut bench, client, 2, "/b");
     bench.read(client, 3, opcode::EXISTS, "/a", false);
     assert_eq!(bench.transcript(client), ["1 error -127", "2 error -127", "3 error -101"]);
-    bench.write(client, 4, opcode::CREATE, &create("/a", CreateMode::Persistent));
-    bench.write(client, 5, opcode::CREATE, &create("/a/b", CreateMode::Persistent));
+    bench.write(client, 4, &create("/a", CreateMode::Persistent));
+    bench.write(client, 5, &create("/a/b", CreateMode::Persistent));
     bench.run_until_idle();
     assert_eq!(bench.transcript(client), ["4 ok", "5 ok"]);
     assert!(bench.tree(0).znode("/b").is_none());
@@ -44,9 +43,9 @@ fn a_write_of_unknown_outcome_is_retried_until_there_is_space() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.keep_proposals = true;
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
     bench.refuse_for(0, Refusal::Busy);
-    bench.write(client, 2, opcode::CREATE, &create("/b", CreateMode::Persistent));
+    bench.write(client, 2, &create("/b", CreateMode::Persistent));
     bench.pass(250);
     bench.refuse_for(0, Refusal::NoRoom);
     assert_eq!(bench.transcript(client), [""; 0], "it is not said to be refused");
@@ -62,7 +61,7 @@ fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.keep_proposals = true;
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
     bench.refuse_for(0, Refusal::Busy);
     for _ in 0..20 {
         bench.pass(250);
@@ -83,7 +82,7 @@ fn a_server_on_its_disk_reserve_refuses_new_clients() {
     let try_connect = |bench: &mut Bench, session| {
         let client = bench.open(0);
         let request = ConnectRequest { session, ..ConnectRequest::default() };
-        bench.send(client, request.encode().slice(4..));
+        bench.begin_handshake(client, &request);
         bench.run_until_idle();
         bench.is_closed(client)
     };
@@ -107,7 +106,7 @@ fn pending_handshakes_are_closed_when_the_disk_reserve_is_reached() {
     let came = [0, 77].map(|session| {
         let client = bench.open(0);
         let request = ConnectRequest { session, password: vec![0; 16], ..Default::default() };
-        bench.send(client, request.encode().slice(4..));
+        bench.begin_handshake(client, &request);
         client
     });
     room_is(&mut bench, DiskSpace::Little);
@@ -126,12 +125,12 @@ fn session_commands_are_vital_and_writes_are_not() {
         bench.proposed.drain(..).map(|p| Server::is_vital(p.command())).collect::<Vec<bool>>()
     };
     let fresh = bench.open(0);
-    bench.send(fresh, quorate_zk::wire::ConnectRequest::default().encode().slice(4..));
+    bench.begin_handshake(fresh, &ConnectRequest::default());
     assert_eq!(vital(&mut bench), [true]);
     bench.keep_proposals = false;
     let (client, _) = bench.client(0);
     bench.keep_proposals = true;
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
-    bench.write(client, 2, opcode::CLOSE_SESSION, &Op::CloseSession);
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
+    bench.write(client, 2, &Op::CloseSession);
     assert_eq!(vital(&mut bench), [false, true]);
 }

@@ -1,16 +1,15 @@
 //! Tests that every request is answered when a client half-closes its connection, as scripts using `nc` do.
 
 use quorate_zk::command::CreateMode;
-use quorate_zk::wire::{ConnectRequest, opcode};
+use quorate_zk::wire::opcode;
 
-use crate::bench::Bench;
-use crate::order::create;
+use crate::bench::{Bench, create, new_session};
 
 #[test]
 fn requests_in_flight_are_answered_before_the_connection_ends() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
     bench.read(client, 2, opcode::EXISTS, "/a", false);
     bench.half_close(client);
     assert!(!bench.is_closed(client), "two requests wait");
@@ -35,12 +34,11 @@ fn an_idle_half_closed_client_is_disconnected_but_keeps_its_session() {
 /// during the handshake without sending any requests, its session ends immediately.
 #[test]
 fn requests_pipelined_behind_the_handshake_are_answered() {
-    let hello = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
     let mut bench = Bench::new(1);
     let talks = bench.open(0);
     let leaves = bench.open(0);
     for client in [talks, leaves] {
-        bench.send(client, hello.encode().slice(4..));
+        bench.begin_handshake(client, &new_session());
     }
     bench.read(talks, 1, opcode::EXISTS, "/", false);
     bench.half_close(talks);

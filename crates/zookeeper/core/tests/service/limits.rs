@@ -3,8 +3,7 @@
 use quorate_zk::command::CreateMode;
 use quorate_zk::wire::{JuteReader, opcode};
 
-use crate::bench::{Bench, Client, Received};
-use crate::order::create;
+use crate::bench::{Bench, Client, Received, create};
 
 fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
     bench.ask(client, 7, opcode::LIST_AFTER, |out| {
@@ -23,10 +22,10 @@ fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
 fn an_oversized_child_listing_is_refused_but_can_be_paged() {
     let mut bench = Bench::configured(1, |config| config.listing_bytes_max = 400);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/p", CreateMode::Persistent));
+    bench.write(client, 1, &create("/p", CreateMode::Persistent));
     for number in 0..60 {
         let path = format!("/p/child-{number:02}");
-        bench.write(client, 2, opcode::CREATE, &create(&path, CreateMode::Persistent));
+        bench.write(client, 2, &create(&path, CreateMode::Persistent));
     }
     bench.run_until_idle();
     bench.transcript(client);

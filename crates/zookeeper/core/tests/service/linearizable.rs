@@ -6,11 +6,7 @@ use quorate_zk::wire::opcode;
 use crate::bench::{Bench, Client, data_of};
 
 fn request_mode(bench: &mut Bench, client: Client, request_mode: &str) -> Vec<String> {
-    bench.ask(client, -4, opcode::AUTH, |out| {
-        out.int(0);
-        out.str("quorate");
-        out.buffer(Some(request_mode.as_bytes()));
-    });
+    bench.send_credentials(client, -4, "quorate", request_mode);
     bench.transcript(client)
 }
 

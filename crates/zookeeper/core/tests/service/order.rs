@@ -1,22 +1,16 @@
 //! Tests that requests are applied and answered in order, and that invalid ones affect no other client.
 
-use quorate_zk::command::{AclEntry, CreateMode, Op};
-use quorate_zk::tree::{anyone, perms};
+use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::{ConnectRequest, JuteReader, opcode};
 
-use crate::bench::{Bench, Client, Received, data_of};
-
-pub(crate) fn create<'a>(path: &'a str, mode: CreateMode) -> Op<'a> {
-    let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
-    Op::Create { path, data: Some(b""), acl, mode }
-}
+use crate::bench::{Bench, Client, Received, create, data_of};
 
 /// ZK-6: pipelined reads see exactly the writes before them, and replies stay in request order.
 #[test]
 fn a_pipeline_is_answered_in_order() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
     for (xid, data) in [(2, "one"), (4, "two")] {
         bench.set(client, xid, "/a", data);
         bench.read(client, xid + 1, opcode::GET_DATA, "/a", false);
@@ -36,9 +30,9 @@ fn a_pipeline_is_answered_in_order() {
 fn writes_in_flight_are_applied_exactly_once_across_a_leader_change() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
-    bench.write(client, 1, opcode::CREATE, &create("/n-", CreateMode::PersistentSequential));
+    bench.write(client, 1, &create("/n-", CreateMode::PersistentSequential));
     bench.commit();
-    bench.write(client, 2, opcode::CREATE, &create("/n-", CreateMode::PersistentSequential));
+    bench.write(client, 2, &create("/n-", CreateMode::PersistentSequential));
     bench.proposed.clear(); // lost with the old leader
     bench.elect(0, 2);
     bench.run_until_idle();
@@ -53,10 +47,10 @@ fn writes_in_flight_are_applied_exactly_once_across_a_leader_change() {
 fn a_lost_write_is_proposed_again_before_later_ones_apply() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
     bench.proposed.clear();
     for (xid, path) in [(2, "/a/b"), (3, "/a/b/c")] {
-        bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
+        bench.write(client, xid, &create(path, CreateMode::Persistent));
     }
     bench.run_until_idle();
     assert_eq!(bench.transcript(client), ["1 ok", "2 ok", "3 ok"]);
@@ -85,7 +79,7 @@ fn a_refused_proposal_is_retried_without_reordering_the_pipeline() {
     let (client, _) = bench.client(1);
     let paths = ["/a", "/a/b", "/a/b/c", "/a/b/c/d"];
     for (xid, path) in (1..).zip(paths) {
-        bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
+        bench.write(client, xid, &create(path, CreateMode::Persistent));
     }
     bench.refuse(0);
     bench.run_until_idle();
@@ -111,17 +105,12 @@ fn a_refused_proposal_is_retried_without_reordering_the_pipeline() {
 fn sequence_suffixes_count_creates_and_cversion_also_counts_deletes() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/d", CreateMode::Persistent));
+    bench.write(client, 1, &create("/d", CreateMode::Persistent));
     for xid in 2..4 {
-        bench.write(
-            client,
-            xid,
-            opcode::CREATE,
-            &create("/d/s-", CreateMode::PersistentSequential),
-        );
+        bench.write(client, xid, &create("/d/s-", CreateMode::PersistentSequential));
     }
-    bench.write(client, 4, opcode::DELETE, &Op::Delete { path: "/d/s-0000000000", version: -1 });
-    bench.write(client, 5, opcode::CREATE, &create("/d/s-", CreateMode::PersistentSequential));
+    bench.write(client, 4, &Op::Delete { path: "/d/s-0000000000", version: -1 });
+    bench.write(client, 5, &create("/d/s-", CreateMode::PersistentSequential));
     bench.read(client, 6, opcode::GET_DATA, "/d", false);
     bench.run_until_idle();
     let heard = bench.heard(client);
@@ -136,27 +125,25 @@ fn sequence_suffixes_count_creates_and_cversion_also_counts_deletes() {
 fn refusals_have_zookeepers_codes() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
-    bench.write(client, 2, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
-    bench.write(client, 3, opcode::CREATE, &create("/a/c", CreateMode::Persistent));
-    let cases: [(Op<'_>, i32, i32); 9] = [
-        (create("/a", CreateMode::Persistent), opcode::CREATE, -110),
-        (create("/x/y", CreateMode::Persistent), opcode::CREATE, -101),
-        (create("/e/c", CreateMode::Persistent), opcode::CREATE, -108),
-        (create("/a/", CreateMode::Persistent), opcode::CREATE, -8),
-        (Op::Delete { path: "/a", version: -1 }, opcode::DELETE, -111),
-        (Op::Delete { path: "/", version: -1 }, opcode::DELETE, -8),
-        (Op::Delete { path: "/none", version: -1 }, opcode::DELETE, -101),
-        (Op::SetData { path: "/a", data: None, version: 7 }, opcode::SET_DATA, -103),
-        (Op::SetAcl { path: "/a", acl: vec![], version: -1 }, opcode::SET_ACL, -114),
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
+    bench.write(client, 2, &create("/e", CreateMode::Ephemeral));
+    bench.write(client, 3, &create("/a/c", CreateMode::Persistent));
+    let cases: [(Op<'_>, i32); 9] = [
+        (create("/a", CreateMode::Persistent), -110),
+        (create("/x/y", CreateMode::Persistent), -101),
+        (create("/e/c", CreateMode::Persistent), -108),
+        (create("/a/", CreateMode::Persistent), -8),
+        (Op::Delete { path: "/a", version: -1 }, -111),
+        (Op::Delete { path: "/", version: -1 }, -8),
+        (Op::Delete { path: "/none", version: -1 }, -101),
+        (Op::SetData { path: "/a", data: None, version: 7 }, -103),
+        (Op::SetAcl { path: "/a", acl: vec![], version: -1 }, -114),
     ];
     bench.run_until_idle();
     bench.heard(client);
     let before = bench.tree(0).znodes();
-    for (op, opcode, error) in cases {
-        bench.write(client, 9, opcode, &op);
-        bench.run_until_idle();
-        assert_eq!(bench.transcript(client), [format!("9 error {error}")], "{op:?}");
+    for (op, error) in cases {
+        assert_eq!(bench.run(client, 9, &op), format!("9 error {error}"), "{op:?}");
     }
     assert_eq!(bench.tree(0).znodes(), before);
 }
@@ -216,7 +203,7 @@ fn too_many_pending_requests_or_bytes_pause_the_connection() {
 }
 
 fn large_znode(bench: &mut Bench, client: Client) {
-    bench.write(client, 1, opcode::CREATE, &create("/large", CreateMode::Persistent));
+    bench.write(client, 1, &create("/large", CreateMode::Persistent));
     bench.set(client, 2, "/large", &"x".repeat(15_000));
     bench.run_until_idle();
     bench.heard(client);
@@ -256,10 +243,7 @@ fn a_client_that_never_reads_is_disconnected() {
     let mut bench = Bench::new(1);
     let (deaf, _) = bench.client(0);
     let (writer, _) = bench.client(0);
-    bench.ask(deaf, 1, opcode::ADD_WATCH, |out| {
-        out.str("/zookeeper");
-        out.int(0);
-    });
+    bench.add_watch(deaf, 1, "/zookeeper", 0);
     bench.stall(deaf, true);
     for xid in 0..6_000 {
         bench.set(writer, xid, "/zookeeper", "x");
@@ -370,7 +354,7 @@ fn four_letter_words_report_not_serving_without_a_leader() {
 fn a_write_is_answered_only_after_the_clients_server_applies_it() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(1);
-    bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
+    bench.write(client, 1, &create("/a", CreateMode::Persistent));
     bench.commit();
     bench.apply(0);
     assert!(bench.tree(0).znode("/a").is_some() && bench.transcript(client).is_empty());

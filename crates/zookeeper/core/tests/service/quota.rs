@@ -3,22 +3,13 @@
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::opcode;
 
-use crate::bench::{Bench, Client, data_of};
-use crate::order::create;
+use crate::bench::{Bench, Client, create, data_of};
 
 const LIMITS: &str = "/zookeeper/quota/q/zookeeper_limits";
 const STATS: &str = "/zookeeper/quota/q/zookeeper_stats";
 
-fn write(bench: &mut Bench, client: Client, opcode: i32, op: &Op<'_>) -> String {
-    bench.write(client, 1, opcode, op);
-    bench.run_until_idle();
-    bench.transcript(client).pop().expect("a reply")
-}
-
 fn set(bench: &mut Bench, client: Client, path: &str, data: &str) -> String {
-    bench.set(client, 1, path, data);
-    bench.run_until_idle();
-    bench.transcript(client).pop().expect("a reply")
+    bench.run(client, 1, &Op::SetData { path, data: Some(data.as_bytes()), version: -1 })
 }
 
 fn usage(bench: &mut Bench, client: Client) -> (String, i32) {
@@ -33,7 +24,7 @@ fn limited(limits: &str) -> (Bench, Client) {
     let (client, _) = bench.client(0);
     for path in ["/q", "/q/z", "/zookeeper/quota/q", LIMITS, STATS] {
         let op = create(path, CreateMode::Persistent);
-        assert_eq!(write(&mut bench, client, opcode::CREATE, &op), "1 ok");
+        assert_eq!(bench.run(client, 1, &op), "1 ok");
     }
     set(&mut bench, client, "/q", "12345");
     set(&mut bench, client, "/q/z", "1");
@@ -48,13 +39,13 @@ fn a_soft_quota_tracks_usage_without_refusing_writes() {
     let (mut bench, client) = limited("count=3,bytes=20");
     assert_eq!(usage(&mut bench, client), ("count=2,bytes=6".into(), 0));
     for path in ["/q/a", "/q/b", "/q/a/c"] {
-        write(&mut bench, client, opcode::CREATE, &create(path, CreateMode::Persistent));
+        bench.run(client, 1, &create(path, CreateMode::Persistent));
     }
     set(&mut bench, client, "/q/a", "0123456789");
     assert_eq!(usage(&mut bench, client), ("count=5,bytes=16".into(), 0));
-    write(&mut bench, client, opcode::DELETE, &Op::Delete { path: "/q/b", version: -1 });
+    bench.run(client, 1, &Op::Delete { path: "/q/b", version: -1 });
     set(&mut bench, client, "/q/a", "x");
-    write(&mut bench, client, opcode::CREATE, &create("/other", CreateMode::Persistent));
+    bench.run(client, 1, &create("/other", CreateMode::Persistent));
     assert_eq!(usage(&mut bench, client), ("count=4,bytes=7".into(), 0));
 }
 
@@ -66,16 +57,16 @@ fn a_hard_quota_refuses_writes_that_exceed_it() {
     assert_eq!(set(&mut bench, client, "/q/z", "123456"), "1 error -125");
     assert_eq!(set(&mut bench, client, "/q/z", "12345"), "1 ok");
     let made = ["/q/a", "/q/b", "/q/c"].map(|path| create(path, CreateMode::Persistent));
-    let ops: Vec<(i32, &Op<'_>)> = made.iter().map(|op| (opcode::CREATE, op)).collect();
+    let ops = made.each_ref();
     bench.multi(client, 2, &ops);
     bench.run_until_idle();
     assert_eq!(bench.multi_errors(client), [0, 0, -125]);
     bench.multi(client, 2, &ops[..2]);
     bench.run_until_idle();
     assert_eq!(bench.transcript(client), ["2 ok"]);
-    assert_eq!(write(&mut bench, client, opcode::CREATE, &made[2]), "1 error -125");
+    assert_eq!(bench.run(client, 1, &made[2]), "1 error -125");
     set(&mut bench, client, LIMITS, "countHardLimit=1,byteHardLimit=1");
     assert_eq!(set(&mut bench, client, "/q/z", "1"), "1 ok", "it shrinks");
-    write(&mut bench, client, opcode::DELETE, &Op::Delete { path: LIMITS, version: -1 });
-    assert_eq!(write(&mut bench, client, opcode::CREATE, &made[2]), "1 ok");
+    bench.run(client, 1, &Op::Delete { path: LIMITS, version: -1 });
+    assert_eq!(bench.run(client, 1, &made[2]), "1 ok");
 }

@@ -4,17 +4,17 @@ use quorate_contracts::{ServiceInput, Term};
 use quorate_zk::server::ClientRequest;
 use quorate_zk::wire::{ConnectRequest, opcode};
 
-use crate::bench::Bench;
+use crate::bench::{Bench, new_session};
 
 fn request(read_only: Option<bool>) -> ConnectRequest {
-    ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], read_only, ..Default::default() }
+    ConnectRequest { read_only, ..new_session() }
 }
 
 /// ZK-18: without a quorum, read-only clients can read but not write, and other clients are rejected. Once there is a
 /// leader, read-only clients are disconnected so that they regain full access.
 #[test]
 fn read_only_clients_can_read_without_a_quorum() {
-    let mut bench = Bench::configured_without_leader(1, |config| config.read_only_mode = true);
+    let mut bench = Bench::leaderless(1, |config| config.read_only_mode = true);
     bench.pass(3_000);
     assert_eq!(bench.word(0, *b"isro"), "ro");
     assert!(bench.word(0, *b"srvr").contains("\nMode: read-only\n"));

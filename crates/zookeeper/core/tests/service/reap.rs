@@ -3,22 +3,16 @@
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::opcode;
 
-use crate::bench::{Bench, Client};
-use crate::order::create;
+use crate::bench::{Bench, Client, create};
 
 fn made(bench: &mut Bench, client: Client, path: &str, mode: CreateMode) {
-    let opcode = match mode {
-        CreateMode::Container => opcode::CREATE_CONTAINER,
-        CreateMode::Ttl(_) => opcode::CREATE_TTL,
-        _ => opcode::CREATE,
-    };
-    bench.write(client, 1, opcode, &create(path, mode));
+    bench.write(client, 1, &create(path, mode));
     bench.run_until_idle();
     assert_eq!(bench.transcript(client).last().map(String::as_str), Some("1 ok"), "{path}");
 }
 
 fn gone(bench: &mut Bench, client: Client, path: &str) {
-    bench.write(client, 2, opcode::DELETE, &Op::Delete { path, version: -1 });
+    bench.write(client, 2, &Op::Delete { path, version: -1 });
     bench.run_until_idle();
     bench.heard(client);
 }
@@ -109,9 +103,7 @@ fn out_of_range_ttls_are_refused() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     for (ttl, expected) in [(0, "1 error -8"), (-1, "1 error -8"), (1 << 40, "1 error -8")] {
-        bench.write(client, 1, opcode::CREATE_TTL, &create("/t", CreateMode::Ttl(ttl)));
-        bench.run_until_idle();
-        assert_eq!(bench.transcript(client), [expected], "{ttl}");
+        assert_eq!(bench.run(client, 1, &create("/t", CreateMode::Ttl(ttl))), expected, "{ttl}");
     }
     made(&mut bench, client, "/t", CreateMode::Ttl((1 << 40) - 1));
     assert_eq!(bench.tree(0).znode("/t").expect("it is there").stat().ephemeral_owner, 0);

@@ -5,17 +5,10 @@ use std::time::Duration;
 use quorate_zk::command::CreateMode;
 use quorate_zk::wire::{ConnectRequest, ConnectResponse, opcode};
 
-use crate::bench::{Bench, beyond};
-use crate::order::create;
+use crate::bench::{Bench, attach_to, beyond, create, new_session};
 
 fn again(session: &ConnectResponse) -> ConnectRequest {
-    ConnectRequest {
-        timeout_ms: 6_000,
-        session: session.session,
-        password: session.password.to_vec(),
-        read_only: Some(false),
-        ..ConnectRequest::default()
-    }
+    ConnectRequest { read_only: Some(false), ..attach_to(session) }
 }
 
 /// ZK-11: each session gets a negotiated timeout, a unique id and its own password.
@@ -24,8 +17,7 @@ fn a_new_session_gets_a_timeout_within_the_servers_bounds() {
     let mut bench = Bench::new(1);
     for (asked, granted) in [(1, 4_000), (6_000, 6_000), (1_000_000, 40_000), (-5, 4_000)] {
         let client = bench.open(0);
-        let request =
-            ConnectRequest { timeout_ms: asked, password: vec![0; 16], ..Default::default() };
+        let request = ConnectRequest { timeout_ms: asked, ..new_session() };
         let response = bench.join(client, &request).expect("a session");
         assert_eq!(response.timeout_ms, granted);
         assert!(response.session != 0 && response.read_only.is_none());
@@ -38,7 +30,7 @@ fn a_new_session_gets_a_timeout_within_the_servers_bounds() {
 fn a_moved_session_refuses_writes_from_its_old_connection() {
     let mut bench = Bench::new(2);
     let (old, session) = bench.client(0);
-    bench.write(old, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
+    bench.write(old, 1, &create("/e", CreateMode::Ephemeral));
     bench.run_until_idle();
     let new = bench.open(1);
     let response = bench.join(new, &again(&session)).expect("it is attached");
@@ -79,9 +71,7 @@ fn a_server_does_not_admit_a_client_that_has_seen_a_newer_zxid() {
     let (client, _) = bench.client(0);
     let ahead = |bench: &Bench| ConnectRequest {
         last_zxid_seen: beyond(bench.tree(0).last_zxid()),
-        timeout_ms: 6_000,
-        password: vec![0; 16],
-        ..ConnectRequest::default()
+        ..new_session()
     };
     let patient = bench.open(0);
     let request = ahead(&bench);
@@ -106,19 +96,11 @@ fn requests_may_be_sent_before_the_handshake_completes() {
     let (other, _) = bench.client(0);
     for (ahead, path) in [(0, "/a"), (1, "/b")] {
         let client = bench.open(0);
-        let hello = ConnectRequest {
-            last_zxid_seen: bench.tree(0).last_zxid().0 + ahead,
-            timeout_ms: 6_000,
-            password: vec![0; 16],
-            ..ConnectRequest::default()
-        };
-        bench.send(client, hello.encode().slice(4..));
-        bench.ask(client, -4, opcode::AUTH, |out| {
-            out.int(0);
-            out.str("digest");
-            out.buffer(Some(b"bob:secret"));
-        });
-        bench.write(client, 1, opcode::CREATE, &create(path, CreateMode::Ephemeral));
+        let hello =
+            ConnectRequest { last_zxid_seen: bench.tree(0).last_zxid().0 + ahead, ..new_session() };
+        bench.begin_handshake(client, &hello);
+        bench.send_credentials(client, -4, "digest", "bob:secret");
+        bench.write(client, 1, &create(path, CreateMode::Ephemeral));
         bench.read(client, 2, opcode::GET_DATA, path, false);
         assert!(bench.is_paused(client) && !bench.is_closed(client), "{path}");
         bench.set(other, 1, "/zookeeper", "something happens");
@@ -135,8 +117,8 @@ fn a_silent_session_expires_with_its_ephemeral_znodes() {
     let mut bench = Bench::new(2);
     let (silent, _) = bench.client(1);
     let (lively, _) = bench.client(1);
-    bench.write(silent, 1, opcode::CREATE, &create("/silent", CreateMode::Ephemeral));
-    bench.write(lively, 1, opcode::CREATE, &create("/lively", CreateMode::Ephemeral));
+    bench.write(silent, 1, &create("/silent", CreateMode::Ephemeral));
+    bench.write(lively, 1, &create("/lively", CreateMode::Ephemeral));
     bench.run_until_idle();
     bench.hang_up(silent);
     for _ in 0..10 {
@@ -185,7 +167,7 @@ fn a_leader_change_restarts_session_timeouts() {
 fn closing_a_session_deletes_its_ephemeral_znodes() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    bench.write(client, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
+    bench.write(client, 1, &create("/e", CreateMode::Ephemeral));
     bench.ask(client, 2, opcode::CLOSE_SESSION, |_| {});
     bench.run_until_idle();
     assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
@@ -197,11 +179,10 @@ fn closing_a_session_deletes_its_ephemeral_znodes() {
 #[test]
 fn a_session_is_created_only_once_across_a_leader_change() {
     let mut bench = Bench::new(2);
-    let request = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
     let patient = bench.open(1);
     let gone = bench.open(1);
     for client in [patient, gone] {
-        bench.send(client, request.encode().slice(4..));
+        bench.begin_handshake(client, &new_session());
     }
     bench.hang_up(gone);
     bench.commit();
@@ -217,16 +198,14 @@ fn a_delayed_duplicate_attach_does_not_move_the_session_back() {
     let mut bench = Bench::new(2);
     let (_, session) = bench.client(0);
     let first = bench.open(0);
-    bench.send(first, again(&session).encode().slice(4..));
+    bench.begin_handshake(first, &again(&session));
     let late = bench.proposed.clone();
     bench.run_until_idle();
     let second = bench.open(1);
     bench.join(second, &again(&session)).expect("it moves");
     bench.proposed.extend(late);
     bench.run_until_idle();
-    bench.write(second, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
-    bench.run_until_idle();
-    assert_eq!(bench.transcript(second), ["1 ok"]);
+    assert_eq!(bench.run(second, 1, &create("/e", CreateMode::Ephemeral)), "1 ok");
 }
 
 /// ZK-20: an idle connection is closed if its client never sent a handshake, or if its session has
@@ -267,7 +246,7 @@ fn a_session_paused_by_backpressure_does_not_expire() {
 fn a_shorter_timeout_takes_effect_on_reconnect() {
     let mut bench = Bench::new(1);
     let client = bench.open(0);
-    let long = ConnectRequest { timeout_ms: 40_000, password: vec![0; 16], ..Default::default() };
+    let long = ConnectRequest { timeout_ms: 40_000, ..new_session() };
     let session = bench.join(client, &long).expect("a session");
     bench.hang_up(client);
     let client = bench.open(0);

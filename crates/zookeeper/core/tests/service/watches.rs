@@ -3,11 +3,10 @@
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::{JuteWriter, opcode};
 
-use crate::bench::{Bench, Client};
-use crate::order::create;
+use crate::bench::{Bench, Client, create};
 
 fn made(bench: &mut Bench, client: Client, path: &str) {
-    bench.write(client, 100, opcode::CREATE, &create(path, CreateMode::Persistent));
+    bench.write(client, 100, &create(path, CreateMode::Persistent));
     bench.run_until_idle();
     bench.heard(client);
 }
@@ -22,7 +21,7 @@ fn the_event_comes_before_its_effect_is_seen() {
     bench.read(client, 1, opcode::GET_DATA, "/a", true);
     bench.read(client, 2, opcode::GET_CHILDREN, "/a", true);
     bench.set(client, 3, "/a", "x");
-    bench.write(client, 4, opcode::CREATE, &create("/a/c", CreateMode::Persistent));
+    bench.write(client, 4, &create("/a/c", CreateMode::Persistent));
     bench.set(client, 5, "/a", "y");
     bench.run_until_idle();
     assert_eq!(
@@ -41,9 +40,9 @@ fn a_reader_sees_the_ready_znode_deleted_before_it_sees_new_data() {
     made(&mut bench, writer, "/f");
     made(&mut bench, writer, "/ready");
     bench.read(reader, 1, opcode::EXISTS, "/ready", true);
-    bench.write(writer, 1, opcode::DELETE, &Op::Delete { path: "/ready", version: -1 });
+    bench.write(writer, 1, &Op::Delete { path: "/ready", version: -1 });
     bench.set(writer, 2, "/f", "new");
-    bench.write(writer, 3, opcode::CREATE, &create("/ready", CreateMode::Persistent));
+    bench.write(writer, 3, &create("/ready", CreateMode::Persistent));
     bench.run_until_idle();
     bench.read(reader, 2, opcode::GET_DATA, "/f", false);
     assert_eq!(bench.transcript(reader), ["1 ok", "event 2 /ready", "2 ok"]);
@@ -79,7 +78,7 @@ fn set_watches_fires_missed_events_and_restores_the_other_watches() {
 }
 
 fn made_without_reading(bench: &mut Bench, client: Client, path: &str) {
-    bench.write(client, 100, opcode::CREATE, &create(path, CreateMode::Persistent));
+    bench.write(client, 100, &create(path, CreateMode::Persistent));
     bench.run_until_idle();
 }
 
@@ -90,12 +89,9 @@ fn persistent_and_recursive_watches_keep_firing_and_can_be_removed() {
     let (client, _) = bench.client(0);
     made(&mut bench, client, "/p");
     for (xid, mode) in [(1, 0), (2, 1)] {
-        bench.ask(client, xid, opcode::ADD_WATCH, |out| {
-            out.str("/p");
-            out.int(mode);
-        });
+        bench.add_watch(client, xid, "/p", mode);
     }
-    bench.write(client, 3, opcode::CREATE, &create("/p/c", CreateMode::Persistent));
+    bench.write(client, 3, &create("/p/c", CreateMode::Persistent));
     bench.set(client, 4, "/p", "x");
     bench.run_until_idle();
     assert_eq!(
@@ -161,7 +157,7 @@ fn an_event_carries_the_zxid_of_its_write() {
     bench.read(client, 1, opcode::GET_DATA, "/a", true);
     bench.heard(client);
     bench.set(client, 2, "/a", "x");
-    bench.write(client, 3, opcode::CREATE, &create("/later", CreateMode::Persistent));
+    bench.write(client, 3, &create("/later", CreateMode::Persistent));
     bench.run_until_idle();
     let event = bench.peek_header(client);
     let stat = bench.tree(0).znode("/a").unwrap().stat();
