@@ -4,17 +4,14 @@ use std::io::Cursor;
 
 use quorate_keyspace::rdb::{Merge, Reader, Record, Rewrite};
 
-use crate::support::{Session, split};
+use crate::support::Session;
 
 const LIBRARY: &str =
     r##"FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function() return 1 end)""##;
 
 fn session_after(lines: &str) -> Session {
     let mut session = Session::new();
-    for line in lines.split("; ") {
-        let reply = session.call(&split(line));
-        assert!(!reply.starts_with("(error)"), "{line}: {reply}");
-    }
+    session.run_all(lines);
     session
 }
 
@@ -53,8 +50,8 @@ fn a_value_that_is_built_in_parts_equals_the_original() {
             let reply = copy.call(command);
             assert!(!reply.starts_with("(error)"), "{writes}: {reply}");
         }
-        for read in reads.split("; ").map(split) {
-            assert_eq!(copy.call(&read), original.call(&read), "{writes}");
+        for read in reads.split("; ") {
+            assert_eq!(copy.run(read), original.run(read), "{writes}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use quorate_contracts::Progress;
 use quorate_keyspace::{Dialect, Keyspace};
 
-use crate::support::{Session, split};
+use crate::support::Session;
 
 #[test]
 fn a_snapshot_of_version_2_has_its_dialect_and_the_deadlines_of_fields() {
@@ -14,8 +14,8 @@ fn a_snapshot_of_version_2_has_its_dialect_and_the_deadlines_of_fields() {
     assert_eq!(keyspace.next_expiry_ms(), Some(4_000_000_000_001));
     let mut session = Session { keyspace, ..Session::new() };
     for (key, encoding) in [("small", "\"listpackex\""), ("large", "\"hashtable\"")] {
-        let deadlines = session.call(&split(&format!("HPEXPIRETIME {key} FIELDS 2 a b")));
+        let deadlines = session.run(&format!("HPEXPIRETIME {key} FIELDS 2 a b"));
         assert_eq!(deadlines, "[4000000000000, -1]");
-        assert_eq!(session.call(&split(&format!("OBJECT ENCODING {key}"))), encoding);
+        assert_eq!(session.run(&format!("OBJECT ENCODING {key}")), encoding);
     }
 }

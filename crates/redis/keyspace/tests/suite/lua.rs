@@ -4,13 +4,9 @@
 use quorate_contracts::Random;
 use quorate_keyspace::{Bounds, RunningScript, ScriptEngine, ScriptLimits};
 
-use crate::support::{Session, quote, read_reply, split};
+use crate::support::{Session, quote, read_reply};
 
 const SPIN: &str = "local function spin() while true do end end";
-
-fn eval(session: &mut Session, code: &str) -> String {
-    session.call(&["EVAL".into(), code.into(), "0".into()])
-}
 
 /// Starts a script and pauses it `pauses` times, before which it must not end.
 fn paused(session: &mut Session, code: &str, pauses: usize) -> RunningScript {
@@ -26,7 +22,7 @@ fn paused(session: &mut Session, code: &str, pauses: usize) -> RunningScript {
 #[test]
 fn an_endless_script_can_be_paused_stopped_and_undone() {
     let mut session = Session::new();
-    session.call(&split("CONFIG SET notify-keyspace-events KEA"));
+    session.run("CONFIG SET notify-keyspace-events KEA");
     let digest = session.keyspace.digest();
     for code in [
         "spin()",
@@ -58,7 +54,7 @@ fn an_endless_script_can_be_paused_stopped_and_undone() {
         assert!(output.effects.is_empty() && events.is_empty(), "{code}");
         assert_eq!(keyspace.digest(), digest, "{code}");
     }
-    assert_eq!(eval(&mut session, "return redis.call('incr', 'n')"), "1");
+    assert_eq!(session.eval("return redis.call('incr', 'n')"), "1");
 }
 
 /// Counts how often a script asks whether to pause during `work`.
@@ -102,17 +98,17 @@ fn few_instructions_that_do_much_work_ask_whether_to_pause() {
 fn a_paused_script_does_not_disturb_another_and_can_be_dropped() {
     let mut session = Session::new();
     let endless = paused(&mut session, &format!("{SPIN} pcall(spin)"), 3);
-    assert_eq!(eval(&mut session, "return 1"), "1");
+    assert_eq!(session.eval("return 1"), "1");
     drop(endless);
     drop(paused(&mut session, "return 2", 0));
-    assert_eq!(eval(&mut session, "return 3"), "3");
+    assert_eq!(session.eval("return 3"), "3");
 }
 
 #[test]
 fn a_script_that_exceeds_a_limit_is_undone() {
     let mut session = Session::new();
     session.limits = ScriptLimits { heap_bytes: 4 << 20, effects_bytes: 50_000, reply_bytes: 9000 };
-    session.call(&split("SETRANGE big 7000 x"));
+    session.run("SETRANGE big 7000 x");
     session.keyspace.set_bounds(Bounds { memory_bytes: 8 << 20, ..Bounds::default() });
     let digest = session.keyspace.digest();
     let heap = "memory exceeded 4194304";
@@ -132,13 +128,10 @@ fn a_script_that_exceeds_a_limit_is_undone() {
         ("redis.call('mget', 'big', 'big')", "reply would exceed 9000"),
         ("redis.call('setrange', 'k', 2^25, 'x')", "1.25 times maxmemory"),
     ] {
-        let reply = eval(
-            &mut session,
-            &format!(
-                "local big, many = ('x'):rep(7000), {{}} for i = 1, 1000 do many[i] = big end
+        let reply = session.eval(&format!(
+            "local big, many = ('x'):rep(7000), {{}} for i = 1, 1000 do many[i] = big end
                 redis.call('incr', 'n') return select(2, pcall(function() {code} end))"
-            ),
-        );
+        ));
         assert!(reply.contains("stopped and undone") && reply.contains(limit), "{code}: {reply}");
         assert_eq!(session.keyspace.digest(), digest, "{code}");
     }
@@ -148,29 +141,29 @@ fn a_script_that_exceeds_a_limit_is_undone() {
 fn replaced_data_counts_towards_a_limit_and_deleted_data_does_not() {
     let mut session = Session::new();
     session.limits = ScriptLimits { heap_bytes: 1 << 20, effects_bytes: 1000, reply_bytes: 1000 };
-    session.call(&split("SETRANGE huge 2000000 x"));
-    let reply = eval(&mut session, "redis.call('del', 'huge') redis.call('setrange', 'k', 2e6, 1)");
+    session.run("SETRANGE huge 2000000 x");
+    let reply = session.eval("redis.call('del', 'huge') redis.call('setrange', 'k', 2e6, 1)");
     assert!(reply.contains("replaced exceeded 1048576"), "{reply}");
-    assert_eq!(eval(&mut session, "return redis.call('del', 'huge', 'k')"), "1");
+    assert_eq!(session.eval("return redis.call('del', 'huge', 'k')"), "1");
 }
 
 #[test]
 fn garbage_and_replies_do_not_count_towards_the_memory_limit() {
     let mut session = Session::new();
     session.limits.heap_bytes = 4 << 20;
-    session.call(&split("SETRANGE big 100000 x"));
+    session.run("SETRANGE big 100000 x");
     let code = "local kept = {} for i = 1, 25 do kept[i] = redis.call('get', 'big') .. i end
         for i = 1, 300 do local garbage = redis.call('get', 'big') .. -i end return #kept";
-    assert_eq!(eval(&mut session, code), "25");
+    assert_eq!(session.eval(code), "25");
     for number in 0..3000 {
-        assert_eq!(eval(&mut session, &format!("return #'{number:02000}'")), "2000");
+        assert_eq!(session.eval(&format!("return #'{number:02000}'")), "2000");
     }
 }
 
 #[test]
 fn scripts_that_redis_runs_are_not_stopped() {
     let mut session = Session::new();
-    session.call(&split("CONFIG SET script-max-steps 10000"));
+    session.run("CONFIG SET script-max-steps 10000");
     for (code, expected) in [
         ("local s = '' for i = 1, 2000 do s = s .. ('x'):rep(100) end return #s", "200000"),
         (
@@ -190,7 +183,7 @@ fn scripts_that_redis_runs_are_not_stopped() {
         ("local n = 0 for _ in pairs({[{}] = 1, [type] = 2}) do n = n + 1 end return n", "2"),
         ("return #('a'):rep(1e5):match(('a?'):rep(1e5))", "100000"),
     ] {
-        assert_eq!(eval(&mut session, code), expected, "{code}");
+        assert_eq!(session.eval(code), expected, "{code}");
     }
 }
 
@@ -211,7 +204,7 @@ fn deep_and_wide_values_do_not_overflow_a_stack() {
         ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
         ("return select('#', unpack({}, 2^31 - 2, 2^31 - 1)) .. ' results'", "2 results"),
     ] {
-        let reply = eval(&mut Session::new(), &format!("{DEEP} {code}"));
+        let reply = Session::new().eval(&format!("{DEEP} {code}"));
         assert!(reply.contains(expected), "{code}: {reply}");
     }
 }
@@ -225,7 +218,7 @@ fn strings_that_differ_in_one_byte_have_different_hashes() {
             ascending, last = ascending + (math.abs(i - last) == 1 and 1 or 0), i
         end
         return ascending";
-    assert!(eval(&mut Session::new(), code).parse::<u32>().unwrap() < 50);
+    assert!(Session::new().eval(code).parse::<u32>().unwrap() < 50);
 }
 
 #[test]
@@ -236,20 +229,20 @@ fn the_collector_may_run_while_a_chunk_is_parsed() {
             assert(message == 'chunk' .. i .. ':1: end', message)
         end
         return 1";
-    assert_eq!(eval(&mut Session::new(), code), "1");
+    assert_eq!(Session::new().eval(code), "1");
 }
 
 #[test]
 fn the_clock_is_the_engines_stopwatch() {
     let mut session = Session::new();
     session.engine = ScriptEngine::new(|| 2_500_000);
-    assert_eq!(eval(&mut session, "return tostring(os.clock())"), quote(b"2.5"));
+    assert_eq!(session.eval("return tostring(os.clock())"), quote(b"2.5"));
 }
 
 #[test]
 fn a_read_only_script_sees_no_expired_key_and_changes_nothing() {
     let mut session = Session::new();
-    session.call(&split("SET k v PX 1"));
+    session.run("SET k v PX 1");
     session.caller.now_ms += 2;
     let digest = session.keyspace.digest();
     let code = b"#!lua flags=no-writes\nreturn {redis.call('get', 'k'), redis.call('keys', '*')}";
@@ -263,12 +256,12 @@ fn a_read_only_script_sees_no_expired_key_and_changes_nothing() {
 #[test]
 fn only_changes_are_effects() {
     let mut session = Session::new();
-    session.call(&split("SET k v"));
+    session.run("SET k v");
     let code = "redis.call('get', 'k') redis.call('del', 'none') redis.call('lpop', 'none')
         redis.call('select', 1) redis.pcall('set', 'k', 'v', 'xx')";
-    eval(&mut session, code);
+    session.eval(code);
     assert!(!session.effects.is_empty(), "the text is cached");
-    eval(&mut session, code);
+    session.eval(code);
     assert_eq!(session.effects, b"");
 }
 
@@ -283,13 +276,13 @@ fn effects_of_version_1_apply_and_damaged_ones_are_refused() {
     for damaged in [&effects[..effects.len() - 1], &effects[1..], b"\x02"] {
         assert!(keyspace.apply_effects(damaged, caller.now_ms, events).is_err());
     }
-    assert_eq!(session.call(&split("GET k")), quote(b"v"));
-    assert_eq!(session.call(&split("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0")), "1");
+    assert_eq!(session.run("GET k"), quote(b"v"));
+    assert_eq!(session.run("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0"), "1");
 }
 
 #[test]
 fn an_error_without_a_message_is_reported_as_unknown() {
-    assert!(eval(&mut Session::new(), "error({})").starts_with("(error) ERR unknown error"));
+    assert!(Session::new().eval("error({})").starts_with("(error) ERR unknown error"));
 }
 
 fn library(name: &str, body: &str) -> Vec<Vec<u8>> {
@@ -310,10 +303,10 @@ fn loading_a_library_takes_bounded_memory() {
 #[test]
 fn the_cache_evicts_only_scripts_from_eval() {
     let mut session = Session::new();
-    let pinned = session.call(&split("SCRIPT LOAD return"));
-    let oldest = eval(&mut session, "return redis.sha1hex('--0')");
-    (0..=10_000).for_each(|number| drop(eval(&mut session, &format!("--{number}"))));
-    assert_eq!(session.call(&split(&format!("SCRIPT EXISTS {pinned} {oldest}"))), "[1, 0]");
+    let pinned = session.run("SCRIPT LOAD return");
+    let oldest = session.eval("return redis.sha1hex('--0')");
+    (0..=10_000).for_each(|number| drop(session.eval(&format!("--{number}"))));
+    assert_eq!(session.run(&format!("SCRIPT EXISTS {pinned} {oldest}")), "[1, 0]");
     assert_eq!(session.keyspace.stats().cached_scripts, 10_001);
 }
 

@@ -1,7 +1,7 @@
 //! Tests of RDB files: round trips, encodings that Redis 7.0 does not write, and damaged files.
 //! `scripts/dump.txt` covers the encodings that Redis 7.0 does write.
 
-use crate::support::{Session, command_on, split};
+use crate::support::{Session, command_on};
 use quorate_contracts::Random;
 use quorate_keyspace::rdb::{self, Reader, Record};
 
@@ -44,7 +44,7 @@ fn import(file: &[u8]) -> Result<Session, String> {
             Record::ModuleKey { module, .. } => return Err(module),
             Record::Key { db, key, deadline_ms, payload } => {
                 let deadline = deadline_ms.map_or(0, |at_ms| at_ms.max(1)).to_string().into();
-                session.call(&split(&format!("SELECT {db}")));
+                session.run(&format!("SELECT {db}"));
                 assert_eq!(
                     session.call(&[
                         "RESTORE".into(),
@@ -77,11 +77,9 @@ fn sample() -> Session {
 fn a_keyspace_survives_export_and_import() {
     let mut original = sample();
     for length in (0..150).chain([4095, 4096, 16377, 16378, 16379, 70_000]) {
-        original.call(&split(&format!("XADD stream * f{} \"{}\"", length % 2, "x".repeat(length))));
+        original.run(&format!("XADD stream * f{} \"{}\"", length % 2, "x".repeat(length)));
     }
-    ["SELECT 3", "SET k v EX 100"]
-        .iter()
-        .for_each(|line| assert_eq!(original.call(&split(line)), "OK"));
+    ["SELECT 3", "SET k v EX 100"].iter().for_each(|line| assert_eq!(original.run(line), "OK"));
     let mut copy = import(&export(&original)).unwrap();
     assert_eq!(export(&copy), export(&original));
     for line in [
@@ -93,14 +91,14 @@ fn a_keyspace_survives_export_and_import() {
         "HGETALL hash",
         "ZSCAN scores 0",
     ] {
-        assert_eq!(copy.call(&split(line)), original.call(&split(line)), "{line}");
+        assert_eq!(copy.run(line), original.run(line), "{line}");
     }
 }
 
 #[test]
 fn encodings_of_other_versions_are_read() {
     for (record, command, expected) in ENCODINGS {
-        assert_eq!(import(&file_of(record)).unwrap().call(&split(command)), expected);
+        assert_eq!(import(&file_of(record)).unwrap().run(command), expected);
     }
 }
 
@@ -153,7 +151,7 @@ fn damaged_values_are_refused_or_stay_usable() {
         let at = random.below(record.len() as u64) as usize;
         record[at] = random.next_u64() as u8;
         if let Ok(mut session) = import(&file_of(&record)) {
-            session.call(&split("XINFO STREAM k FULL"));
+            session.run("XINFO STREAM k FULL");
             assert_eq!(import(&export(&session)).err(), None, "seed {seed}");
         }
     }

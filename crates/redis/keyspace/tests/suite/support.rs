@@ -94,6 +94,32 @@ impl Session {
         text
     }
 
+    pub(crate) fn run(&mut self, line: &str) -> String {
+        self.call(&split(line))
+    }
+
+    /// Runs semicolon-separated commands, all of which must succeed.
+    pub(crate) fn run_all(&mut self, lines: &str) {
+        for line in lines.split_terminator(';') {
+            let reply = self.run(line);
+            assert!(!reply.starts_with("(error)"), "{line}: {reply}");
+        }
+    }
+
+    /// Runs a command and returns all strings in its reply. The strings must not contain quotes.
+    pub(crate) fn strings(&mut self, line: &str) -> Vec<String> {
+        self.run(line).split('"').skip(1).step_by(2).map(str::to_owned).collect()
+    }
+
+    pub(crate) fn eval(&mut self, code: &str) -> String {
+        self.call(&["EVAL".into(), code.into(), "0".into()])
+    }
+
+    /// The digest and the used memory.
+    pub(crate) fn state(&self) -> (u64, u64) {
+        (self.keyspace.digest(), self.keyspace.stats().used_memory)
+    }
+
     fn dispatch(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         let Ok(command) = lookup(args).map_err(|text| reply.error(&text)) else {
             return Outcome::Done;

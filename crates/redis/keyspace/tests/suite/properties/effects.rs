@@ -2,7 +2,6 @@
 //! that is stopped leaves no trace.
 
 use quorate_contracts::Random;
-use quorate_keyspace::Keyspace;
 
 use super::generator::{Generator, command_of};
 use super::{below, for_seeds, pick};
@@ -73,10 +72,6 @@ fn prepare(policy: &str) -> Session {
     session
 }
 
-fn state(keyspace: &Keyspace) -> (u64, u64) {
-    (keyspace.digest(), keyspace.stats().used_memory)
-}
-
 #[test]
 fn effects_reproduce_a_script_and_a_stopped_script_has_none() {
     let generator = Generator::new();
@@ -97,7 +92,7 @@ fn effects_reproduce_a_script_and_a_stopped_script_has_none() {
             let Session { keyspace, caller, events, .. } = &mut replica;
             keyspace.apply_effects(&head.effects, caller.now_ms, events).unwrap();
             assert_eq!(draw(&mut head), draw(&mut replica));
-            assert_eq!(state(&head.keyspace), state(&replica.keyspace), "{}", join(&script));
+            assert_eq!(head.state(), replica.state(), "{}", join(&script));
             assert_eq!(head.events.split_off(0), replica.events.split_off(0), "{}", join(&script));
         }
     });

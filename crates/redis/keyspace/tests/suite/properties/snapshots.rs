@@ -32,11 +32,10 @@ fn snapshot(session: &mut Session, writes: &str) -> Vec<u8> {
 }
 
 pub(crate) fn restored(session: &mut Session, writes: &str) -> Session {
-    let digest = session.keyspace.digest();
-    let memory = session.keyspace.stats().used_memory;
-    let keyspace = restore(&snapshot(session, writes)).unwrap();
-    assert_eq!((keyspace.digest(), keyspace.stats().used_memory), (digest, memory));
-    Session { keyspace, ..Session::new() }
+    let before = session.state();
+    let copy = Session { keyspace: restore(&snapshot(session, writes)).unwrap(), ..Session::new() };
+    assert_eq!(copy.state(), before);
+    copy
 }
 
 #[test]

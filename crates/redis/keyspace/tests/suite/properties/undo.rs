@@ -15,10 +15,6 @@ fn is_undoable(words: &Words) -> bool {
     command_of(words).is_some_and(|command| !others.iter().any(|it| command.name.starts_with(it)))
 }
 
-fn state(session: &Session) -> (u64, u64) {
-    (session.keyspace.digest(), session.keyspace.stats().used_memory)
-}
-
 /// Runs each piece of the workload on two sessions. The first records all pieces, and undoes some
 /// of them. The second records nothing, and skips what the first undoes. Both must stay identical.
 fn check_against_a_twin(sessions: &mut [Session; 2], workload: &[Words], random: &mut Random) {
@@ -50,11 +46,11 @@ fn check_against_a_twin(sessions: &mut [Session; 2], workload: &[Words], random:
             snapshot = None;
         }
     }
-    assert_eq!(state(&sessions[0]), state(&sessions[1]));
+    assert_eq!(sessions[0].state(), sessions[1].state());
 }
 
 fn run_and_undo(session: &mut Session, piece: &[Words], random: &mut Random) {
-    let before = state(session);
+    let before = session.state();
     let caller = session.caller;
     session.keyspace.begin_undo();
     for words in piece.iter().filter(|words| is_undoable(words)) {
@@ -64,7 +60,7 @@ fn run_and_undo(session: &mut Session, piece: &[Words], random: &mut Random) {
     session.caller = caller;
     session.events = Vec::new();
     let lines = || piece.iter().map(|words| join(words)).collect::<Vec<_>>();
-    assert_eq!(state(session), before, "{:#?}", lines());
+    assert_eq!(session.state(), before, "{:#?}", lines());
 }
 
 #[test]
@@ -184,7 +180,7 @@ fn the_journal_grows_with_neither_the_collection_nor_the_number_of_commands() {
         "RENAME z t; ZADD t 1 m1; RENAME t z; MOVE h 1; SWAPDB 0 1; HSET h f1 v; MOVE h 1; SWAPDB 0 1",
         "SET k7 v; DEL k7; SET other v; DEL other",
     ] {
-        let before = state(&session);
+        let before = session.state();
         session.keyspace.begin_undo();
         (0..3).for_each(|_| session.run_all(line));
         let bytes = session.keyspace.undo_bytes();
@@ -192,6 +188,6 @@ fn the_journal_grows_with_neither_the_collection_nor_the_number_of_commands() {
         (0..200).for_each(|_| session.run_all(line));
         assert!(session.keyspace.undo_bytes() <= bytes + 512, "{line}");
         session.keyspace.undo();
-        assert_eq!((state(&session), session.keyspace.undo_bytes()), (before, 0), "{line}");
+        assert_eq!((session.state(), session.keyspace.undo_bytes()), (before, 0), "{line}");
     }
 }
