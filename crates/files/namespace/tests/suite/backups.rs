@@ -1,9 +1,9 @@
 //! Tests of leases, marks, refilling and importing.
 
-use quorate_contracts::{Random, Snapshottable, hex};
+use quorate_contracts::{Random, hex};
 use quorate_namespace::{Change, ChunkId, Command, ErrorKind, Extent, Inode, Namespace};
 
-use crate::support::{DONE, Files, TRASH, edit, saved};
+use crate::support::{DONE, Files, TRASH, edit, restored};
 
 /// Files that share extents with each other, with a snapshot and with the trash.
 fn original() -> Files {
@@ -37,7 +37,7 @@ fn refilling_in_any_order_and_any_pieces_restores_everything() {
         let mut new = Files::default();
         let mut random = Random::new(seed);
         let mut below = |end: u32| random.next_u64() as u32 % end;
-        new.namespace = Namespace::restore(&mut &saved(&mut old.namespace)[..]).unwrap();
+        new.namespace = restored(&mut old.namespace);
         new.namespace.reset_for_new_cluster(7);
         assert_eq!(new.namespace.origin(), Some((7, ChunkId(3))));
         for _ in 0..1_000 {

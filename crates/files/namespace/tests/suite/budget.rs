@@ -1,8 +1,8 @@
 //! Tests the limit on memory, and the bounds on work.
 
 use quorate_namespace::{
-    AclChange, AclEntry, AclTag, Answer, CallId, Caller, Change, Command, Done, Edit, ErrorKind,
-    Outcome, QueryKind,
+    AclChange, AclEntry, AclTag, Answer, CallId, Caller, Change, Done, Edit, ErrorKind, Outcome,
+    QueryKind,
 };
 
 use crate::support::{DONE, Files, PURGE, TRASH, edit};
@@ -11,10 +11,6 @@ const LIMIT: u64 = 10_000;
 
 fn mkdir() -> Change {
     Change::MakeDirectory { mode: 0o777.into() }
-}
-
-fn within(files: &mut Files, edit: Edit, limit: u64) -> Outcome {
-    files.namespace.apply_within(&Command::from(edit).to_versioned(), limit)
 }
 
 fn is_refused(outcome: &Outcome) -> bool {
@@ -26,16 +22,16 @@ fn is_refused(outcome: &Outcome) -> bool {
 #[test]
 fn a_full_namespace_refuses_growth_until_files_are_gone_for_good() {
     let mut files = Files::default();
-    let make = |files: &mut Files, path: &str| within(files, edit(path, mkdir()), LIMIT);
+    let make = |files: &mut Files, path: &str| files.within(edit(path, mkdir()), LIMIT);
     let count = (0..1_000).take_while(|n| make(&mut files, &format!("/a/{n}")) == DONE).count();
     assert!((100..1_000).contains(&count) && files.namespace.memory_bytes() < LIMIT + 200);
     assert_eq!(make(&mut files, "/a/0"), DONE, "it exists");
-    assert_eq!(within(&mut files, edit("/a", TRASH), LIMIT), DONE);
+    assert_eq!(files.within(edit("/a", TRASH), LIMIT), DONE);
     assert!(is_refused(&make(&mut files, "/b")), "the trash takes memory");
-    assert_eq!(within(&mut files, edit("/", Change::Expunge), 0), DONE);
+    assert_eq!(files.within(edit("/", Change::Expunge), 0), DONE);
     assert_eq!(make(&mut files, "/b"), DONE);
-    assert!(is_refused(&within(&mut files, edit("/b", TRASH), 0)));
-    assert_eq!(within(&mut files, edit("/b", PURGE), 0), DONE);
+    assert!(is_refused(&files.within(edit("/b", TRASH), 0)));
+    assert_eq!(files.within(edit("/b", PURGE), 0), DONE);
 }
 
 #[test]
@@ -47,8 +43,8 @@ fn a_retry_of_an_applied_edit_is_not_refused() {
     let copy = Edit { id, ..edit("/log", Change::Clone { destination: "/copy".into() }) };
     for limit in [LIMIT, 0] {
         let appended = Done::Appended { offset: 1, duplicate: limit == 0 };
-        assert_eq!(within(&mut files, append.clone(), limit), Ok(appended));
-        assert_eq!(within(&mut files, copy.clone(), limit), DONE);
+        assert_eq!(files.within(append.clone(), limit), Ok(appended));
+        assert_eq!(files.within(copy.clone(), limit), DONE);
     }
 }
 

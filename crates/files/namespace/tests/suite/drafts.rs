@@ -1,9 +1,8 @@
 //! Tests of edits that take several steps, on a file of 33,000 extents.
 
-use quorate_contracts::Snapshottable;
-use quorate_namespace::{CallId, Change, Command, Edit, ErrorKind, Extent, Namespace, Outcome};
+use quorate_namespace::{CallId, Change, Command, Edit, ErrorKind, Extent, Outcome};
 
-use crate::support::{DONE, Files, PURGE, edit, saved};
+use crate::support::{DONE, Files, PURGE, edit, restored};
 
 const EXTENTS: u32 = 33_000;
 
@@ -54,7 +53,7 @@ fn a_draft_survives_an_append_and_a_restart() {
     let (mut files, content) = fragmented();
     assert_eq!(step(&mut files, &clone()), None);
     files.append("/f", "more").unwrap();
-    files.namespace = Namespace::restore(&mut &saved(&mut files.namespace)[..]).unwrap();
+    files.namespace = restored(&mut files.namespace);
     assert_eq!(step(&mut files, &clone()), Some(DONE));
     assert!(files.read("/g") == content + "more");
 }

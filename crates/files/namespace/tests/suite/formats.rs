@@ -1,12 +1,12 @@
 //! Tests of the command and snapshot formats. Each file in `tests/formats/` was written by the
 //! first build that used its format version, and must never change.
 
-use quorate_contracts::{BadSnapshot, LogIndex, Random, Snapshottable, StateMachine, WireReader};
+use quorate_contracts::{BadSnapshot, Snapshottable, StateMachine};
 use quorate_namespace::{
     AclChange, AclEntry, CallId, Change, Command, Edit, Namespace, RenameMode, XattrChange,
 };
 
-use crate::support::{Files, TRASH, edit, saved};
+use crate::support::{Files, TRASH, check_mutations, edit, saved};
 
 const LOG: &[u8] = include_bytes!("../formats/1/log");
 const SNAPSHOT: &[u8] = include_bytes!("../formats/1/snapshot");
@@ -52,14 +52,7 @@ fn sample() -> Files {
 #[test]
 fn the_log_and_the_snapshot_of_version_1_keep_their_meaning() {
     let mut files = sample();
-    let mut log = WireReader::from_slice(LOG);
-    assert_eq!(
-        Vec::from_iter(std::iter::from_fn(|| Command::read_versioned(&mut log).ok())),
-        files.log
-    );
-    let restored = Namespace::restore(&mut &*SNAPSHOT).unwrap();
-    assert_eq!(restored.digest(), files.namespace.digest());
-    files.namespace = restored;
+    files.check_and_load(LOG, SNAPSHOT);
     assert_eq!([files.read("/é"), files.read("/d/.snapshot/s/e/f")], ["first secondfir", "first"]);
 }
 
@@ -112,23 +105,7 @@ fn a_truncated_corrupt_or_newer_snapshot_is_refused() {
 
 #[test]
 fn mutated_commands_leave_a_valid_state_and_refused_ones_do_not_change_usage() {
-    let log = sample().log;
-    let mut random = Random::new(1);
-    for _ in 0..500 {
-        let mut namespace = Namespace::default();
-        for command in &log {
-            let mut bytes = command.to_versioned().to_vec();
-            let before = namespace.usage();
-            let at = random.below(4 * bytes.len() as u64) as usize;
-            if let Some(byte) = bytes.get_mut(at) {
-                *byte = random.next_u64() as u8 >> random.below(8);
-            }
-            let outcome = namespace.apply(LogIndex(1), &bytes, &mut Vec::new());
-            assert!(outcome.is_ok() || namespace.usage() == before);
-        }
-        let restored = Namespace::restore(&mut &saved(&mut namespace)[..]).unwrap();
-        assert_eq!(restored.digest(), namespace.digest());
-    }
+    check_mutations(&sample().log, 500);
 }
 
 #[test]

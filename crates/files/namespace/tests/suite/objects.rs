@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, Random, Snapshottable, StateMachine, WireReader};
+use quorate_contracts::{Random, WireReader};
 use quorate_namespace::objects::{
     Algorithm, Attributes, Checksum, Condition, Content, Digest, Etag, Object, ObjectAnswer,
     ObjectChange, ObjectQuery, Opened, Parts, Selection, Span, Target, Write,
 };
-use quorate_namespace::{Answer, Change, Command, Done, ErrorKind, Namespace, Outcome, QueryKind};
+use quorate_namespace::{Change, Command, Done, ErrorKind, Outcome};
 
-use crate::support::{Files, saved};
+use crate::support::{Files, check_mutations};
 
 const BUCKET: &str = "/bucket";
+const LOG: &[u8] = include_bytes!("../formats/objects/log");
+const SNAPSHOT: &[u8] = include_bytes!("../formats/objects/snapshot");
 
 fn write(key: &str, target: Target, content: Content, hash: u8) -> ObjectChange {
     let digest = Digest { etag: Etag { hash: [hash; 16], parts: 0 }, ..Digest::default() };
@@ -53,17 +55,9 @@ impl Files {
         self.s3(ObjectChange::Delete { key: key.into(), conditions: conditions.to_vec() })
     }
 
-    fn ask(&self, ask: ObjectQuery) -> Option<ObjectAnswer> {
-        let Answer::Object(answer) = self.pages(BUCKET, QueryKind::Object(ask.into())).next()?
-        else {
-            panic!()
-        };
-        Some(answer)
-    }
-
     fn open(&self, key: &str) -> Option<Opened> {
         let ask = ObjectQuery::Open { key: key.into(), span: Span::ALL };
-        let ObjectAnswer::Opened(opened) = self.ask(ask)? else { panic!() };
+        let ObjectAnswer::Opened(opened) = self.ask(BUCKET, ask)? else { panic!() };
         Some(*opened)
     }
 
@@ -76,7 +70,7 @@ impl Files {
         let mut all = Vec::new();
         loop {
             let Some(ObjectAnswer::Objects { entries, has_more }) =
-                self.ask(ObjectQuery::List(selection.clone()))
+                self.ask(BUCKET, ObjectQuery::List(selection.clone()))
             else {
                 panic!()
             };
@@ -108,7 +102,7 @@ impl Files {
             self.store(&key, Target::Part { upload: upload.clone(), number }, text).unwrap();
         }
         let Some(ObjectAnswer::Parts { parts, .. }) =
-            self.ask(ObjectQuery::Parts { key, upload, after: 0, count: 9 })
+            self.ask(BUCKET, ObjectQuery::Parts { key, upload, after: 0, count: 9 })
         else {
             panic!()
         };
@@ -380,15 +374,7 @@ fn sample() -> Files {
 #[test]
 fn the_log_and_the_snapshot_of_objects_keep_their_meaning() {
     let mut files = sample();
-    let mut log = WireReader::from_slice(include_bytes!("../formats/objects/log"));
-    assert_eq!(
-        Vec::from_iter(std::iter::from_fn(|| Command::read_versioned(&mut log).ok())),
-        files.log
-    );
-    let restored =
-        Namespace::restore(&mut &include_bytes!("../formats/objects/snapshot")[..]).unwrap();
-    assert_eq!(restored.digest(), files.namespace.digest());
-    files.namespace = restored;
+    files.check_and_load(LOG, SNAPSHOT);
     assert_eq!(
         ["a", "x//10:30", "copy"].map(|key| files.get(key).unwrap()),
         ["a", "x//10:30", "netw"]
@@ -407,13 +393,15 @@ fn the_changes_of_level_5_keep_their_encoding_and_meaning() {
     let read = |bytes| Command::read_versioned(&mut WireReader::from_slice(bytes)).unwrap();
     let mut files = Files::with_bucket();
     assert_eq!(files.run(read(CREATE)), Ok(Done::Bool(false)));
-    let Some(ObjectAnswer::Bucket(bucket)) = files.ask(ObjectQuery::Bucket) else { panic!() };
+    let Some(ObjectAnswer::Bucket(bucket)) = files.ask(BUCKET, ObjectQuery::Bucket) else {
+        panic!()
+    };
     assert!(bucket.settings.is_empty());
 
     files.begin("big", &["part"]);
     files.run(read(KEEP_PRIVATE)).unwrap();
     let parts = ObjectQuery::Parts { key: "big".into(), upload: "u1".into(), after: 0, count: 0 };
-    let Some(ObjectAnswer::Parts { upload, .. }) = files.ask(parts) else { panic!() };
+    let Some(ObjectAnswer::Parts { upload, .. }) = files.ask(BUCKET, parts) else { panic!() };
     assert_eq!(upload.attributes.is_public, Some(false));
 
     files.store("a", only_if(&[]), "secret").unwrap();
@@ -424,26 +412,7 @@ fn the_changes_of_level_5_keep_their_encoding_and_meaning() {
 
 #[test]
 fn mutated_changes_leave_a_valid_state_and_refused_ones_change_nothing() {
-    let log = sample().log;
-    let mut random = Random::new(1);
-    for _ in 0..200 {
-        let mut namespace = Namespace::default();
-        for command in &log {
-            let mut bytes = command.to_versioned().to_vec();
-            let before = namespace.usage();
-            let at = random.below(4 * bytes.len() as u64) as usize;
-            bytes
-                .get_mut(at)
-                .into_iter()
-                .for_each(|it| *it = random.next_u64() as u8 >> random.below(8));
-            let outcome = namespace.apply(LogIndex(1), &bytes, &mut Vec::new());
-            assert!(outcome.is_ok() || namespace.usage() == before);
-        }
-        assert_eq!(
-            Namespace::restore(&mut &saved(&mut namespace)[..]).unwrap().digest(),
-            namespace.digest()
-        );
-    }
+    check_mutations(&sample().log, 200);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine};
+use quorate_contracts::{LogIndex, Progress, Random, Snapshottable, StateMachine, WireReader};
+use quorate_namespace::objects::{ObjectAnswer, ObjectQuery};
 use quorate_namespace::{
     Answer, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode, Namespace,
     Outcome, Query, QueryKind,
@@ -37,7 +38,47 @@ pub(crate) fn saved(namespace: &mut Namespace) -> Vec<u8> {
     bytes
 }
 
+/// Copies a namespace through a snapshot.
+pub(crate) fn restored(namespace: &mut Namespace) -> Namespace {
+    Namespace::restore(&mut &saved(namespace)[..]).unwrap()
+}
+
+/// Replays a log with random bytes changed. A refused command must not change the usage, and the
+/// final state must survive a snapshot.
+pub(crate) fn check_mutations(log: &[Command], rounds: usize) {
+    let mut random = Random::new(1);
+    for _ in 0..rounds {
+        let mut namespace = Namespace::default();
+        for command in log {
+            let mut bytes = command.to_versioned().to_vec();
+            let before = namespace.usage();
+            let at = random.below(4 * bytes.len() as u64) as usize;
+            if let Some(byte) = bytes.get_mut(at) {
+                *byte = random.next_u64() as u8 >> random.below(8);
+            }
+            let outcome = namespace.apply(LogIndex(1), &bytes, &mut Vec::new());
+            assert!(outcome.is_ok() || namespace.usage() == before);
+        }
+        assert_eq!(restored(&mut namespace).digest(), namespace.digest());
+    }
+}
+
 impl Files {
+    /// Checks that a stored log and snapshot match this namespace, and continues from the snapshot.
+    pub(crate) fn check_and_load(&mut self, log: &[u8], mut snapshot: &[u8]) {
+        let mut log = WireReader::from_slice(log);
+        let commands = std::iter::from_fn(|| Command::read_versioned(&mut log).ok());
+        assert_eq!(Vec::from_iter(commands), self.log);
+        let loaded = Namespace::restore(&mut snapshot).unwrap();
+        assert_eq!(loaded.digest(), self.namespace.digest());
+        self.namespace = loaded;
+    }
+
+    /// Applies an edit under a limit on memory.
+    pub(crate) fn within(&mut self, edit: Edit, limit: u64) -> Outcome {
+        self.namespace.apply_within(&Command::from(edit).to_versioned(), limit)
+    }
+
     pub(crate) fn run(&mut self, command: Command) -> Outcome {
         let outcome = self.namespace.apply(LogIndex(1), &command.to_versioned(), &mut Vec::new());
         self.chunks.retain(|&chunk, _| self.namespace.chunk(chunk).is_some());
@@ -121,6 +162,13 @@ impl Files {
             let query = next.take()?;
             self.namespace.query(&query).ok().inspect(|answer| next = query.next_page(answer))
         })
+    }
+
+    pub(crate) fn ask(&self, bucket: &str, ask: ObjectQuery) -> Option<ObjectAnswer> {
+        match self.pages(bucket, QueryKind::Object(ask.into())).next()? {
+            Answer::Object(answer) => Some(answer),
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn list(&self, path: &str) -> Vec<(String, Inode)> {

@@ -1,20 +1,20 @@
 //! Versions under quotas, snapshots and restores, and their format. The unit tests of `objects`
 //! compare them with a model. The files in `tests/formats/versions/` must never change.
 
-use quorate_contracts::{Snapshottable, StateMachine, WireReader};
 use quorate_namespace::objects::{
     Attributes, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectChange, ObjectQuery,
     Period, Position, Retention, RetentionMode, Rewind, Selection, Span, Target, Terms, VersionId,
     Write,
 };
 use quorate_namespace::{
-    Answer, Caller, Change, Command, Done, Edit, ErrorKind, Namespace, Outcome, Query, QueryKind,
-    RenameMode,
+    Answer, Caller, Change, Command, Done, Edit, ErrorKind, Outcome, Query, QueryKind, RenameMode,
 };
 
 use crate::support::{Files, edit};
 
 const BUCKET: &str = "/bucket";
+const LOG: &[u8] = include_bytes!("../formats/versions/log");
+const SNAPSHOT: &[u8] = include_bytes!("../formats/versions/snapshot");
 
 fn deletion(key: &str) -> ObjectChange {
     ObjectChange::Delete { key: key.into(), conditions: Vec::new() }
@@ -57,26 +57,20 @@ impl Files {
         }
     }
 
-    fn answer(&self, bucket: &str, ask: ObjectQuery) -> ObjectAnswer {
-        let Some(Answer::Object(answer)) = self.pages(bucket, QueryKind::Object(ask.into())).next()
-        else {
-            panic!()
-        };
-        answer
-    }
-
     /// The text of each version, as it is listed. That of a delete marker is empty.
     fn history(&self, bucket: &str) -> Vec<String> {
         let selection = Selection { count: 99, ..Selection::default() };
-        let listing = self.answer(bucket, ObjectQuery::Versions { selection, after_version: None });
-        let ObjectAnswer::Versions { entries, .. } = listing else { panic!() };
+        let listing = self.ask(bucket, ObjectQuery::Versions { selection, after_version: None });
+        let Some(ObjectAnswer::Versions { entries, .. }) = listing else { panic!() };
         let read = |(key, listed): (String, Option<quorate_namespace::objects::ListedVersion>)| {
             let open = ObjectQuery::OpenVersion {
                 key,
                 version: listed.map(|it| it.stamp.id()),
                 span: Span::ALL,
             };
-            let ObjectAnswer::Version { opened, .. } = self.answer(bucket, open) else { panic!() };
+            let Some(ObjectAnswer::Version { opened, .. }) = self.ask(bucket, open) else {
+                panic!()
+            };
             self.read(&opened.path)
         };
         entries.into_iter().map(read).collect()
@@ -133,12 +127,8 @@ fn a_full_namespace_refuses_markers_but_deletes_versions() {
     let mut files = Files::with_versions();
     let version = files.put_version("k", "x").unwrap();
     let mut apply = |terms| {
-        let command = Command::from(edit(BUCKET, Change::of_object(deletion("k"), terms)));
-        files
-            .namespace
-            .apply_within(&command.to_versioned(), 0)
-            .map(drop)
-            .map_err(|error| error.kind)
+        let edit = edit(BUCKET, Change::of_object(deletion("k"), terms));
+        files.within(edit, 0).map(drop).map_err(|error| error.kind)
     };
     assert_eq!([apply(Terms::default()), apply(on(version))], [Err(ErrorKind::MemoryFull), Ok(())]);
 }
@@ -211,16 +201,13 @@ fn a_rewind_continues_within_a_key_of_very_many_versions() {
             .unwrap();
     }
     let plan = |from| {
-        files.answer(
-            BUCKET,
-            ObjectQuery::Rewind(Rewind { prefix: String::new(), to_ms: 8_000, from }),
-        )
+        files.ask(BUCKET, ObjectQuery::Rewind(Rewind { prefix: String::new(), to_ms: 8_000, from }))
     };
-    let ObjectAnswer::Rewind { steps, next: Some(next) } = plan(Position::default()) else {
+    let Some(ObjectAnswer::Rewind { steps, next: Some(next) }) = plan(Position::default()) else {
         panic!()
     };
     assert_eq!(steps, []);
-    let ObjectAnswer::Rewind { steps, next: None } = plan(next) else { panic!() };
+    let Some(ObjectAnswer::Rewind { steps, next: None }) = plan(next) else { panic!() };
     assert!(steps.iter().map(|step| step.version).eq([Some(wanted)]));
 }
 
@@ -259,15 +246,7 @@ fn sample() -> Files {
 #[test]
 fn the_log_and_the_snapshot_of_versions_keep_their_meaning() {
     let mut files = sample();
-    let mut log = WireReader::from_slice(include_bytes!("../formats/versions/log"));
-    assert_eq!(
-        Vec::from_iter(std::iter::from_fn(|| Command::read_versioned(&mut log).ok())),
-        files.log
-    );
-    let restored =
-        Namespace::restore(&mut &include_bytes!("../formats/versions/snapshot")[..]).unwrap();
-    assert_eq!(restored.digest(), files.namespace.digest());
-    files.namespace = restored;
+    files.check_and_load(LOG, SNAPSHOT);
     assert_eq!(files.history(BUCKET), ["first", "", "null", "first", "locked"]);
     let refusal = files.apply_on(deletion("a/10:30"), on(VersionId::Null)).unwrap_err();
     assert_eq!(refusal.kind, ErrorKind::Locked);
