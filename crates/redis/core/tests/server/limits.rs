@@ -1,6 +1,6 @@
 //! The limits on what all clients of a node hold together.
 
-use crate::script::run_with;
+use crate::script::{run, run_with};
 
 #[test]
 fn a_reply_beyond_the_limit_is_refused_wherever_it_is_built() {
@@ -220,9 +220,7 @@ fn a_pause_of_the_server_is_no_stall_of_its_senders() {
 
 #[test]
 fn large_reads_wait_for_room_and_small_ones_do_not() {
-    run_with(
-        |_| {},
-        "1a> SETRANGE k 1048576 x
+    run("1a> SETRANGE k 1048576 x
          room 1500000
          1b> GET k
          1c> GET k; PING
@@ -235,15 +233,12 @@ fn large_reads_wait_for_room_and_small_ones_do_not() {
          1c<
          wait 10
          room 1500000
-         1c< (1 MiB) (must read)",
-    );
+         1c< (1 MiB) (must read)");
 }
 
 #[test]
 fn large_reads_wait_for_room_at_their_gateway() {
-    run_with(
-        |_| {},
-        "1a> SETRANGE k 1048576 x
+    run("1a> SETRANGE k 1048576 x
          gateway-room 1500000
          3b> GET k
          3c> GET k; PING
@@ -254,8 +249,7 @@ fn large_reads_wait_for_room_at_their_gateway() {
          gateway-room 500000
          3c<
          gateway-room 1500000
-         3c< (1 MiB) (must read)",
-    );
+         3c< (1 MiB) (must read)");
 }
 
 #[test]
