@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use quorate_contracts::NodeId;
 use quorate_guests::ReplicaRole;
-use quorate_runtime::status::{Metrics, ServiceStatus};
+use quorate_runtime::status::{Column, Metrics, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
 /// The status of all guests, as seen by one node.
@@ -79,10 +79,7 @@ pub struct GuestStatus {
     pub pause_us: u64,
 }
 
-/// A metric's name, its help text and a function that computes its value.
-type Metric = (&'static str, &'static str, fn(&GuestStatus) -> f64);
-
-const METRICS: [Metric; 11] = [
+const METRICS: [Column<GuestStatus, f64>; 11] = [
     ("quorate_guest_replicas", "Replicas in the view: 2 if protected, 0 if ended.", |it| {
         it.primary.iter().chain(&it.backup).count() as f64
     }),
@@ -109,9 +106,9 @@ impl ServiceStatus for Status {
     }
 
     fn add_metrics(&self, metrics: &mut Metrics) {
-        for (name, help, value) in METRICS.iter().filter(|_| !self.all.is_empty()) {
-            metrics.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
-            self.all.iter().for_each(|it| metrics.labelled(name, "guest", &it.name, value(it)));
+        if !self.all.is_empty() {
+            let guests = self.all.iter().map(|it| (format!("guest=\"{}\"", it.name), it));
+            metrics.table(&METRICS, guests);
         }
     }
 }

@@ -102,10 +102,9 @@ async fn finish(State(admin): State<AdminHandle>) -> Result<(), ApiError> {
     record_time(&admin, FINISHED).await
 }
 
-/// The times of the last backups into a repository, or 0.
-pub(super) fn metrics(records: &Records) -> String {
+/// Adds the times of the last backups into a repository, or 0.
+pub(super) fn add_metrics(records: &Records, metrics: &mut Metrics) {
     let time = |key| str::from_utf8(&records.get(Section::BACKUPS, key)?.value).ok();
-    let mut metrics = Metrics::default();
     for (name, help, key) in [
         ("quorate_backup_last_attempt_timestamp_seconds", "When a backup last began.", BEGUN),
         (
@@ -116,7 +115,6 @@ pub(super) fn metrics(records: &Records) -> String {
     ] {
         metrics.gauge(name, help, time(key).unwrap_or("0"));
     }
-    metrics.to_string()
 }
 
 /// Sends a snapshot of one service.

@@ -11,7 +11,7 @@ use quorate_management::api;
 use quorate_management::calls::ClusterStatus;
 use quorate_management::health::Health;
 use quorate_runtime::net::TRANSFERS;
-use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::spawn_blocking;
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -68,15 +68,6 @@ impl AdminHandle {
         })?;
         *last = Some((health.clone(), Instant::now() + fresh_for));
         Ok(health)
-    }
-
-    /// Workers export none, or each scrape of a cluster would make every node ask every other.
-    pub(crate) async fn health_metrics(&self, is_worker: bool) -> String {
-        let mut metrics = Metrics::default();
-        if !is_worker && let Ok(health) = self.health().await {
-            health.add_metrics(&mut metrics);
-        }
-        metrics.to_string()
     }
 }
 

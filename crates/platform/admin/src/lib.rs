@@ -288,14 +288,17 @@ async fn give_cluster(State(admin): State<AdminHandle>) -> Answer<ClusterStatus>
 
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     let status = admin.status().await?;
-    let health = admin.health_metrics(status.is_worker()).await;
-    let text = admin.ask(TIMEOUT, async move |node| {
-        let mut expiries = quorate_runtime::status::Metrics::default();
-        expiries.add_expiries(&node.reporter.client().expiries());
-        node.services.metrics(&status).await + &expiries.to_string()
+    // Workers export no health, or each scrape of a cluster would make every node ask every other.
+    let health = if status.is_worker() { None } else { admin.health().await.ok() };
+    let metrics = admin.ask(TIMEOUT, async move |node| {
+        let mut metrics = node.services.metrics(&status).await;
+        metrics.add_expiries(&node.reporter.client().expiries());
+        metrics
     });
-    let text = text.await?;
-    let text = text + &health + &backup::metrics(&admin.records().current());
+    let mut metrics = metrics.await?;
+    health.iter().for_each(|health| health.add_metrics(&mut metrics));
+    backup::add_metrics(&admin.records().current(), &mut metrics);
+    let text = metrics.to_string();
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 

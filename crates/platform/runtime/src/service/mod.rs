@@ -107,14 +107,14 @@ impl Services {
         Ok(())
     }
 
-    /// Renders the metrics of the services and of the node.
-    pub async fn metrics(&self, status: &NodeStatus) -> String {
+    /// Collects the metrics of the services and of the node.
+    pub async fn metrics(&self, status: &NodeStatus) -> Metrics {
         let mut metrics = Metrics::default();
         for service in &*self.running {
             service.add_metrics(status, &mut metrics).await;
         }
         metrics.add_node(status);
-        metrics.to_string()
+        metrics
     }
 
     /// The figures of all services.

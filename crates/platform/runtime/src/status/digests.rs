@@ -4,7 +4,7 @@ use quorate_contracts::NodeId;
 use quorate_raft::digests::{Alarm, Findings};
 use serde::{Deserialize, Serialize};
 
-use super::{Metrics, NodeStatus, ServiceStatuses, numbers};
+use super::{Column, Metrics, NodeStatus, ServiceStatuses, numbers};
 
 /// The findings of one replica of a group or a chain, since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,30 +43,18 @@ impl<S: ServiceStatuses> NodeStatus<S> {
 }
 
 pub(super) fn add_metrics(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
-    type Value = fn(&DigestStatus) -> u64;
-    let families: [(&str, &str, &str, Value); 3] = [
-        (
-            "quorate_digest_compared_index",
-            "last index at which digests were compared",
-            "gauge",
-            |it| it.compared.unwrap_or(0),
-        ),
-        ("quorate_digest_alarm", "1 while another replica's state differs", "gauge", |it| {
+    let columns: [Column<DigestStatus>; 3] = [
+        ("quorate_digest_compared_index", "last index at which digests were compared", |it| {
+            it.compared.unwrap_or(0)
+        }),
+        ("quorate_digest_alarm", "1 while another replica's state differs", |it| {
             u64::from(!it.differing.is_empty())
         }),
-        (
-            "quorate_digest_differences_total",
-            "indexes at which digests differed",
-            "counter",
-            |it| it.differences,
-        ),
+        ("quorate_digest_differences_total", "indexes at which digests differed", |it| {
+            it.differences
+        }),
     ];
-    for (name, help, kind, value) in families {
-        metrics.head(name, help, kind);
-        for (group, digests) in status.digests() {
-            metrics.labelled(name, "group", group, value(digests));
-        }
-    }
+    metrics.table(&columns, status.digests().map(|(name, it)| (format!("group=\"{name}\""), it)));
 }
 
 /// Logs that the alarm of a group or a chain has changed.

@@ -37,8 +37,7 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
     if certificates.is_empty() {
         return;
     }
-    type Value = fn(&CertificateStatus) -> u64;
-    let gauges: [(&str, &str, Value); 2] = [
+    let columns: [Column<CertificateStatus>; 2] = [
         (
             "quorate_certificate_expiry_seconds",
             "expiry of the certificate in use, in Unix seconds",
@@ -50,30 +49,17 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
             |certificate| u64::from(certificate.refused.is_some()),
         ),
     ];
-    for (name, help, value) in gauges {
-        metrics.head(name, help, "gauge");
-        for certificate in certificates {
-            metrics.labelled(name, "table", &certificate.table, value(certificate));
-        }
-    }
+    metrics.table(&columns, certificates.iter().map(|it| (format!("table=\"{}\"", it.table), it)));
 }
 
 fn budgets(metrics: &mut Metrics, meters: &[MeterStatus]) {
-    type Value = fn(&MeterStatus) -> u64;
-    let families: [(&str, &str, &str, Value); 3] = [
-        ("quorate_budget_used", "how much of a budget is used", "gauge", |it| it.used),
-        ("quorate_budget_limit", "the limit of a budget", "gauge", |it| it.limit),
-        ("quorate_budget_refusals_total", "refusals that a budget caused", "counter", |it| {
-            it.refusals
-        }),
+    let columns: [Column<MeterStatus>; 3] = [
+        ("quorate_budget_used", "how much of a budget is used", |it| it.used),
+        ("quorate_budget_limit", "the limit of a budget", |it| it.limit),
+        ("quorate_budget_refusals_total", "refusals that a budget caused", |it| it.refusals),
     ];
-    for (name, help, kind, value) in families {
-        metrics.head(name, help, kind);
-        for meter in meters {
-            let labels = format!("service=\"{}\",budget=\"{}\"", meter.service, meter.name);
-            metrics.plain(&format!("{name}{{{labels}}}"), value(meter));
-        }
-    }
+    let labels = |it: &MeterStatus| format!("service=\"{}\",budget=\"{}\"", it.service, it.name);
+    metrics.table(&columns, meters.iter().map(|it| (labels(it), it)));
 }
 
 fn writes(metrics: &mut Metrics, services: &[WritesStatus]) {
@@ -85,8 +71,7 @@ fn writes(metrics: &mut Metrics, services: &[WritesStatus]) {
 }
 
 fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
-    type Value = fn(&GroupStatus) -> u64;
-    let gauges: [(&str, &str, Value); 7] = [
+    let columns: [Column<GroupStatus>; 7] = [
         ("quorate_raft_term", "the group's term", |group| group.term),
         ("quorate_raft_commit_index", "highest index known to be committed", |group| group.commit),
         ("quorate_raft_applied_index", "highest index applied", |group| group.applied),
@@ -99,13 +84,11 @@ fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
             u64::from(group.missing.is_some())
         }),
     ];
-    for (name, help, value) in gauges {
-        metrics.head(name, help, "gauge");
-        for group in groups {
-            metrics.labelled(name, "group", &group.name, value(group));
-        }
-    }
+    metrics.table(&columns, groups.iter().map(|it| (format!("group=\"{}\"", it.name), it)));
 }
+
+/// A metric's name, its help, and its value in a row. The name of a counter ends in `_total`.
+pub type Column<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
 
 /// A writer for Prometheus's text format.
 #[derive(Default)]
@@ -192,6 +175,21 @@ impl Metrics {
     pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.head(name, help, "counter");
         self.plain(name, value);
+    }
+
+    /// Writes a metric for each column, with a sample for each row. A row comes with its labels.
+    pub fn table<'a, T: 'a, V: Display>(
+        &mut self,
+        columns: &[Column<T, V>],
+        rows: impl Iterator<Item = (String, &'a T)>,
+    ) {
+        let rows = Vec::from_iter(rows);
+        for (name, help, value) in columns {
+            self.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
+            for (labels, row) in &rows {
+                self.plain(&format!("{name}{{{labels}}}"), value(row));
+            }
+        }
     }
 
     /// Writes a metric's HELP and TYPE lines.

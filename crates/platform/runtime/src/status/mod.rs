@@ -34,7 +34,7 @@ pub use clock::{ClockStatus, TimeSource};
 pub use digests::DigestStatus;
 pub(crate) use digests::log_alarm;
 pub use expiry::{Expiry, Holder};
-pub use metrics::Metrics;
+pub use metrics::{Column, Metrics};
 pub(crate) use outage::log_outage;
 pub use outage::{OutageKind, OutageStatus};
 pub use role::RaftRole;
