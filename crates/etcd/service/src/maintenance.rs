@@ -12,7 +12,7 @@ use quorate_etcd::messages::health::health_check_response::ServingStatus;
 use quorate_etcd::server::{Context, Request};
 use quorate_etcd::{Code, Refusal};
 use quorate_raft::TransferOutcome;
-use quorate_runtime::groups::Incoming;
+use quorate_runtime::groups::{AdminCommand, Incoming};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::oneshot;
 
@@ -106,9 +106,8 @@ impl Api {
 
     async fn lead(&self, to: NodeId) -> Result<(), Status> {
         let (answer, outcome) = oneshot::channel();
-        self.info.control.run(move |control| {
-            control.inbox.push(Incoming::Lead { group: GroupId::KEY_VALUE, to, answer })
-        });
+        let command = AdminCommand::Lead(to, answer);
+        self.info.control.run(|it| it.inbox.push(Incoming::Command(GroupId::KEY_VALUE, command)));
         match outcome.await {
             Ok(TransferOutcome::SteppedDown { .. }) => self.wait_until_led_by(to).await,
             Ok(TransferOutcome::NotLeader { .. }) => Err(Refusal::NotLeader.into()),

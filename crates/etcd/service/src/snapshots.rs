@@ -19,14 +19,11 @@ use quorate_etcd::grpc::Status;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::Context;
 use quorate_etcd::{Code, Refusal};
-use quorate_runtime::disk::create_unlinked;
-use quorate_runtime::disk::open_pinned;
-use quorate_runtime::groups::Incoming;
+use quorate_runtime::disk::{create_unlinked, open_pinned};
 use quorate_runtime::threads::tasks::spawn_blocking;
 use quorate_storage::{SnapshotContent, finished_name};
 use ring::digest;
 use serde::Serialize;
-use tokio::sync::oneshot;
 
 use super::ETCD_VERSION;
 use super::api::Api;
@@ -75,11 +72,9 @@ pub(super) async fn send(
 /// Takes a snapshot and opens it. The open file stays readable even if a newer snapshot replaces
 /// it.
 async fn take(api: &Api) -> Result<(File, EntryId), Status> {
-    let (taken, last) = oneshot::channel();
-    api.info
-        .control
-        .run(|control| control.inbox.push(Incoming::TakeSnapshot(GroupId::KEY_VALUE, taken)));
-    let last = last.await.map_err(|_| Refusal::Stopped)?;
+    let last =
+        api.ask_control(|it| async move { it.inbox.take_snapshot(GroupId::KEY_VALUE).await });
+    let last = last.await?.ok_or(Refusal::Stopped)?;
     let path = api.info.log.join(finished_name(GroupId::KEY_VALUE, last));
     Ok((open_pinned(&path).map_err(|error| failed(&error))?, last))
 }

@@ -11,7 +11,7 @@ use quorate_contracts::Feature;
 use quorate_controller::levels::Level;
 use quorate_runtime::cluster::level::{ClusterLevel, FIRST};
 use quorate_runtime::disk::{DataDir, write_atomically};
-use quorate_runtime::groups::{Inbox, Incoming};
+use quorate_runtime::groups::Incoming;
 use quorate_runtime::status::BUILD_LEVEL;
 use quorate_runtime::threads::tasks::{keep_running, spawn_blocking};
 use serde_json::Value;
@@ -67,7 +67,7 @@ pub fn bootstrap(data_dir: &Path) -> io::Result<()> {
 async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
     let mut delay = ASK_AFTER;
     let mut records = client.members.watch_records();
-    announce(*level.borrow(), &client.inbox);
+    client.inbox.push(Incoming::Level(*level.borrow()));
     while *level.borrow() < BUILD_LEVEL {
         let recorded = Level::stored(&records.borrow_and_update());
         let mut found = recorded.map_or(FIRST, |it| it.level.min(BUILD_LEVEL));
@@ -81,19 +81,11 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
             if let Ok(Err(error)) = spawn_blocking(write).await {
                 tracing::warn!(%error, "cannot store the cluster's level; it is asked for again at the next start");
             }
-            announce(found, &client.inbox);
+            client.inbox.push(Incoming::Level(found));
             level.send_replace(found);
         }
         _ = tokio::time::timeout(delay, records.changed()).await;
         delay = (delay * 5 / 4).min(ASK_AFTER_MAX);
-    }
-}
-
-/// Tells the control thread the level, and what it allows.
-fn announce(level: u32, inbox: &Inbox) {
-    inbox.push(Incoming::Level(level));
-    if Feature::Safeguards.is_on(level) {
-        inbox.push(Incoming::MarkEveryBatch);
     }
 }
 

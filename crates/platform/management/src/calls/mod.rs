@@ -28,7 +28,7 @@ use quorate_node::rpc::{
 use quorate_raft::TransferOutcome;
 use quorate_runtime::catalog::query::Watched;
 use quorate_runtime::cluster::users::AuditSearch;
-use quorate_runtime::groups::{Administered, Inbox, Incoming, Shared};
+use quorate_runtime::groups::{AdminCommand, Administered, Inbox, Incoming, Shared};
 use quorate_runtime::members::{Link, LinkEvent, Links};
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -201,7 +201,7 @@ async fn in_time(timeout_ms: u32, call: impl Future<Output = Outcome>) -> Outcom
 /// Transfers this node's leadership of a group, and returns a message that describes the outcome.
 pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<String, String> {
     let (answer, outcome) = oneshot::channel();
-    inbox.push(Incoming::Lead { group, to, answer });
+    inbox.push(Incoming::Command(group, AdminCommand::Lead(to, answer)));
     match outcome.await {
         Ok(TransferOutcome::SteppedDown { to }) => Ok(format!("{to} was asked to lead")),
         Ok(TransferOutcome::TimedOut { to }) => Err(format!("{to} did not take over in time")),

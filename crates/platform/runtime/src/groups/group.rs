@@ -102,15 +102,8 @@ pub trait Administered: Hosted<Shared> {
     /// Adds the group's status to the node's status.
     fn report(&self, status: &mut NodeStatus);
 
-    /// Answers a dashboard query about the group's state.
-    fn query(&mut self, _looking: PendingQuery) {}
-
-    /// Runs an operator's command. Groups other than Raft groups support only queries.
-    fn run_command(&mut self, _now: Time, command: AdminCommand, _: &mut Shared) {
-        if let AdminCommand::Query(pending) = command {
-            self.query(pending);
-        }
-    }
+    /// Runs an operator's command. By default, it is dropped, which its caller sees as a failure.
+    fn run_command(&mut self, _now: Time, _command: AdminCommand, _: &mut Shared) {}
 
     /// Asks a group on another thread for its current status.
     fn begin_report(&mut self) {}

@@ -13,14 +13,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
+use quorate_contracts::{DiskSpace, Feature, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::{Event, Node};
 use quorate_roster::Roster;
 use quorate_storage::{Completion, Storage, StorageEvent};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::group::AdminCommand;
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
 use crate::disk::{RealDisk, SECTOR_BYTES};
@@ -214,17 +213,10 @@ impl Host {
     fn take(&mut self, incoming: Incoming) {
         match incoming {
             Incoming::Requests(group) => self.step(group, Event::Requests),
-            Incoming::Query(group, pending) => {
-                self.run_command(group, AdminCommand::Query(pending))
-            }
-            Incoming::Export(group, answer) => {
-                self.run_command(group, AdminCommand::Export(answer))
-            }
-            Incoming::TakeSnapshot(group, taken) => {
-                self.run_command(group, AdminCommand::TakeSnapshot(taken))
-            }
-            Incoming::Lead { group, to, answer } => {
-                self.run_command(group, AdminCommand::Lead(to, answer))
+            Incoming::Command(group, command) => {
+                if let Some(group) = self.node.group_mut(group) {
+                    group.run_command(self.now, command, &mut self.shared);
+                }
             }
             Incoming::Roster(roster) => self.take_roster(roster),
             Incoming::Table(table) => self.peers.take_table(table),
@@ -239,20 +231,17 @@ impl Host {
             Incoming::IsThrough(answer) => {
                 _ = answer.send((self.node.tracker().roster().version, self.node.has_converged()));
             }
-            Incoming::Level(level) => self.cluster_level = level,
-            Incoming::MarkEveryBatch => {
-                self.shared.storage.iter_mut().for_each(|it| it.set_sector_bytes(SECTOR_BYTES));
+            Incoming::Level(level) => {
+                self.cluster_level = level;
+                // This level allows the log to write a mark with every batch.
+                if Feature::Safeguards.is_on(level) {
+                    self.shared.storage.iter_mut().for_each(|it| it.set_sector_bytes(SECTOR_BYTES));
+                }
             }
             Incoming::CompareDigests(every) => self.step_named(|| Event::CompareDigests(every)),
             Incoming::ReportFailures => self.step_named(|| Event::ReportFailures),
             Incoming::Skip(group, skips) => self.step(group, Event::Skip(skips)),
             Incoming::Status(answer) => self.status_requests.push(answer),
-        }
-    }
-
-    fn run_command(&mut self, group: GroupId, command: AdminCommand) {
-        if let Some(group) = self.node.group_mut(group) {
-            group.run_command(self.now, command, &mut self.shared);
         }
     }
 

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, Export, GroupId, NodeId};
-use quorate_raft::{Skips, TransferOutcome};
+use quorate_contracts::{EntryId, Export, GroupId};
+use quorate_raft::Skips;
 use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
 
+use super::AdminCommand;
 use super::peers::Progress;
 use crate::catalog::query::{PendingQuery, Query};
 use crate::status::NodeStatus;
@@ -18,14 +19,8 @@ use crate::threads::event_loop::{Queue, RequestQueue};
 pub enum Incoming {
     /// Client requests are waiting in the group's [`RequestQueue`].
     Requests(GroupId),
-    /// A dashboard query about a group's state.
-    Query(GroupId, PendingQuery),
-    /// Take a snapshot of a group, and reply with the id of the last entry that it covers.
-    TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
-    /// Start streaming a snapshot file of a group, if its state machine needs no file for that.
-    Export(GroupId, oneshot::Sender<Option<Export>>),
-    /// Transfer a group's leadership.
-    Lead { group: GroupId, to: NodeId, answer: oneshot::Sender<TransferOutcome> },
+    /// An operator's command for a group, or a query about its state.
+    Command(GroupId, AdminCommand),
     /// The member list has changed.
     Roster(Roster),
     /// The system group has confirmed that this member list is the newest.
@@ -46,8 +41,6 @@ pub enum Incoming {
     IsThrough(oneshot::Sender<(RosterVersion, bool)>),
     /// The cluster has reached this level.
     Level(u32),
-    /// The level allows the log to write a mark with every batch.
-    MarkEveryBatch,
     /// Compare the groups' digests at this interval from now on.
     CompareDigests(Duration),
     /// Every member understands the reports of failed and stalled replicas.
@@ -78,24 +71,24 @@ impl Inbox {
     /// Queries a group's state. Returns `None` if the item does not exist.
     pub async fn query<Q: Query>(&self, group: GroupId, query: Q) -> Option<Q::Answer> {
         let (pending, answer) = PendingQuery::new(query);
-        self.push(Incoming::Query(group, pending));
+        self.push(Incoming::Command(group, AdminCommand::Query(pending)));
         answer.await.ok()
     }
 
-    /// See [`Incoming::Export`]. Fails during an outage.
+    /// See [`AdminCommand::Export`]. Fails during an outage.
     pub async fn export(
         &self,
         group: GroupId,
     ) -> Result<Option<Export>, oneshot::error::RecvError> {
         let (answer, export) = oneshot::channel();
-        self.push(Incoming::Export(group, answer));
+        self.push(Incoming::Command(group, AdminCommand::Export(answer)));
         export.await
     }
 
     /// Takes a snapshot of a group, and returns the last entry that it covers.
     pub async fn take_snapshot(&self, group: GroupId) -> Option<EntryId> {
         let (answer, taken) = oneshot::channel();
-        self.push(Incoming::TakeSnapshot(group, answer));
+        self.push(Incoming::Command(group, AdminCommand::TakeSnapshot(answer)));
         taken.await.ok()
     }
 }

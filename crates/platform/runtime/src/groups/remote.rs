@@ -5,7 +5,7 @@ use quorate_contracts::{GroupId, Malformed, NodeId, Time};
 use quorate_node::{Event, Hosted};
 use quorate_roster::Placement;
 
-use super::{Administered, Shared};
+use super::{AdminCommand, Administered, Shared};
 use crate::catalog::ADMIN;
 use crate::catalog::query::PendingQuery;
 use crate::config::address::reachable;
@@ -72,7 +72,9 @@ impl<R: RemoteGroup> Administered for RemoteProxy<R> {
         self.remote.report(status);
     }
 
-    fn query(&mut self, pending: PendingQuery) {
-        self.remote.query(pending);
+    fn run_command(&mut self, _: Time, command: AdminCommand, _: &mut Shared) {
+        if let AdminCommand::Query(pending) = command {
+            self.remote.query(pending);
+        }
     }
 }
