@@ -352,8 +352,8 @@ fn start(
     spawn_essential("data directory record", recording);
     report_failures(level.clone(), inbox.clone());
     spawn_essential("claims of memory", opened.lending.claim(level.clone()));
-    let membership = MembershipHandle::new(inbox.clone(), catalog)
-        .with_own_address(opened.own, client.clone().into_ask_address());
+    let ask_address = client.clone().into_ask_address();
+    let membership = MembershipHandle::new(inbox.clone(), catalog, opened.own, ask_address);
     let connector = Connector::new(data_dir, opened.auth.clone());
     crate::addresses::follow_moves(data_dir.path(), connector.moves().clone(), known.watch())?;
 
@@ -539,10 +539,10 @@ fn host_own_groups(
     let members = catalog.roster(&config.members).members;
     let registrar = Registrar::new(config.node, members, first_request()?);
     let machine = quorate_roster::Registry::default();
-    groups.host(GroupId::SYSTEM, None, machine, registrar, adapter)?;
+    groups.host(GroupId::SYSTEM, machine, registrar, adapter, |_| {})?;
     for number in 0..config.idle_groups {
         let id = GroupId(idle::FIRST_GROUP + number);
-        groups.host(id, None, NoState, Idle, Closed)?;
+        groups.host(id, NoState, Idle, Closed, |_| {})?;
     }
     Ok(())
 }

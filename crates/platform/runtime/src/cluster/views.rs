@@ -83,7 +83,7 @@ impl ViewService {
             LinkEvent::Connected(_) => {}
         });
         let adapter = Adapter { views: self, link };
-        groups.host_timed(GROUP, None, Views::default(), server, adapter, shorten_election_timeout)
+        groups.host(GROUP, Views::default(), server, adapter, shorten_election_timeout)
     }
 
     /// Connects a worker to the group.

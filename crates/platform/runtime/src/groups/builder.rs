@@ -98,29 +98,16 @@ impl<'c> GroupBuilder<'c> {
         found.map(|found| (found.last, found.hard_state.term)).unwrap_or_default()
     }
 
-    /// Starts a group on the control thread.
+    /// Starts a group on the control thread. `adjust` may override the configured timeouts.
     pub fn host<S: RaftService + 'static>(
         &mut self,
         id: GroupId,
-        name: Option<&'static str>,
-        machine: S::Machine,
-        service: S,
-        adapter: impl Inspect<S> + 'static,
-    ) -> io::Result<()> {
-        self.host_timed(id, name, machine, service, adapter, |_| {})
-    }
-
-    /// Like [`Self::host`], but lets the caller override the configured timeouts.
-    pub fn host_timed<S: RaftService + 'static>(
-        &mut self,
-        id: GroupId,
-        name: Option<&'static str>,
         machine: S::Machine,
         service: S,
         adapter: impl Inspect<S> + 'static,
         adjust: fn(&mut Timing),
     ) -> io::Result<()> {
-        let build = self.prepare::<S, _>(id, name, adjust)?;
+        let build = self.prepare::<S, _>(id, None, adjust)?;
         self.add(build(machine, service, adapter));
         Ok(())
     }

@@ -49,11 +49,6 @@ impl Limit {
         Self::metered_waiting(Meter::unlisted("connections", Unit::Descriptors, max as u64))
     }
 
-    /// At the limit, new clients are sent `refusal` and disconnected.
-    pub fn refusing(max: usize, refusal: &'static [u8]) -> Self {
-        Self::metered(Meter::unlisted("connections", Unit::Descriptors, max as u64), refusal)
-    }
-
     /// Each connection takes 1 from the meter. At its limit, new clients are sent `refusal`, after
     /// the handshake on a port with TLS, and disconnected. The refusal is counted and logged. It
     /// should name the limit, and is empty if the protocol has no way to say so.

@@ -82,36 +82,23 @@ pub struct MembershipHandle {
     /// The requests that wait for the system group.
     pub queue: RequestQueue<MembershipRequest>,
     inbox: Inbox,
-    /// The services that publish addresses in the member list.
-    pub catalog: Catalog,
-    own: Option<OwnAddress>,
+    own: OwnAddress,
     guard: Rc<OnceCell<Guard>>,
     stuck_at: watch::Sender<Option<EntryId>>,
 }
 
 impl MembershipHandle {
-    /// Creates a handle to the system group behind `inbox`.
-    pub fn new(inbox: Inbox, catalog: Catalog) -> Self {
+    /// Creates a handle to the system group behind `inbox`. With `ask`, it asks the other members for
+    /// this node's address.
+    pub fn new(inbox: Inbox, catalog: Catalog, own: &MemberAddress, ask: AskAddress) -> Self {
         let queue = inbox.requests(GroupId::SYSTEM);
-        Self {
-            queue,
-            inbox,
-            catalog,
-            own: None,
-            guard: Rc::default(),
-            stuck_at: watch::Sender::default(),
-        }
+        let own = OwnAddress { configured: own.clone(), catalog, ask };
+        Self { queue, inbox, own, guard: Rc::default(), stuck_at: watch::Sender::default() }
     }
 
     /// Reports the entry that this node's replica of the system group cannot apply.
     pub fn watch_stuck_at(&self) -> watch::Receiver<Option<EntryId>> {
         self.stuck_at.subscribe()
-    }
-
-    /// Lets the handle ask the other members for this node's address.
-    pub fn with_own_address(self, configured: &MemberAddress, ask: AskAddress) -> Self {
-        let own = OwnAddress { configured: configured.clone(), catalog: self.catalog, ask };
-        Self { own: Some(own), ..self }
     }
 
     /// Sets the guard that every change by a client must pass.
@@ -141,7 +128,7 @@ impl MembershipHandle {
     /// Returns the present roster, and the members after the change.
     async fn validate(&self, change: &Change) -> Result<(Roster, List), NotChanged> {
         let Progress { roster, convergence, mut heard, .. } = self.now().await?;
-        heard.extend(self.own.as_ref().map(|own| own.configured.id));
+        heard.insert(self.own.configured.id);
         // A pending change may wait for a member that never returns.
         let removes_silent = matches!(&change.edit,
             Edit::Merge { joining, leaving } if joining.is_empty() && leaving.is_disjoint(&heard));
@@ -198,8 +185,7 @@ impl MembershipHandle {
     /// Returns the member list. If the list has a wildcard address for this node, that address is
     /// replaced first.
     async fn correct_own_address(&self, before: Roster) -> Result<Roster, NotChanged> {
-        let Some(own) = &self.own else { return Ok(before) };
-        match own.correct(&before).await {
+        match self.own.correct(&before).await {
             None => Ok(before),
             Some(Ok(members)) => self.ask(before.version, Edit::Replace(members)).await,
             Some(Err(Unknown)) => {
