@@ -21,7 +21,7 @@ use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_zk::command::ErrorCode;
 use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_text};
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::budget::Meters;
 use super::clients::{GroupMessage, thread_of};
@@ -32,7 +32,7 @@ use super::status::Status;
 use super::{admin, dashboard};
 
 /// Receives the output of an admin command.
-pub(super) type Answer = Box<dyn FnOnce(String) + Send>;
+type Answer = oneshot::Sender<String>;
 
 /// A message to the group from the node itself.
 pub(crate) enum NodeMessage {
@@ -40,7 +40,7 @@ pub(crate) enum NodeMessage {
     Request(ClientRequest),
     /// A four-letter word from the admin port.
     Word { word: [u8; 4], answer: Answer },
-    /// Calls `answer` once this node has applied all previously acknowledged writes.
+    /// Answers once this node has applied all previously acknowledged writes.
     Barrier { answer: Answer },
     /// A command of ZooKeeper's AdminServer.
     Command { name: String, answer: Answer },
@@ -161,7 +161,7 @@ impl ZooKeeperAdapter {
         match reply {
             ClientReply::Write { bytes, .. } => match self.listeners.remove(&connection) {
                 Some(Listener::Question(answer)) => {
-                    answer(String::from_utf8_lossy(&bytes).into_owned())
+                    _ = answer.send(String::from_utf8_lossy(&bytes).into_owned());
                 }
                 Some(Listener::DashboardClient(output)) if output.send(bytes).is_ok() => {
                     self.listeners.insert(connection, Listener::DashboardClient(output));
@@ -296,8 +296,7 @@ impl Inspect<Server> for ZooKeeperAdapter {
     }
 
     fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
-        if let Some((admin::Command(name), caller)) = pending.take::<admin::Command>() {
-            let answer = Box::new(|text| drop(caller.send(text)));
+        if let Some((admin::Command(name), answer)) = pending.take::<admin::Command>() {
             self.parts.from_node.push(NodeMessage::Command { name, answer });
         } else if self.outage.is_none() {
             dashboard::answer(pending, replica.machine(), replica.service());

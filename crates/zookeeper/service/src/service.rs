@@ -281,7 +281,6 @@ impl Running for RunningZooKeeper {
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(async {
             let (answer, passed) = oneshot::channel();
-            let answer = Box::new(|text| drop(answer.send(text)));
             self.queue.push(NodeMessage::Barrier { answer });
             passed.await.is_ok()
         })
@@ -304,7 +303,6 @@ impl Running for RunningZooKeeper {
     ) -> LocalFuture<'a, ()> {
         Box::pin(async move {
             let (answer, mntr) = oneshot::channel();
-            let answer = Box::new(|text| drop(answer.send(text)));
             self.queue.push(NodeMessage::Word { word: *b"mntr", answer });
             let mntr = timeout(METRICS_TIMEOUT, mntr).await.ok().and_then(Result::ok);
             metrics::add(metrics, &mntr.unwrap_or_default());
