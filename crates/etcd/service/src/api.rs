@@ -32,17 +32,7 @@ const ROOM_KIB_MAX: u64 = 128 << 10;
 pub(crate) struct Api {
     pub(super) group_handle: GroupHandle,
     pub(super) info: NodeInfo,
-    /// The request memory budget, one permit per KiB.
-    pub(super) room: Arc<Semaphore>,
-    /// All permits of `room`. A larger request takes them all.
-    pub(super) room_kib: u32,
-    /// Permits for large replies.
-    pub(super) large: ReplyPermits,
-    /// Permits for snapshots. Each one needs two files as large as the store.
-    pub(super) snapshots: Arc<Semaphore>,
-    /// Permits for converting large replies to JSON.
-    pub(super) conversions: Arc<Semaphore>,
-    pub(super) memory: Memory,
+    pub(super) shared: Shared,
     /// Call and byte counters.
     pub(super) counts: Counters,
     /// The open connections.
@@ -54,12 +44,17 @@ pub(crate) struct Api {
 /// The limits and the connection count that are shared by all threads.
 #[derive(Clone)]
 pub(super) struct Shared {
-    room: Arc<Semaphore>,
-    room_kib: u32,
-    large: ReplyPermits,
-    snapshots: Arc<Semaphore>,
-    conversions: Arc<Semaphore>,
-    memory: Memory,
+    /// The request memory budget, one permit per KiB.
+    pub(super) room: Arc<Semaphore>,
+    /// All permits of `room`. A larger request takes them all.
+    pub(super) room_kib: u32,
+    /// Permits for large replies.
+    pub(super) large: ReplyPermits,
+    /// Permits for snapshots. Each one needs two files as large as the store.
+    pub(super) snapshots: Arc<Semaphore>,
+    /// Permits for converting large replies to JSON.
+    pub(super) conversions: Arc<Semaphore>,
+    pub(super) memory: Memory,
     pub(super) connections: Arc<AtomicUsize>,
 }
 
@@ -84,23 +79,9 @@ pub(super) struct Control {
 impl Api {
     /// Creates the state of one thread.
     pub(super) fn new(group_handle: GroupHandle, info: NodeInfo, shared: Shared) -> Rc<Self> {
-        let Shared { room, room_kib, large, snapshots, conversions, memory, connections } = shared;
         let (counts, http2_connections, stopping) = Default::default();
-        let connected = Rc::new(Connections::new(connections));
-        Rc::new(Self {
-            group_handle,
-            info,
-            room,
-            room_kib,
-            large,
-            snapshots,
-            conversions,
-            memory,
-            counts,
-            connected,
-            http2_connections,
-            stopping,
-        })
+        let connected = Rc::new(Connections::new(shared.connections.clone()));
+        Rc::new(Self { group_handle, info, shared, counts, connected, http2_connections, stopping })
     }
 
     /// Runs a task on the control thread.

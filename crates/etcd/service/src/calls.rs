@@ -194,10 +194,10 @@ impl Calls {
             Some(Ok(request)) => request,
             _ => return false, // the task reports the decoding error
         };
-        let Ok(place) = self.api.room.try_acquire_many(kib) else { return false };
+        let Ok(place) = self.api.shared.room.try_acquire_many(kib) else { return false };
         place.forget();
         self.client.record_credentials(&known.context);
-        let room = self.api.room.clone();
+        let room = self.api.shared.room.clone();
         let wire = self.wire.clone();
         let counted = CallInFlight::begin(Some(known.method.clone())).attach_to(&self.client);
         let caller = Caller::DirectReply(DirectReply::new(room, kib, wire, stream, counted));
@@ -225,7 +225,7 @@ impl Calls {
 
     /// Spawns a task to handle a request.
     fn spawn_task(&mut self, stream: StreamId, fields: Arc<Fields>, ended: bool) {
-        let memory = &self.api.memory.requests;
+        let memory = &self.api.shared.memory.requests;
         let Some(held) = memory.try_hold(STREAM_BYTES + 2 * size(&fields)) else {
             return self.refuse(stream, &fields, Refusal::RequestsFull);
         };
@@ -392,7 +392,8 @@ mod tests {
     #[tokio::test]
     async fn idle_streams_beyond_the_request_memory_are_refused_by_name() {
         let (api, _queue) = api();
-        let _others = api.memory.requests.hold(api.memory.requests.limit() as usize - 100_000);
+        let _others =
+            api.shared.memory.requests.hold(api.shared.memory.requests.limit() as usize - 100_000);
         let wire = ConnectionState::new(Duration::MAX, Default::default());
         let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
         let mut calls = Calls::new(api.clone(), wire.clone(), None, connection.client());
@@ -418,6 +419,6 @@ mod tests {
             let Event::Head { fields, .. } = event else { return false };
             fields.text("grpc-message") == Some(Refusal::RequestsFull.text())
         });
-        assert_eq!((refused.count(), api.memory.requests.refusals()), (27, 27));
+        assert_eq!((refused.count(), api.shared.memory.requests.refusals()), (27, 27));
     }
 }

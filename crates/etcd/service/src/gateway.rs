@@ -101,7 +101,7 @@ async fn call(
     if let Some(kind) = Kind::of(method) {
         return stream(api, kind, context, &described, upload).await;
     }
-    let requests = &api.memory.requests;
+    let requests = &api.shared.memory.requests;
     let text = upload.whole(request_bytes_max(&context, text_bytes_max(&api)), requests).await?;
     let message = requests.hold(0).attach(parse(&text, &described.input(), requests)?);
     drop(text);
@@ -119,11 +119,11 @@ async fn call(
 /// takes long and needs several times its size, so only a few are converted at once, on other
 /// threads.
 async fn to_json(api: &Api, kind: MessageDescriptor, message: Bytes) -> Result<Bytes, Status> {
-    let held = api.memory.replies.hold(3 * message.len());
+    let held = api.shared.memory.replies.hold(3 * message.len());
     if message.len() <= QUICK_BYTES {
         return Ok(held.attach(write(&kind, message)?.into()));
     }
-    let permit = api.conversions.clone().acquire_owned().await;
+    let permit = api.shared.conversions.clone().acquire_owned().await;
     let converted = spawn_blocking(move || {
         let text = write(&kind, message);
         drop(permit);
@@ -145,11 +145,11 @@ async fn stream(
         upload,
         described.input(),
         text_bytes_max(&api),
-        api.memory.requests.clone(),
+        api.shared.memory.requests.clone(),
     );
     let encoding = Box::new(JsonLines {
         kind: described.output(),
-        memory: api.memory.events.clone(),
+        memory: api.shared.memory.events.clone(),
         _open: api.stopping.open_response(),
     });
     let (out, messages) = lines();

@@ -38,7 +38,7 @@ pub(super) async fn answer(
     };
     let method = fields.text(":path").unwrap_or_default();
     let bytes_max = request_bytes_max(&context, api.info.limits.get().request_bytes_max);
-    let mut requests = Requests::new(body, bytes_max, &api.memory.requests);
+    let mut requests = Requests::new(body, bytes_max, &api.shared.memory.requests);
     if let Some(kind) = Kind::of(method) {
         return Box::pin(streams::serve(api, kind, context, requests, Sender::Grpc(out))).await;
     }

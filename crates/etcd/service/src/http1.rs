@@ -42,8 +42,11 @@ where
 {
     let answering = Rc::<ResponseTracker>::default();
     let upgrade = RefCell::<Option<Upgrade>>::default();
-    let input =
-        Input { client: client.clone(), held: api.memory.requests.hold(0), max: HEAD_BYTES_MAX };
+    let input = Input {
+        client: client.clone(),
+        held: api.shared.memory.requests.hold(0),
+        max: HEAD_BYTES_MAX,
+    };
     let socket = Socket { first, stream, answering: answering.clone(), has_ended: false, input };
     let service = service_fn(|request: Request<Incoming>| {
         // Mark the response as in progress now, because the next read from the socket may already
@@ -150,7 +153,7 @@ impl ResponseGuard {
     async fn whole(&self, upload: Upload, api: &Api) -> Result<Upload, Status> {
         tokio::select! {
             biased;
-            whole = upload.whole(gateway::text_bytes_max(api), &api.memory.requests) => Ok(whole?.into()),
+            whole = upload.whole(gateway::text_bytes_max(api), &api.shared.memory.requests) => Ok(whole?.into()),
             () = self.0.ended.notified() => Err(Status::new(Code::InvalidArgument, "unexpected EOF")),
         }
     }

@@ -121,7 +121,7 @@ pub(super) async fn serve<S>(
     // sending the first request.
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
-            let replies = api.memory.replies.clone();
+            let replies = api.shared.memory.replies.clone();
             let calls = |wire: Rc<ConnectionState>| {
                 wire.progress.set(progress);
                 api.http2_connections.register(&wire);

@@ -170,7 +170,7 @@ async fn begin(
     context: &Context,
     request: pb::RangeRequest,
 ) -> Result<RangeReply, Status> {
-    let mut place = api.large.take_now();
+    let mut place = api.shared.large.take_now();
     loop {
         let (first, next) = piece(api, context, request.clone(), true).await?;
         let Some(next) = next else { return Ok(RangeReply::Whole(first.encode_to_vec().into())) };
@@ -179,7 +179,7 @@ async fn begin(
             return begun.map(|(head, rest)| RangeReply::Pieces(head, rest, place));
         }
         drop(first);
-        place = Some(api.large.take().await.ok_or(Refusal::Stopped)?);
+        place = Some(api.shared.large.take().await.ok_or(Refusal::Stopped)?);
     }
 }
 
@@ -196,7 +196,7 @@ async fn in_pieces(
     let revision = if request.revision > 0 { request.revision } else { seen };
     let limit = (request.limit > 0).then(|| request.limit - first.kvs.len() as i64);
     let rest = UnreadRange { request: pb::RangeRequest { revision, ..request }, next, limit };
-    let encoded = api.memory.replies.hold(0).attach(first.encode_to_vec().into());
+    let encoded = api.shared.memory.replies.hold(0).attach(first.encode_to_vec().into());
     drop(first);
     let bytes = measure(api, context, &rest).await? + encoded.len() as u64;
     Ok((head(bytes, &encoded)?, rest))

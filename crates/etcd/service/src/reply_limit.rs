@@ -190,7 +190,7 @@ pub(super) mod tests {
         response: Response,
     ) {
         let mut call = pin!(call);
-        let places = &api.large.0;
+        let places = &api.shared.large.0;
         places.forget_permits(REPLIES_MAX);
         assert!(poll(call.as_mut()).is_pending() && queue.take().is_empty(), "it does not wait");
         places.add_permits(1);
@@ -240,7 +240,7 @@ pub(super) mod tests {
         let message = all().encode_to_vec().into();
         let mut call = pin!(ranges::answer(&api, &context, message, out));
         let piece = || Response::RangePiece(pb::RangeResponse::default(), Some(Bytes::from("b")));
-        let places = &api.large.0;
+        let places = &api.shared.large.0;
         places.forget_permits(REPLIES_MAX);
         assert!(poll(call.as_mut()).is_pending() && answer(&queue, piece()));
         assert!(poll(call.as_mut()).is_pending() && queue.take().is_empty(), "it does not wait");
@@ -257,11 +257,11 @@ pub(super) mod tests {
     #[tokio::test]
     async fn a_stalled_reader_loses_its_permit() {
         let (api, queue) = api();
-        let places = &api.large.0;
+        let places = &api.shared.large.0;
         let send_timeout = Duration::from_millis(200);
         let (_client, wire, stream) = asked(send_timeout);
         let out = Outgoing::new(wire.clone(), stream, api.counts.begin(""));
-        let reply = Reply { place: api.large.take_now(), ..vec![0_u8; 1 << 20].into() };
+        let reply = Reply { place: api.shared.large.take_now(), ..vec![0_u8; 1 << 20].into() };
         out.reply(Ok(reply)).await;
         assert_eq!(
             (wire.state().is_open(stream), places.available_permits()),

@@ -45,7 +45,7 @@ pub(super) async fn send(
     let _place = tokio::select! {
         biased;
         () = out.closed() => return Ok(()),
-        place = api.snapshots.acquire() => place,
+        place = api.shared.snapshots.acquire() => place,
     };
     let (taken, last) = take(api).await?;
     let origin = Origin { applied: last, members: members(&api.members().await?) };

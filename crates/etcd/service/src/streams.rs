@@ -86,13 +86,13 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
         let request = tokio::select! {
             biased;
             request = requests.next() => request,
-            () = watcher.track_reads(&api.memory.events) => return,
+            () = watcher.track_reads(&api.shared.memory.events) => return,
         };
         match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
             Some(Ok(request)) => handle.watch(request),
             Some(Err(status)) => return watcher.fail(&status),
             // Watches continue after the client half-closes.
-            None => return watcher.track_reads(&api.memory.events).await,
+            None => return watcher.track_reads(&api.shared.memory.events).await,
         }
     }
 }

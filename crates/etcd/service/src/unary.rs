@@ -27,7 +27,7 @@ impl Api {
             let answer = Box::pin(locks::answer(self, method, context, message));
             return Ok(answer.await?.into());
         }
-        let decoded = self.memory.requests.try_hold(decoding_bytes(method, &message));
+        let decoded = self.shared.memory.requests.try_hold(decoding_bytes(method, &message));
         let _decoded = decoded.ok_or(Refusal::RequestsFull)?;
         match decode_request(method, message.clone()) {
             Some(request) => self.call(context, message.len(), request?).await,
@@ -57,7 +57,7 @@ impl Api {
         if needs_admin {
             Box::pin(self.audit_request(context, &request)).await?;
         }
-        let place = self.large.take_for(&request).await;
+        let place = self.shared.large.take_for(&request).await;
         let _room = self.reserve_room(bytes).await;
         let response = self.group_handle.call(context, request).await?;
         if may_disarm {
@@ -70,7 +70,7 @@ impl Api {
 
     /// Reserves memory for a request, waiting if necessary.
     async fn reserve_room(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
-        self.room.acquire_many(kib(bytes).min(self.room_kib)).await.ok()
+        self.shared.room.acquire_many(kib(bytes).min(self.shared.room_kib)).await.ok()
     }
 
     /// Dispatches maintenance, cluster and health calls.
