@@ -7,23 +7,9 @@ use quorate_client::{ConnectError, Stream, Tls};
 use quorate_runtime::config::address::check_address;
 
 use crate::admin;
-use crate::cluster::{ClusterFile, Role};
+use crate::cluster::{ClusterFile, Role, ports};
 use crate::failure::{Failure, Kind};
 use crate::target::{Api, Resolved, resolve};
-
-/// The default ZooKeeper addresses of a cluster started by `quorate up`.
-const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
-/// The default etcd addresses of a cluster started by `quorate up`. The first address is also
-/// etcd's own default.
-const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
-/// The default Redis addresses of a cluster started by `quorate up`.
-const REDIS: [&str; 3] = ["127.0.0.1:6379", "127.0.0.1:6380", "127.0.0.1:6381"];
-/// The default WebHDFS addresses of a cluster started by `quorate up`.
-pub const WEBHDFS: [&str; 3] = ["127.0.0.1:9870", "127.0.0.1:9871", "127.0.0.1:9872"];
-/// The default S3 addresses of a cluster started by `quorate up`.
-const S3: [&str; 3] = ["127.0.0.1:9000", "127.0.0.1:9001", "127.0.0.1:9002"];
-/// The default addresses for the edges of guests in a cluster started by `quorate up`.
-const GUESTS: [&str; 3] = ["127.0.0.1:7600", "127.0.0.1:7601", "127.0.0.1:7602"];
 
 /// The advice for a write that was refused because of a full disk.
 pub const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows which disk is full; writes resume once it has free space";
@@ -70,39 +56,31 @@ impl Servers {
 
     /// The endpoints for S3. Addresses may be URLs.
     pub fn s3(&self) -> Result<Endpoints, Failure> {
-        let is_url = self.servers.iter().any(|server| server.starts_with("https://"));
-        let given: Vec<_> = self.servers.iter().map(|server| host_and_port(server)).collect();
-        Endpoints::find(Api::S3, &given, self.tls || is_url)
+        let Endpoints { addresses, tls } = Endpoints::find(Api::S3, &self.servers, self.tls)?;
+        Ok(Endpoints { addresses: addresses.iter().map(|it| host_and_port(it)).collect(), tls })
     }
 }
 
 impl Endpoints {
-    /// Returns the given servers, or those that [`resolve`] leads to. Addresses of etcd
-    /// may be URLs, as in etcd's own tools.
+    /// Returns the given servers, or those that [`resolve`] leads to. Addresses of etcd, S3 and
+    /// WebHDFS may be URLs, as in their own tools.
     pub fn find(api: Api, given: &[String], tls: bool) -> Result<Self, Failure> {
-        let usual: &[&str] = match api {
-            _ if !given.is_empty() => {
-                let is_url = api == Api::Etcd && given.iter().any(|it| it.starts_with("https://"));
-                return Ok(Self { addresses: given.to_vec(), tls: admin::tls(tls || is_url)? });
-            }
-            Api::ZooKeeper => &ZOOKEEPER,
-            Api::Etcd => &ETCD,
-            Api::Redis => &REDIS,
-            Api::WebHdfs => &WEBHDFS,
-            Api::S3 => &S3,
-            Api::Guests => &GUESTS,
-        };
+        if !given.is_empty() {
+            let takes_urls = matches!(api, Api::Etcd | Api::S3 | Api::WebHdfs);
+            let is_url = takes_urls && given.iter().any(|it| it.starts_with("https://"));
+            return Ok(Self { addresses: given.to_vec(), tls: admin::tls(tls || is_url)? });
+        }
         let listed = match resolve(None)? {
             Resolved::Target(target) => return target.endpoints(api)?.with_tls(tls),
             Resolved::Up(file) => ports_in(file, api, tls),
             Resolved::Usual => None,
         };
-        let addresses = listed.unwrap_or_else(|| usual.iter().map(ToString::to_string).collect());
+        let addresses = listed.unwrap_or_else(|| usual_addresses(api));
         Ok(Self { addresses, tls: admin::tls(tls)? })
     }
 
     /// Turns TLS on if it is `wanted`, so that `--tls` never leads to a plain connection.
-    pub fn with_tls(self, wanted: bool) -> Result<Self, Failure> {
+    fn with_tls(self, wanted: bool) -> Result<Self, Failure> {
         Ok(Self { tls: admin::tls(wanted || self.tls.is_some())?, ..self })
     }
 
@@ -115,6 +93,19 @@ impl Endpoints {
     pub async fn dial(&self, client: usize) -> io::Result<Stream> {
         Stream::dial(self.address(client).to_owned(), self.tls.clone()).await
     }
+}
+
+/// The default addresses of a cluster started by `quorate up`.
+pub fn usual_addresses(api: Api) -> Vec<String> {
+    let first = match api {
+        Api::ZooKeeper => ports::ZOOKEEPER_PORT,
+        Api::Etcd => ports::ETCD_PORT,
+        Api::Redis => ports::REDIS_PORT,
+        Api::WebHdfs => ports::WEBHDFS_PORT,
+        Api::S3 => ports::S3_PORT,
+        Api::Guests => ports::GUESTS_PORT,
+    };
+    (first..first + 3).map(|port| ports::loopback(port).to_string()).collect()
 }
 
 /// The ports in the file of `quorate up`. They differ from the usual ones if those were in use.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_cli::admin::{self, Address};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::servers::{Endpoints, WEBHDFS, host_and_port, listed_address, next_step};
+use quorate_cli::servers::{Endpoints, host_and_port, listed_address, next_step, usual_addresses};
 use quorate_cli::target::{Api, Survey, service_variable};
 use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Options};
@@ -57,18 +57,18 @@ pub(crate) fn client_beside(
 }
 
 fn endpoints(given: &[String], tls: bool) -> Result<Endpoints, Failure> {
-    let addresses = match service_variable(SERVERS) {
-        _ if !given.is_empty() => given.to_vec(),
-        Some(list) => parse_variable(&list)?,
-        None => return Endpoints::find(Api::WebHdfs, &[], tls),
-    };
-    let tls = admin::tls(tls || addresses.iter().any(|server| server.starts_with("https://")))?;
-    Ok(Endpoints { addresses, tls })
+    match service_variable(SERVERS) {
+        Some(list) if given.is_empty() => {
+            Endpoints::find(Api::WebHdfs, &parse_variable(&list)?, tls)
+        }
+        _ => Endpoints::find(Api::WebHdfs, given, tls),
+    }
 }
 
 fn parse_variable(list: &str) -> Result<Vec<String>, Failure> {
     list.split(',').map(listed_address).collect::<Result<_, _>>().map_err(|cause| {
-        let help = format!("set {SERVERS} to the WebHDFS ports, such as {}", WEBHDFS.join(","));
+        let usual = usual_addresses(Api::WebHdfs).join(",");
+        let help = format!("set {SERVERS} to the WebHDFS ports, such as {usual}");
         Failure::new(Kind::Usage, format!("use {SERVERS}={list}"), cause, help)
     })
 }

@@ -3,7 +3,8 @@
 use std::io::Write;
 
 use quorate_cli::failure::{Done, Failure, print, print_message};
-use quorate_cli::servers::WEBHDFS;
+use quorate_cli::servers::usual_addresses;
+use quorate_cli::target::Api;
 use quorate_cli::terminal::shows_colours;
 use quorate_client::files::{Files, Options};
 use quorate_jobs::api::JobStatus;
@@ -45,7 +46,7 @@ pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
         || request.job.output.path.contains("hdfs:")
     {
         true => fs::client(&run.servers, run.tls, None)?,
-        false => Files::new(&WEBHDFS.map(str::to_owned), Options::default()),
+        false => Files::new(&usual_addresses(Api::WebHdfs), Options::default()),
     };
     let (places, request) = resolve(files, request, Plain::Local)?;
     interrupt::catch();

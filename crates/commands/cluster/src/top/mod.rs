@@ -1,5 +1,5 @@
 //! `quorate top`: a live view of each node and its busiest clients. The command polls the admin
-//! ports for counters. The `figures` module turns two samples into rates, and `view` draws them.
+//! ports for counters. The `rates` module turns two samples into rates, and `view` draws them.
 
 mod rates;
 mod view;

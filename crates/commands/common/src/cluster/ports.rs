@@ -56,10 +56,15 @@ impl Port {
     }
 }
 
-/// The default admin port of node 1.
+// The default ports of node 1.
 pub(crate) const ADMIN_PORT: u16 = 8080;
-const WEBHDFS_PORT: u16 = 9870;
-const S3_PORT: u16 = 9000;
+pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
+/// This is also etcd's own default.
+pub(crate) const ETCD_PORT: u16 = 2379;
+pub(crate) const REDIS_PORT: u16 = 6379;
+pub(crate) const WEBHDFS_PORT: u16 = 9870;
+pub(crate) const S3_PORT: u16 = 9000;
+pub(crate) const GUESTS_PORT: u16 = 7600;
 const SENTINEL_PORT: u16 = 26379;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
@@ -67,15 +72,15 @@ const PLAYGROUND: &str = "playground";
 pub(crate) const STEP: u16 = 10;
 
 const PORTS: &[Port] = &[
-    Port::new("ZooKeeper", 2181, |node, at| node.zookeeper = at)
+    Port::new("ZooKeeper", ZOOKEEPER_PORT, |node, at| node.zookeeper = at)
         .only_on_members()
         .for_clients(|directory, _| format!("quorate zk ls / --cluster {directory}")),
     Port::new("ZooKeeper TLS", 2281, |node, at| node.zookeeper_tls = Some(at))
         .only_if(|shape| shape.zookeeper_tls),
-    Port::new("etcd", 2379, |node, at| node.etcd = Some(at))
+    Port::new("etcd", ETCD_PORT, |node, at| node.etcd = Some(at))
         .only_on_members()
         .for_clients(|directory, _| format!("quorate kv put greeting hello --cluster {directory}")),
-    Port::new("Redis", 6379, |node, at| node.redis = Some(at))
+    Port::new("Redis", REDIS_PORT, |node, at| node.redis = Some(at))
         .always_moving()
         .for_clients(|_, first| format!("redis-cli -p {} set greeting hello", first.port())),
     Port::new("Sentinel", SENTINEL_PORT, |node, at| node.sentinel = Some(at))
@@ -90,7 +95,7 @@ const PORTS: &[Port] = &[
         .only_if(|shape| shape.has_room_for(S3_PORT)),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
     Port::new(MEMBER, 7400, |node, at| node.member = at),
-    Port::new("guest edge", 7600, |node, at| node.guests = Some(at)).always_moving(),
+    Port::new("guest edge", GUESTS_PORT, |node, at| node.guests = Some(at)).always_moving(),
     // In the playground, a relay listens on the member port and forwards to this one.
     Port::new("relayed member", 7450, |node, at| node.member_listen = Some(at))
         .only_if(|shape| shape.playground),
