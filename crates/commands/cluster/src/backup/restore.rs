@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
 use quorate_backup::{Access, Manifest, Repository, RestoreError, Restored, Restorer, is_url};
-use quorate_cli::data_dir::{as_owner_of_all, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{counted, printable};
-use quorate_contracts::{ClusterId, NodeId};
+use quorate_contracts::NodeId;
 use quorate_runtime::cluster::records::Section;
 use quorate_s3::Paused;
-use quorate_server::Bootstrap;
 use serde_json::json;
 
 use super::new_cluster::{FirstStates, Source, service};
@@ -20,7 +18,7 @@ use super::options::{Password, RevisionOptions, Without, not_restored};
 use super::saved::select;
 use super::single_file::has_users;
 use super::{FILES, events};
-use crate::import::explain_found;
+use crate::import::create_cluster;
 use crate::instance::{Loaded, Size, instance_name};
 
 /// Create a cluster from a backup, or bring a part of it back into a running cluster
@@ -189,17 +187,13 @@ impl Restore {
                 "the cluster's users are left out; `quorate init --from` restores them too",
             );
         }
-        let cluster = random_id(what)?;
-        let nodes: Vec<_> = ids.iter().copied().map(NodeId).zip(self.to.clone()).collect();
-        let mut write = || {
-            let mut new = Bootstrap::begin(ClusterId(cluster), &nodes)?;
+        let cluster = create_cluster(ids.iter().copied().map(NodeId), &self.to, |new| {
             let kept = [Section::SETTINGS, Section::MEMORY];
             if kept.iter().any(|section| first.records.list(*section).next().is_some()) {
                 new.add_records(&first.records.filtered(|section| kept.contains(&section)))?;
             }
-            first.write(&mut new).and_then(|()| new.seal())
-        };
-        as_owner_of_all(&self.to, || write().map_err(explain_found))?;
+            first.write(new)
+        })?;
         Ok((cluster, ids))
     }
 

@@ -235,30 +235,21 @@ impl Zookeeper {
     fn bootstrap(
         &self,
         imported: &ImportedTree,
-        store: Option<Store>,
-        redis: Option<quorate_redis::Store>,
-    ) -> Result<NewCluster, Failure> {
-        let start_position = StartPosition::after(imported.last_zxid);
-        let tree = Tree::bootstrap(imported, start_position).map_err(|flaw| {
-            Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
-        })?;
-        NewCluster::create(&self.to, tree, start_position.zxid, store, redis)
-    }
-}
-
-impl NewCluster {
-    /// Creates a cluster whose tree starts at `zxid`.
-    pub(crate) fn create(
-        to: &[PathBuf],
-        mut tree: Tree,
-        zxid: Zxid,
         mut store: Option<Store>,
         mut redis: Option<quorate_redis::Store>,
-    ) -> Result<Self, Failure> {
-        let cluster = bootstrap_cluster(to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
-        let directories = to.iter().map(|path| absolute(path)).collect();
-        let keys = store.as_ref().map_or(0, Store::keys);
-        Ok(Self { cluster, zxid, directories, znodes: tree.znodes(), keys })
+    ) -> Result<NewCluster, Failure> {
+        let start_position = StartPosition::after(imported.last_zxid);
+        let mut tree = Tree::bootstrap(imported, start_position).map_err(|flaw| {
+            Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
+        })?;
+        let cluster = bootstrap_cluster(&self.to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
+        Ok(NewCluster {
+            cluster,
+            zxid: start_position.zxid,
+            directories: self.to.iter().map(|path| absolute(path)).collect(),
+            znodes: tree.znodes(),
+            keys: store.as_ref().map_or(0, Store::keys),
+        })
     }
 }
 
@@ -279,34 +270,43 @@ fn bootstrap_cluster(
     store: Option<&mut Store>,
     redis: Option<&mut quorate_redis::Store>,
 ) -> Result<u64, Failure> {
-    let cluster = random_id("create a cluster")?;
-    let numbered: Vec<(NodeId, PathBuf)> = (1..).map(NodeId).zip(directories.to_vec()).collect();
-    let write = || {
-        let mut foundation = Bootstrap::begin(ClusterId(cluster), &numbered)?;
+    create_cluster((1..).map(NodeId), directories, |new| {
         if let Some(tree) = tree {
-            foundation.add(GroupId::COORDINATION, tree)?;
+            new.add(GroupId::COORDINATION, tree)?;
         }
         if let Some(store) = store {
-            foundation.add(GroupId::KEY_VALUE, store)?;
+            new.add(GroupId::KEY_VALUE, store)?;
         }
         if let Some(redis) = redis {
-            foundation.add_chain(REDIS_CHAIN, redis)?;
+            new.add_chain(REDIS_CHAIN, redis)?;
         }
-        foundation.seal()
-    };
-    as_owner_of_all(directories, || write().map_err(explain_found))?;
-    Ok(cluster)
+        Ok(())
+    })
 }
 
-pub(crate) fn explain_found(error: BootstrapError) -> Failure {
+/// Creates the nodes' data directories with the states that `fill` adds. Returns the cluster's id.
+pub(crate) fn create_cluster(
+    ids: impl Iterator<Item = NodeId>,
+    directories: &[PathBuf],
+    fill: impl FnOnce(&mut Bootstrap) -> Result<(), BootstrapError>,
+) -> Result<u64, Failure> {
     let what = "create a cluster";
-    match error {
+    let cluster = random_id(what)?;
+    let nodes: Vec<(NodeId, PathBuf)> = ids.zip(directories.to_vec()).collect();
+    let write = || {
+        let mut new = Bootstrap::begin(ClusterId(cluster), &nodes)?;
+        fill(&mut new)?;
+        new.seal()
+    };
+    let explain = |error: BootstrapError| match error {
         BootstrapError::DataDir(error) => explain_data_dir(what, error),
         error => {
             let help = "is there free space? remove the unfinished directories and try again";
             Failure::new(Kind::Data, what, error, help)
         }
-    }
+    };
+    as_owner_of_all(directories, || write().map_err(explain))?;
+    Ok(cluster)
 }
 
 impl Compare {
