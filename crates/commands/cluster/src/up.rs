@@ -36,7 +36,7 @@ use rustix::process::Signal;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::local_config::local_config;
-use crate::playground::{ActionRequest, Nodes, Playground, delay_file};
+use crate::playground::{ActionRequest, Playground, delay_file};
 use crate::serve::read_config;
 
 /// Start a cluster on this machine and keep it running until Ctrl-C
@@ -564,8 +564,7 @@ fn watch_over(
         while !stop.is_wanted() {
             tokio::select! {
                 Some(order) = next(playground) => {
-                    let nodes = Nodes { directory };
-                    let done = nodes.act(order.act, |id| children.start(directory, id));
+                    let done = order.act.perform(directory, |id| children.start(directory, id));
                     let _ = order.answer.send(done);
                 }
                 _ = tick.tick() => {

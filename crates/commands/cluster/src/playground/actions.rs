@@ -62,24 +62,20 @@ impl State {
     }
 }
 
-/// The nodes of the cluster in a directory.
-pub(crate) struct Nodes<'a> {
-    pub(crate) directory: &'a Path,
-}
-
-impl Nodes<'_> {
-    /// Performs an action and returns a description of it. Restarts are delegated to the `start`
+impl NodeAction {
+    /// Performs the action and returns a description of it. Restarts are delegated to the `start`
     /// callback, so that the node runs as a child process of `quorate up`.
-    pub(crate) fn act(
-        &self,
-        act: NodeAction,
+    pub(crate) fn perform(
+        self,
+        directory: &Path,
         start: impl FnOnce(NodeId) -> Result<u32, String>,
     ) -> Result<String, String> {
-        let node = self.node(act.node)?;
-        let state = State::of(node.pid);
-        allowed(act, state)?;
-        let id = node.id;
-        Ok(match act.what {
+        let id = self.node;
+        let nodes = ClusterFile::read(directory).map_err(|_| "cluster.json cannot be read")?.nodes;
+        let node = nodes.into_iter().find(|node| node.id == id);
+        let node = node.ok_or_else(|| format!("there is no {id}"))?;
+        allowed(self, State::of(node.pid))?;
+        Ok(match self.what {
             ActionKind::Stop => {
                 // Send SIGCONT as well, because a paused process cannot handle SIGTERM.
                 send(&node, Signal::TERM).and(send(&node, Signal::CONT))?;
@@ -92,24 +88,14 @@ impl Nodes<'_> {
             }
             ActionKind::Start => start(id).map(|pid| format!("started {id}, as process {pid}"))?,
             ActionKind::Slow(ms) => {
-                self.delay(id, ms)?;
+                std::fs::write(delay_file(directory, id), ms.to_string())
+                    .map_err(|error| format!("the disk of {id} cannot be slowed: {error}"))?;
                 match ms {
                     0 => format!("the disk of {id} is fast again"),
                     _ => format!("each fdatasync of {id} takes {ms} ms longer"),
                 }
             }
         })
-    }
-
-    fn node(&self, id: NodeId) -> Result<NodeEntry, String> {
-        let unreadable = |_| "cluster.json cannot be read".to_owned();
-        let nodes = ClusterFile::read(self.directory).map_err(unreadable)?.nodes;
-        nodes.into_iter().find(|node| node.id == id).ok_or_else(|| format!("there is no {id}"))
-    }
-
-    fn delay(&self, id: NodeId, ms: u32) -> Result<(), String> {
-        std::fs::write(delay_file(self.directory, id), ms.to_string())
-            .map_err(|error| format!("the disk of {id} cannot be slowed: {error}"))
     }
 }
 

@@ -7,6 +7,7 @@ use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
 use quorate_checker::{Answer, HistoryOf, Limits, check};
 use quorate_cli_tools::breach_lines;
+use quorate_runtime::threads::sync::lock;
 use serde::Serialize;
 
 use super::Shared;
@@ -65,7 +66,7 @@ pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
             }
             answer => tally.add(answer, &case, first.before(&case)),
         }
-        shared.note(|shown| *shown = tally);
+        *lock(&shared.tally) = tally;
     }
 }
 

@@ -5,13 +5,14 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{ClientId, Nanos, Value};
 use quorate_cli_tools::{Answer, Client, End, KvClient, ended, history_value};
 use quorate_contracts::Random;
+use quorate_runtime::threads::sync::lock;
 use quorate_server::unix_ms;
 
 use super::Shared;
@@ -85,15 +86,11 @@ impl Load {
         Nanos(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    fn hold(&self) -> MutexGuard<'_, Batches> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends completed batches to the checker.
     async fn submit(self, cases: Sender<Case>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            for (number, history) in self.hold().take_ready(self.now()) {
+            for (number, history) in lock(&self.batches).take_ready(self.now()) {
                 if cases.send(Case { number, history, last: false }).is_err() {
                     return;
                 }
@@ -108,7 +105,7 @@ impl Load {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (due, late) = {
-                let batches = self.hold();
+                let batches = lock(&self.batches);
                 (batches.due(self.now()), batches.is_late())
             };
             let Some(number) = due else { continue };
@@ -119,7 +116,7 @@ impl Load {
             if !all && !late {
                 continue;
             }
-            let history = self.hold().forget(number);
+            let history = lock(&self.batches).forget(number);
             if cases.send(Case { number, history, last: true }).is_err() {
                 return;
             }
@@ -212,12 +209,12 @@ impl Worker {
     }
 
     fn invoke(&self, number: Number, key: u64, op: Input) -> Open {
-        let mut batches = self.load.hold();
+        let mut batches = lock(&self.load.batches);
         batches.invoke(number, self.id, self.load.now(), &name(number, key), op)
     }
 
     fn end(&self, open: Open, end: &End<Output>) {
-        let mut batches = self.load.hold();
+        let mut batches = lock(&self.load.batches);
         batches.end(open, self.load.now(), end);
     }
 

@@ -32,11 +32,12 @@ mod web;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use quorate_cli::cluster::NodeEntry;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind};
+use quorate_runtime::threads::sync::lock;
 use quorate_server::unix_ms;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
@@ -44,7 +45,7 @@ use tokio::sync::{mpsc, oneshot};
 use judge::Tally;
 use relay::Cuts;
 
-pub(crate) use actions::{NodeAction, Nodes, delay_file};
+pub(crate) use actions::{NodeAction, delay_file};
 
 /// The maximum number of queued actions. `quorate up` executes them one at a time.
 const ORDERS_MAX: usize = 16;
@@ -74,23 +75,15 @@ struct Shared {
 
 impl Shared {
     fn tally(&self) -> Tally {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn note(&self, change: impl FnOnce(&mut Tally)) {
-        change(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner));
+        lock(&self.tally).clone()
     }
 
     fn log_action(&self, text: &str) {
-        let mut story = self.story.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut story = lock(&self.story);
         story.push_back(Done { at: unix_ms(), text: text.to_owned() });
         if story.len() > STORY_MAX {
             story.pop_front();
         }
-    }
-
-    fn story(&self) -> Vec<Done> {
-        self.story.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
 

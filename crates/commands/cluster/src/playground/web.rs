@@ -13,7 +13,7 @@
 //! request cannot set. The `Host` and `Origin` headers are checked in the same way as on the admin
 //! port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorate_cli::cluster::{ClusterFile, NodeEntry, ask_status_within};
 use quorate_contracts::NodeId;
+use quorate_runtime::threads::sync::lock;
 use quorate_server::{
     ClusterStatus, MemberListed, NodeStatus, Port, ServicesStatus, cross_site_error,
     dashboard_file, serve_router,
@@ -80,7 +81,7 @@ struct StateReply<'a> {
     seen: &'a ObservedCluster,
     cuts: Vec<[NodeId; 2]>,
     tally: super::judge::Tally,
-    story: Vec<Done>,
+    story: VecDeque<Done>,
 }
 
 /// A request to cut or heal a link.
@@ -183,7 +184,7 @@ async fn state(State(web): State<Web>) -> Response {
             seen: &seen,
             cuts: shared.cuts.all(),
             tally: shared.tally(),
-            story: shared.story(),
+            story: lock(&shared.story).clone(),
         }),
     )
 }
@@ -194,9 +195,8 @@ async fn act(State(web): State<Web>, request: Request) -> Response {
         Err(refusal) => return refusal,
     };
     let (answers, answered) = oneshot::channel();
-    if web.orders.send(ActionRequest { act: order, answer: answers }).await.is_err() {
-        return respond_to_action(&web, Err("`quorate up` is stopping".to_owned())).await;
-    }
+    // If the request cannot be sent, it is dropped, which closes the answer's channel.
+    _ = web.orders.send(ActionRequest { act: order, answer: answers }).await;
     let done = answered.await.unwrap_or_else(|_| Err("`quorate up` is stopping".to_owned()));
     respond_to_action(&web, done).await
 }
