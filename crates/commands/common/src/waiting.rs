@@ -11,11 +11,21 @@ const LOGIN_GRACE: Duration = Duration::from_secs(5);
 
 /// Runs `work`. If that takes long, says that the command is waiting for `subject`.
 pub fn announce_if_slow<T>(subject: &str, work: impl FnOnce() -> T) -> T {
+    let mut message = Some(format!("waiting for {subject}"));
+    with_timer(SLOW, move || message.take().iter().for_each(|it| print_message(it)), work)
+}
+
+/// Runs `work`, while another thread calls `tick` after each `period`.
+pub fn with_timer<T>(
+    period: Duration,
+    mut tick: impl FnMut() + Send,
+    work: impl FnOnce() -> T,
+) -> T {
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();
         scope.spawn(move || {
-            if ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout) {
-                print_message(&format!("waiting for {subject}"));
+            while ended.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+                tick();
             }
         });
         work()

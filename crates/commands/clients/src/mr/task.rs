@@ -2,11 +2,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::servers::host_and_port;
+use quorate_cli::waiting::with_timer;
 use quorate_client::files::{Files, Options};
 use quorate_jobs::task::{Report, TaskOrder};
 use quorate_mapreduce::task::{self, Progress};
@@ -33,17 +33,13 @@ pub fn run_task(order: io::Result<TaskOrder>) -> Result<Done, Failure> {
     };
     let places = Places(Files::new(&[host_and_port(&order.file_system)], options));
     let progress = &Arc::<Progress>::default();
-    let last = std::thread::scope(|scope| {
-        let (_running, ended) = mpsc::channel::<()>();
-        scope.spawn(move || {
-            while ended.recv_timeout(REPORT_PERIOD) == Err(RecvTimeoutError::Timeout) {
-                if let Some(share) = progress.poll() {
-                    send(&Report::Progress(share));
-                }
-            }
-        });
-        task::run(&order, places.host(), progress.clone())
-    });
+    let report = || {
+        if let Some(share) = progress.poll() {
+            send(&Report::Progress(share));
+        }
+    };
+    let last =
+        with_timer(REPORT_PERIOD, report, || task::run(&order, places.host(), progress.clone()));
     send(&last);
     Ok(Done::Yes)
 }

@@ -1,12 +1,12 @@
 //! The real world, for `quorate_backup`.
 
 use std::io::{self, Read};
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use quorate_backup::{Fault, Shell, Transfer};
 use quorate_cli::failure::print_message;
 use quorate_cli::terminal::Progress;
+use quorate_cli::waiting::with_timer;
 use quorate_files_service::{LoadError, load_snapshot};
 use quorate_namespace::Namespace;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -61,15 +61,7 @@ impl Shell for Host {
         tick: &(dyn Fn() + Sync),
         work: &mut dyn FnMut() -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        std::thread::scope(|scope| {
-            let (_running, ended) = channel::<()>();
-            scope.spawn(move || {
-                while ended.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
-                    tick();
-                }
-            });
-            work()
-        })
+        with_timer(period, tick, work)
     }
 
     fn load_namespace(&self, snapshot: &mut dyn Read) -> Result<Namespace, Fault> {
