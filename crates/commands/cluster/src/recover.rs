@@ -1,6 +1,6 @@
 //! `quorate recover`: rebuilds a cluster from one member's data after the majority is permanently lost.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
@@ -11,7 +11,7 @@ use quorate_server::{CATALOG, LogEnd, RecoverError, Recovery, ServeConfig, Survi
 use serde_json::{Value, json};
 
 use crate::backup::RevisionOptions;
-use crate::serve::read_config;
+use crate::serve::{invalid_config, read_config};
 
 /// Recover a cluster from one surviving member after permanent loss of quorum. Writes may be lost
 #[derive(Args)]
@@ -49,10 +49,8 @@ impl Recover {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let mut config = read_config(&self.config)?;
-        config.check().map_err(|error| {
-            let what = format!("recover node {}", config.node.0);
-            Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
-        })?;
+        let what = format!("recover node {}", config.node.0);
+        config.check().map_err(|error| invalid_config(&what, error))?;
         config.take_stored_role();
         as_owner_of(&config.data_dir, || self.recover(&config))
     }
@@ -90,26 +88,22 @@ fn cluster_id(text: &str) -> Result<ClusterId, std::num::ParseIntError> {
 }
 
 /// The planned or completed recovery.
-struct Plan {
-    config: PathBuf,
-    /// Whether `init` or `join` has made the node.
-    is_managed: bool,
-    node: NodeId,
-    data_dir: PathBuf,
+struct Plan<'a> {
+    /// The configuration's file.
+    file: &'a Path,
+    config: &'a ServeConfig,
     cluster: ClusterId,
     others: Vec<(NodeId, String)>,
     log_ends: Vec<LogEnd>,
     done: Option<Recovery>,
 }
 
-impl Plan {
-    fn new(file: &std::path::Path, config: &ServeConfig, survivor: &Survivor) -> Self {
+impl<'a> Plan<'a> {
+    fn new(file: &'a Path, config: &'a ServeConfig, survivor: &Survivor) -> Self {
         let others = survivor.members().iter().filter(|(id, _)| **id != config.node);
         Self {
-            config: file.to_path_buf(),
-            is_managed: config.managed,
-            node: config.node,
-            data_dir: config.data_dir.clone(),
+            file,
+            config,
             cluster: survivor.cluster(),
             others: others.map(|(id, member)| (*id, member.address.clone())).collect(),
             log_ends: survivor.log_ends(),
@@ -127,9 +121,9 @@ impl Plan {
             self.others.iter().map(|(id, at)| format!("{} ({at})", id.0)).collect();
         let mut text = format!(
             "node {} of cluster {:x}, in {}\n\nWhat it has:\n",
-            self.node.0,
+            self.config.node.0,
             self.cluster.0,
-            self.data_dir.display()
+            self.config.data_dir.display()
         );
         for LogEnd { group, term, last } in &self.log_ends {
             let name = name_of(*group);
@@ -158,8 +152,8 @@ Do this only if the other disks are lost for good. If the members can be started
 newer, restore it.
 Nothing was changed. To do it:
   quorate recover --config {config} --give-up {ids}",
-            node = self.node.0,
-            config = self.config.display(),
+            node = self.config.node.0,
+            config = self.file.display(),
             ids = self.other_ids(),
         )
     }
@@ -168,7 +162,7 @@ Nothing was changed. To do it:
         let files: Vec<String> =
             recovery.old_files.iter().map(|file| file.display().to_string()).collect();
         let cluster = recovery.cluster.0;
-        let replace = match self.is_managed {
+        let replace = match self.config.managed {
             true => "quorate invite        on this host, once for each new voter. Run `quorate join TOKEN` on the new host;
                         on a lost member's host, move its directory away first"
                 .to_owned(),
@@ -185,8 +179,8 @@ What to do next:
   quorate recover --config FILE --join {cluster:x}    on each stopped worker, which keeps its chunks; then start it
   {replace}
   rm -r {files}    the old files, once everything works",
-            node = self.node.0,
-            config = self.config.display(),
+            node = self.config.node.0,
+            config = self.file.display(),
             files = files.join(" "),
         )
     }
@@ -203,7 +197,7 @@ What to do next:
         let others: Vec<Value> =
             self.others.iter().map(|(id, at)| json!({"id": id, "member": at})).collect();
         json!({
-            "node": self.node,
+            "node": self.config.node,
             "cluster": format!("{:x}", self.cluster.0),
             "groups": self.log_ends.iter().map(group).collect::<Vec<_>>(),
             "others": others,

@@ -1,5 +1,6 @@
 //! `quorate serve` and `quorate format`: run and initialize a production node.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -212,10 +213,12 @@ pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
 }
 
 pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
-    ServeConfig::read(path).map_err(|error| {
-        let what = format!("use the configuration {}", path.display());
-        Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
-    })
+    let what = format!("use the configuration {}", path.display());
+    ServeConfig::read(path).map_err(|error| invalid_config(&what, error))
+}
+
+pub(crate) fn invalid_config(what: &str, cause: impl Display) -> Failure {
+    Failure::new(Kind::Config, what, cause, "docs/reference/settings.md lists the keys")
 }
 
 /// Asks the kernel to kill this process when its parent dies, even if the parent is killed with
@@ -267,9 +270,7 @@ fn explain(config: &ServeConfig, error: ServeError) -> Failure {
                 "the configuration refers to it: does it exist, and can the node's user read it?";
             Failure::new(Kind::Config, what, error, help)
         }
-        ServeError::Config(error) => {
-            Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
-        }
+        ServeError::Config(error) => invalid_config(&what, error),
         error if error.is_shortage() => {
             let help = "the disk is fine: raise the limits on open files or memory; `quorate doctor` shows them";
             Failure::new(Kind::Config, what, error, help)

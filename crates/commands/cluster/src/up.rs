@@ -37,7 +37,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::local_config::local_config;
 use crate::playground::{ActionRequest, Playground, delay_file};
-use crate::serve::read_config;
+use crate::serve::{invalid_config, read_config};
 
 /// Start a cluster on this machine and keep it running until Ctrl-C
 #[derive(Args)]
@@ -217,7 +217,7 @@ impl Up {
             offset: self.port_offset,
             zookeeper_tls: base.services.zookeeper.tls.is_some(),
             playground: self.playground,
-            member_port: stored_member_port(directory),
+            member_port: stored_member_port(directory, &stored.nodes),
         };
         Layout::choose(&shape).ok_or_else(|| {
             let what = format!("make a cluster in {}", directory.display());
@@ -290,10 +290,7 @@ impl Up {
                 bootstrap_level(&node).map_err(|error| unwritable(&node, error))?;
             }
             let config = local_config(&base, directory, entry, &entries);
-            config.check().map_err(|error| {
-                let help = "docs/reference/settings.md lists the keys";
-                Failure::new(Kind::Config, &what, error, help)
-            })?;
+            config.check().map_err(|error| invalid_config(&what, error))?;
             let text = toml::to_string(&config).unwrap_or_default();
             write_private(&node_config(directory, entry.id), &text).map_err(|error| {
                 Failure::new(Kind::Data, &what, error, "is the directory writable?")
@@ -319,8 +316,7 @@ fn is_worker(directory: &Path, id: NodeId) -> bool {
 /// Returns the first node's member port if the nodes have stored a member list, which they do after
 /// a membership change. Nodes connect to the addresses in that list, so the member ports must not
 /// change.
-fn stored_member_port(directory: &Path) -> Option<u16> {
-    let nodes = ClusterFile::read(directory).ok()?.nodes;
+fn stored_member_port(directory: &Path, nodes: &[NodeEntry]) -> Option<u16> {
     let is_stored =
         nodes.iter().any(|node| node_directory(directory, node.id).join("members.json").exists());
     nodes.first().filter(|_| is_stored).map(|node| node.member.port())

@@ -40,10 +40,13 @@ impl Trace {
 
 /// Writes a page that plays the trace.
 pub(crate) fn write_page(page: &Path, title: &str, trace: &str) -> Result<(), Failure> {
-    fs::write(page, quorate_admin::player_page(title, trace)).map_err(|error| {
-        let what = format!("write the page to {}", page.display());
-        Failure::new(Kind::Data, what, error, "choose a file in a writable directory")
-    })
+    fs::write(page, quorate_admin::player_page(title, trace))
+        .map_err(|error| unwritten("the page", page, &error))
+}
+
+pub(crate) fn unwritten(what: &str, file: &Path, error: &std::io::Error) -> Failure {
+    let what = format!("write {what} to {}", file.display());
+    Failure::new(Kind::Data, what, error, "choose a file in a writable directory")
 }
 
 fn is_trace(text: &str) -> bool {

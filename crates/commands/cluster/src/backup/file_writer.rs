@@ -2,13 +2,13 @@
 
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use quorate_backup::{Collector, Fault, Part, PartWriter, Step};
-use quorate_cli::data_dir::create_private;
-use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::data_dir::{create_private, unwritable};
+use quorate_cli::failure::Failure;
 use quorate_server::REDIS_CHAIN;
 
 use super::RECORDS;
@@ -48,10 +48,7 @@ pub(super) fn collect(
     records: Option<&[u8]>,
     path: &Path,
 ) -> Result<(), Failure> {
-    let unwritable = |error: io::Error| {
-        let what = format!("write {}", path.display());
-        Failure::new(Kind::Data, what, error, "is the directory writable, and is there free space?")
-    };
+    let unwritable = |error| unwritable(path, error);
     let writer = FileWriter { file: create_private(path).map_err(unwritable)?, end: 0.into() };
     let records = records.map(|bytes| Step::Bytes(RECORDS, bytes));
     let steps = Vec::from_iter(records.into_iter().chain(SERVICES.map(Step::Snapshot)));

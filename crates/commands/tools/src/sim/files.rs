@@ -5,10 +5,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::failure::Failure;
 use quorate_scenarios::{Report, TraceEvent};
 
-use crate::player::write_page;
+use crate::player::{unwritten, write_page};
 
 /// The default output directory. Files for the first failing seed are saved in a subdirectory.
 pub(super) const FOLDER: &str = "target/sim";
@@ -74,9 +74,4 @@ fn write_trace(file: &Path, trace: &[TraceEvent]) -> Result<(), Failure> {
         out.flush()
     };
     write().map_err(|error| unwritten("the trace", file, &error))
-}
-
-fn unwritten(what: &str, file: &Path, error: &std::io::Error) -> Failure {
-    let what = format!("write {what} to {}", file.display());
-    Failure::new(Kind::Data, what, error, "choose a file in a writable directory")
 }
