@@ -2,7 +2,7 @@
 
 use quorate_backup::{Access, BACKUPS, Manifest, Survey};
 use quorate_cli::failure::{Done, Failure, print, print_message};
-use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, left, right, second};
+use quorate_cli::terminal::{Cell, Table, bytes, colours, left, right, second};
 use serde_json::{Value, json};
 
 use super::options::{Location, unreadable};
@@ -48,7 +48,7 @@ fn row(it: &Manifest) -> [Cell; 6] {
         bytes(it.added),
         state.into(),
     ]
-    .map(|text| Cell::new(text, Tone::Plain))
+    .map(Cell::from)
 }
 
 pub(super) fn json(manifest: &Manifest) -> Value {

@@ -40,15 +40,12 @@ fn table(runs: &[Run]) -> String {
         left("result"),
     ]);
     for run in runs {
-        let plain = |text| Cell::new(text, Tone::Plain);
         table.row([
-            plain(second(run.started_unix_ms)),
-            plain(duration(run.ended_unix_ms.saturating_sub(run.started_unix_ms))),
-            plain(run.node.to_string()),
-            plain(printable(run.backup.as_deref().unwrap_or("-"))),
-            run.error
-                .as_ref()
-                .map_or(plain("verified".into()), |it| Cell::new(printable(it), Tone::Bad)),
+            second(run.started_unix_ms).into(),
+            duration(run.ended_unix_ms.saturating_sub(run.started_unix_ms)).into(),
+            run.node.into(),
+            run.backup.as_deref().unwrap_or("-").into(),
+            run.error.as_ref().map_or("verified".into(), |it| Cell::new(it, Tone::Bad)),
         ]);
     }
     table.text(colours())
