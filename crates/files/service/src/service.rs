@@ -30,7 +30,7 @@ use quorate_runtime::service::{
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use super::adapter::{GROUP, MasterAdapter};
 use super::budget::Budget;
@@ -42,7 +42,7 @@ use super::master_queue::MasterQueue;
 use super::queries::{catch_up, holdings, loss_by};
 use super::scratch::{LoadError, load_snapshot};
 use super::scrub_file::ScrubFile;
-use super::thread::{Setup, start_on_first_use};
+use super::thread::{Parts, start_on_first_use};
 use crate::file_system::FileSystem;
 use crate::namespace_budget::NamespaceBudget;
 use crate::page_files::PageFiles;
@@ -226,27 +226,22 @@ fn start(
         for_lane.send(Command::Connection(member, Box::new(channel)));
         for_lane.needed.notify_one();
     });
-    spawn_essential(
-        "files supervisor",
-        start_on_first_use(Setup {
-            config: config.clone(),
-            access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
-            disks,
-            scrub_file: scrub_file.clone(),
-            budget,
-            connector,
-            seed: random_u64()?,
-            level: node.level.clone(),
-            shared: shared.clone(),
-            port,
-            s3_port,
-            keys: Keyring::open(config.s3.keys.clone(), node.users.clone())?,
-            commands,
-            calls,
-            to_control,
-            is_worker: node.is_worker(),
-        }),
-    );
+    let parts = Parts {
+        config: config.clone(),
+        access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
+        disks,
+        scrub_file: scrub_file.clone(),
+        budget,
+        connector,
+        level: node.level.clone(),
+        shared: shared.clone(),
+        keys: Keyring::open(config.s3.keys.clone(), node.users.clone())?,
+        commands: Arc::new(Mutex::new(commands)),
+        calls: Arc::new(Mutex::new(calls)),
+        to_control,
+        is_worker: node.is_worker(),
+    };
+    spawn_essential("files supervisor", start_on_first_use(parts, [port, s3_port], random_u64()?));
     let inbox = node.inbox.clone();
     let running = RunningFiles { shared, inbox, file_system, files, scrub_file, namespace };
     running.reconfigure(config);

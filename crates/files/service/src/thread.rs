@@ -29,82 +29,44 @@ use super::io::Io;
 use super::scrub_file::ScrubFile;
 use crate::file_system::FileCommand;
 
-/// The startup parameters of the data thread.
-pub(super) struct Setup {
+/// What each run of the thread starts with. A run locks the two queues until it ends.
+#[derive(Clone)]
+pub(super) struct Parts {
     pub(super) config: Config,
     pub(super) access: Access,
     pub(super) disks: Disks,
     pub(super) scrub_file: Arc<ScrubFile>,
     pub(super) budget: Budget,
     pub(super) connector: Connector,
-    pub(super) seed: u64,
     pub(super) level: ClusterLevel,
     pub(super) shared: Arc<Shared>,
-    pub(super) port: Option<Port>,
-    pub(super) s3_port: Option<Port>,
     pub(super) keys: Keyring,
-    pub(super) commands: Commands,
-    pub(super) calls: mpsc::Receiver<FileCommand>,
+    pub(super) commands: Arc<Mutex<Commands>>,
+    pub(super) calls: Arc<Mutex<mpsc::Receiver<FileCommand>>>,
     pub(super) to_control: mpsc::UnboundedSender<ToControl>,
     pub(super) is_worker: bool,
 }
 
-pub(super) async fn start_on_first_use(mut setup: Setup) {
+/// The ports of WebHDFS and of S3.
+type Ports = [Option<Port>; 2];
+
+pub(super) async fn start_on_first_use(parts: Parts, ports: Ports, seed: u64) {
+    let [port, s3_port] = &ports;
     let first_call = tokio::select! {
-        () = async {}, if setup.disks.were_used() => None,
-        () = setup.shared.needed.notified() => None,
-        Some(_) = async { Some(setup.port.as_ref()?.wait_for_client().await) } => None,
-        Some(_) = async { Some(setup.s3_port.as_ref()?.wait_for_client().await) } => None,
-        Some(call) = setup.calls.recv() => Some(call),
+        () = async {}, if parts.disks.were_used() => None,
+        () = parts.shared.needed.notified() => None,
+        Some(_) = async { Some(port.as_ref()?.wait_for_client().await) } => None,
+        Some(_) = async { Some(s3_port.as_ref()?.wait_for_client().await) } => None,
+        Some(call) = async { parts.calls.lock().await.recv().await } => Some(call),
     };
-    setup.shared.set_started();
-    let Setup { config, access, disks, scrub_file, budget, connector, level, shared, .. } = setup;
-    let Setup { seed, port, s3_port, keys, commands, calls, to_control, is_worker, .. } = setup;
-    let commands = Arc::new(Mutex::new(commands));
-    let calls = Arc::new(Mutex::new(calls));
-    let mut closing = shared.closing.subscribe();
-    let parts = Parts {
-        config,
-        access,
-        disks,
-        scrub_file,
-        budget,
-        connector,
-        level,
-        shared,
-        keys,
-        commands,
-        calls,
-        to_control,
-        is_worker,
-    };
+    parts.shared.set_started();
+    let mut closing = parts.shared.closing.subscribe();
     // A node that stops must close its ports.
     tokio::select! {
-        () = supervise(parts, [port, s3_port], seed, first_call) => {}
+        () = supervise(parts, ports, seed, first_call) => {}
         _ = closing.wait_for(|is_closing| *is_closing) => {}
     }
 }
-
-/// What each run of the thread starts with. A run locks the two queues until it ends.
-#[derive(Clone)]
-struct Parts {
-    config: Config,
-    access: Access,
-    disks: Disks,
-    scrub_file: Arc<ScrubFile>,
-    budget: Budget,
-    connector: Connector,
-    level: ClusterLevel,
-    shared: Arc<Shared>,
-    keys: Keyring,
-    commands: Arc<Mutex<Commands>>,
-    calls: Arc<Mutex<mpsc::Receiver<FileCommand>>>,
-    to_control: mpsc::UnboundedSender<ToControl>,
-    is_worker: bool,
-}
-
-/// The ports of WebHDFS and of S3.
-type Ports = [Option<Port>; 2];
 
 async fn supervise(parts: Parts, ports: Ports, seed: u64, mut first_call: Option<FileCommand>) {
     let mut thread = RestartableThread::new("files");
