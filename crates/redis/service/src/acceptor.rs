@@ -19,7 +19,6 @@ use quorate_runtime::net::{Accepted, Channel, Limit, Port, PortOptions};
 use quorate_runtime::threads::event_loop::RestartableThread;
 use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use quorate_runtime::tls::Reloadable;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -30,8 +29,6 @@ use super::replica::PORTS;
 use super::sockets::{KEEPALIVE, open};
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
-/// How long a node that stops waits for the replies to its clients.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// In a cluster with users, a client that has not logged in after this long is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// What is read beyond the login counts against the gateway's limit, and has had no turn.
@@ -45,28 +42,8 @@ pub(super) struct AcceptorSetup {
     pub(super) node: NodeFacts,
 }
 
-/// The control thread's handle to the acceptor and the gateways.
-pub(super) struct AcceptorHandle {
-    pub(super) is_stopping: watch::Sender<bool>,
-}
-
-impl AcceptorHandle {
-    pub(super) fn close(&self) {
-        self.is_stopping.send_replace(true);
-    }
-
-    /// Waits briefly until the clients have their replies.
-    pub(super) async fn flush(&self) {
-        _ = timeout(FLUSH_TIMEOUT, self.is_stopping.closed()).await;
-    }
-}
-
 impl AcceptorSetup {
-    pub(super) fn start(self) {
-        spawn_essential("redis acceptor supervisor", self.start_on_demand());
-    }
-
-    async fn start_on_demand(mut self) {
+    pub(super) async fn start_on_demand(mut self) {
         loop {
             let mut clients = JoinSet::new();
             if self.must_accept() {

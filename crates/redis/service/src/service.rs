@@ -13,8 +13,7 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind, SentinelConfig};
 use quorate_roster::{Replicas, Role};
-use quorate_runtime::budget::DemandGauge;
-use quorate_runtime::budget::{Budgets, Weights};
+use quorate_runtime::budget::{Budgets, DemandGauge, Weights};
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
@@ -23,8 +22,7 @@ use quorate_runtime::cluster::users::GrantKind;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::members::Lane;
-use quorate_runtime::members::PlacementWatch;
+use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
     Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
@@ -35,7 +33,7 @@ use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::tls::ClientTls;
 use tokio::sync::watch;
 
-use super::acceptor::{AcceptorHandle, AcceptorSetup};
+use super::acceptor::AcceptorSetup;
 use super::gateway::NodeFacts;
 use super::instances::{self, Manager, Processes};
 use super::limits::{ProcessLimits, SIZING};
@@ -51,6 +49,9 @@ const GATEWAY_LANE: Lane = Lane(5);
 const BACKUP_LANE: Lane = Lane(9);
 /// All connections of named instances.
 const INSTANCE_LANE: Lane = Lane(10);
+
+/// How long a node that stops waits for the replies to its clients.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -157,7 +158,7 @@ impl NodeService for Config {
             }
             let instances = host_instances(node, &chain, &settings);
             let limits = watch::Sender::new(settings.limits);
-            let acceptor = AcceptorHandle { is_stopping: watch::Sender::new(false) };
+            let is_stopping = watch::Sender::new(false);
             let facts = NodeFacts {
                 guards: settings.guards(),
                 limits: limits.subscribe(),
@@ -167,15 +168,17 @@ impl NodeService for Config {
                 dialler: chain.open_gateway_lane(node, GATEWAY_LANE, &instances),
                 budgets: node.budgets.clone(),
                 level: node.level.clone(),
-                is_stopping: acceptor.is_stopping.subscribe(),
+                is_stopping: is_stopping.subscribe(),
             };
-            AcceptorSetup { ports: gateway_ports, tls, users: node.users.clone(), node: facts }
-                .start();
+            let users = node.users.clone();
+            let acceptor = AcceptorSetup { ports: gateway_ports, tls, users, node: facts };
+            spawn_essential("redis acceptor supervisor", acceptor.start_on_demand());
             let default =
                 Rc::new(DefaultInstance { chain, state: RefCell::new((config, settings)) });
             let masters = default.clone().follow_masters(instances, node.placement.clone());
             spawn_essential("Redis' masters", masters);
-            Ok(Box::new(RunningRedis { default, acceptor, budgets: node.budgets.clone(), limits }))
+            let budgets = node.budgets.clone();
+            Ok(Box::new(RunningRedis { default, is_stopping, budgets, limits }))
         })))
     }
 
@@ -337,7 +340,8 @@ impl DefaultInstance {
 
 struct RunningRedis {
     default: Rc<DefaultInstance>,
-    acceptor: AcceptorHandle,
+    /// Tells the acceptor and the gateways to stop. It closes once the clients have their replies.
+    is_stopping: watch::Sender<bool>,
     budgets: Budgets,
     /// Tells the default instance's gateway the limits.
     limits: watch::Sender<ProcessLimits>,
@@ -372,11 +376,11 @@ impl Running for RunningRedis {
     }
 
     fn close(&self) {
-        self.acceptor.close();
+        self.is_stopping.send_replace(true);
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(self.acceptor.flush())
+        Box::pin(async { _ = tokio::time::timeout(FLUSH_TIMEOUT, self.is_stopping.closed()).await })
     }
 
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
