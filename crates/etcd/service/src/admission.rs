@@ -5,13 +5,14 @@
 //! has no state: it works on every node, survives restarts, and ends when the token does.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use quorate_etcd::Refusal;
 use quorate_etcd::server::{Context, Rights, Token};
 use quorate_runtime::cluster::users::{
     ADMIN, BACKUP, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users,
 };
+use quorate_runtime::threads::sync::lock;
 
 /// The grant that admits a user. Its scopes are prefixes, for which any text will do.
 pub(crate) const GRANT: GrantKind = GrantKind { name: "etcd", check_scope: Some(|_| Ok(())) };
@@ -79,11 +80,7 @@ impl Admission {
 
     /// Whether the connection has served a user.
     pub(super) fn is_known(&self) -> bool {
-        !self.state().logins.is_empty()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        !lock(&self.state).logins.is_empty()
     }
 
     /// Adds the caller's rights to the context of a call, or refuses the call.
@@ -112,7 +109,7 @@ impl Admission {
     /// Makes the connection end with a login, unless its user lacks the grant.
     fn serve(&self, login: Login) -> Option<Arc<Rights>> {
         let login = self.users.admit_login(Some(login), GRANT.name, self.peer)?;
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.seat = None;
         let rights = rights(&login);
         let is_known = |(known, had): &(Login, Arc<Rights>)| {
@@ -128,7 +125,7 @@ impl Admission {
     pub(super) async fn revoked(&self) {
         let has_ended = |users: &Arc<Users>| {
             let grants = [GRANT.name, BACKUP, MEMBERS, ADMIN];
-            self.state().logins.iter().any(|(login, _)| !users.upholds(login, &grants))
+            lock(&self.state).logins.iter().any(|(login, _)| !users.upholds(login, &grants))
         };
         self.users.wait_for(has_ended).await;
     }

@@ -19,7 +19,7 @@ use quorate_views::{
 
 use crate::groups::{Administered, GroupBuilder, Inbox, Inspect, Shared, first_request};
 use crate::members::{Link, LinkEvent, Links};
-use crate::os::since_boot;
+use crate::os::boot_clock;
 use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 use crate::threads::event_loop::RequestQueue;
 
@@ -120,7 +120,7 @@ impl ViewService {
 
     fn receive(&self, update: &ViewUpdate) {
         self.latest.borrow_mut().take(update.as_of, &update.views);
-        let requests = self.lease.borrow_mut().receive(now(), update);
+        let requests = self.lease.borrow_mut().receive(boot_clock(), update);
         requests.into_iter().for_each(|request| self.push(request));
         self.replicas.borrow().iter().for_each(|listener| listener(update));
     }
@@ -147,22 +147,18 @@ impl ViewService {
 
     /// Takes a request from the replica of the view `name`.
     pub(crate) fn forward(&self, name: &str, request: ViewServerRequest) {
-        self.push(self.lease.borrow_mut().forward(now(), name, request));
+        self.push(self.lease.borrow_mut().forward(boot_clock(), name, request));
     }
 
     /// Renews the node's lease for a replica that is too busy to ask.
     pub(crate) fn busy(&self, name: &str) {
-        self.push(self.lease.borrow_mut().busy(now(), name));
+        self.push(self.lease.borrow_mut().busy(boot_clock(), name));
     }
 
     /// Records that a replica's process has been reaped.
     pub(crate) fn ended(&self, name: &str) {
-        self.lease.borrow_mut().ended(now(), name).into_iter().for_each(|it| self.push(it));
+        self.lease.borrow_mut().ended(boot_clock(), name).into_iter().for_each(|it| self.push(it));
     }
-}
-
-fn now() -> Time {
-    Time::ZERO + since_boot()
 }
 
 /// Shortens the group's election timeout. An unresponsive leader must be replaced before the leases

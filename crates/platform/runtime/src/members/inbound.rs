@@ -13,13 +13,14 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use super::handshake::{self, Refused};
-use super::keepalive::{Keepalive, now};
+use super::keepalive::Keepalive;
 use super::{
     Certified, HELLO_TIMEOUT, KEEPALIVE_GROUP, KEEPALIVES, KnownMembers, Lane, Lanes, MemberAuth,
     Traffic,
 };
 use crate::disk::DataDir;
 use crate::net::{Accepted, Channel, Port, Slot};
+use crate::os::boot_clock;
 use crate::os::log_rate_limit::LogRateLimit;
 use crate::threads::event_loop::Queue;
 use crate::threads::supervision::{catch_panic, restart_owner};
@@ -75,7 +76,7 @@ impl Inbound {
     pub(crate) fn record_arrival(&self) {
         self.heard.set(true);
         if let Some(detector) = &mut *self.detector.borrow_mut() {
-            detector.record_arrival(now());
+            detector.record_arrival(boot_clock());
         }
     }
 
@@ -85,7 +86,7 @@ impl Inbound {
     }
 
     fn record_keepalive(&self, keepalive: &Keepalive, traffic: &Traffic) {
-        let now = now();
+        let now = boot_clock();
         let mut detector = self.detector.borrow_mut();
         let detector = detector.get_or_insert_with(|| Detector::new(now, keepalive.interval));
         detector.record_delay(keepalive.delay);
@@ -241,9 +242,10 @@ pub(super) async fn listen(
 async fn report_suspicions(inbound: Rc<Inbound>, events: MemberEvents, silence: Duration) {
     loop {
         let deadline = inbound.detector.borrow().as_ref().and_then(Detector::deadline);
-        tokio::time::sleep(deadline.map_or(silence / KEEPALIVES, |at| at.since(now()))).await;
+        tokio::time::sleep(deadline.map_or(silence / KEEPALIVES, |at| at.since(boot_clock())))
+            .await;
         if let Some(detector) = &mut *inbound.detector.borrow_mut()
-            && detector.check(now())
+            && detector.check(boot_clock())
         {
             let timeout_ms = detector.timeout().as_millis();
             tracing::info!(member = %inbound.member, timeout_ms, "a member has stopped responding");

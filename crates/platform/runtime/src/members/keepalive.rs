@@ -42,8 +42,3 @@ impl WireFormat for Keepalive {
         })
     }
 }
-
-/// Reads the clock that keepalives and failure detectors use.
-pub(super) fn now() -> Time {
-    Time::ZERO + crate::os::since_boot()
-}

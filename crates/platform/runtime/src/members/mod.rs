@@ -58,6 +58,7 @@ use tokio::sync::Notify;
 use crate::budget::Buffers;
 use crate::disk::DataDir;
 use crate::net::{Channel, Outbox};
+use crate::os::boot_clock;
 use crate::threads::tasks::spawn_essential;
 use crate::tls::Reloadable;
 use handshake::LocalMember;
@@ -333,9 +334,9 @@ async fn send_keepalives(
     traffic: Traffic,
 ) {
     loop {
-        let due = keepalive::now() + interval;
+        let due = boot_clock() + interval;
         tokio::time::sleep(interval).await;
-        let timestamp = keepalive::now();
+        let timestamp = boot_clock();
         for (to, outbound) in
             connections.borrow().iter().filter(|(_, outbound)| is_adaptive || !outbound.used.take())
         {

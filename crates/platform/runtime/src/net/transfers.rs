@@ -3,13 +3,14 @@
 //! The ports stay open meanwhile, so that one slow client cannot cause a long outage for the others.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::progress::{Progress, STALL_MAX, StallDetector};
+use crate::threads::sync::lock;
 
 const POLL: Duration = Duration::from_millis(10);
 /// How many polls pass between two samples of the clients' progress.
@@ -41,7 +42,7 @@ impl Transfers {
     /// Registers a connection. Returns `None` if the shutdown has begun, because new clients must not
     /// prolong it.
     pub fn register(&self, progress: Progress) -> Option<Transfer<'_>> {
-        let mut open = self.open();
+        let mut open = lock(&self.open);
         if self.is_stopping() {
             return None;
         }
@@ -65,7 +66,7 @@ impl Transfers {
     /// Begins the shutdown, and returns the number of registered connections.
     pub fn stop(&self) -> usize {
         self.is_stopping.send_replace(true);
-        self.open().connections.len()
+        lock(&self.open).connections.len()
     }
 
     /// Waits until each connection has closed or stalled, for at most `time_max`. Returns the number
@@ -78,22 +79,18 @@ impl Transfers {
         let began = Instant::now();
         let watch =
             |(id, progress): (&u64, &Progress)| (*id, StallDetector::new(*progress, stall_max));
-        let mut awaited: BTreeMap<_, _> = self.open().connections.iter().map(watch).collect();
+        let mut awaited: BTreeMap<_, _> = lock(&self.open).connections.iter().map(watch).collect();
         let mut polls = 0;
         while !awaited.is_empty() && began.elapsed() < time_max {
             sleep(POLL).await;
             polls = (polls + 1) % POLLS_PER_SAMPLE;
-            let open = self.open();
+            let open = lock(&self.open);
             awaited.retain(|id, _| open.connections.contains_key(id));
             if polls == 0 && have_all_stalled(awaited.values_mut()) {
                 break;
             }
         }
-        self.open().connections.len()
-    }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open).connections.len()
     }
 }
 
@@ -104,7 +101,7 @@ fn have_all_stalled<'a>(clients: impl Iterator<Item = &'a mut StallDetector>) ->
 
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
-        self.all.open().connections.remove(&self.id);
+        lock(&self.all.open).connections.remove(&self.id);
     }
 }
 
