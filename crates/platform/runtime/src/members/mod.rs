@@ -68,22 +68,15 @@ use rejection::LastRejection;
 pub use certified::Certified;
 pub(crate) use credentials::Credentials;
 pub use handshake::Secret;
-pub use inbound::Acceptor;
-pub use inbound::Inbound;
-pub use inbound::MemberEvent;
 pub(crate) use inbound::MemberEvents;
-pub use known::KnownMembers;
-pub use known::PlacementWatch;
-pub use lanes::Lane;
-pub use lanes::Lanes;
+pub use inbound::{Acceptor, Inbound, MemberEvent};
+pub use known::{KnownMembers, PlacementWatch};
 pub(crate) use lanes::listen_on_lane;
-pub use links::Connection;
-pub use links::Links;
-pub use links::{Link, LinkEvent};
+pub use lanes::{Lane, Lanes};
+pub use links::{Connection, Link, LinkEvent, Links};
 pub use moves::{Move, Moves};
 pub use rejection::Rejection;
-pub use traffic::MemberTraffic;
-pub use traffic::Traffic;
+pub use traffic::{MemberTraffic, Traffic};
 
 /// The maximum number of bytes to queue for a slow member. Further large messages are dropped, which
 /// is safe because Raft tolerates message loss. Closing the connection would start an election.

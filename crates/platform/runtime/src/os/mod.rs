@@ -12,11 +12,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 pub use allocator::{fit_allocator_to_limits, release_free_memory};
-pub use clock::cluster_time;
-pub use clock::plausible_unix_s;
-pub use clock::read_clocks;
-pub use clock::set_cluster_time;
-pub use clock::{Uptime, boot_clock, file_date_ms, file_expiry_ms, unix_ms, wait_for_voters};
+pub use clock::{
+    Uptime, boot_clock, cluster_time, file_date_ms, file_expiry_ms, plausible_unix_s, read_clocks,
+    set_cluster_time, unix_ms, wait_for_voters,
+};
 pub(crate) use clock::{read_ms, since_1970, since_boot, wall_ms};
 pub use open_files::raise_open_files;
 pub use service_manager::notify_service_manager;

@@ -29,8 +29,7 @@ use time::{ClusterTime, MemberVerifier, Peer};
 
 pub(crate) use failures::HandshakeFailures;
 pub use inspect::{CertificateUse, Validity};
-pub use reload::Certificates;
-pub use reload::{CertificateLoader, CertificateStatus, Reloadable};
+pub use reload::{CertificateLoader, CertificateStatus, Certificates, Reloadable};
 pub use subject::{common_name, fingerprint, subject};
 
 /// The application protocol by which members agree on a second session (see `members::second_session`).
