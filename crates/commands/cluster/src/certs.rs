@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, json_paths, print};
 use quorate_cli::units;
 use quorate_management::authority::{KeyAndCertificate, LOOPBACK, Purpose, Signer};
 use rustls::pki_types::pem::PemObject;
@@ -76,11 +76,7 @@ impl Certs {
                 "choose a writable directory; a damaged file is made again once you remove it";
             Failure::new(Kind::Data, what, error, help)
         })?;
-        if self.json {
-            print_result(&json!({ "made": made }).to_string());
-        } else {
-            print_result(&self.explain(&made));
-        }
+        print(self.json, &json!({ "made": json_paths(&made) }), &self.explain(&made));
         Ok(Done::Yes)
     }
 

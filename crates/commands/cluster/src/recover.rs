@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
-use quorate_cli::failure::{Done, Failure, Kind, print};
+use quorate_cli::failure::{Done, Failure, Kind, json_paths, print};
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_server::{CATALOG, LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
@@ -61,8 +61,8 @@ impl Recover {
             let done = rejoin(config, CATALOG, cluster).map_err(explained)?;
             let node = config.node.0;
             let cluster = format!("{:x}", cluster.0);
-            let value =
-                json!({ "node": node, "new_cluster": cluster, "old_files": done.old_files });
+            let old_files = json_paths(&done.old_files);
+            let value = json!({ "node": node, "new_cluster": cluster, "old_files": old_files });
             print(
                 self.json,
                 &value,
@@ -203,7 +203,7 @@ What to do next:
             "others": others,
             "done": self.done.is_some(),
             "new_cluster": self.done.as_ref().map(|done| format!("{:x}", done.cluster.0)),
-            "old_files": self.done.as_ref().map(|done| done.old_files.clone()),
+            "old_files": self.done.as_ref().map(|done| json_paths(&done.old_files)),
         })
     }
 }

@@ -2,6 +2,7 @@
 //! next.
 
 use std::fmt::{self, Display, Formatter};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use crate::terminal::{colours, harmless, shows_colours};
@@ -130,6 +131,11 @@ pub fn print_message(text: &str) {
 pub fn print_result(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{}", harmless(text, text.contains('\x1b') && colours()));
+}
+
+/// Paths for a JSON result. `json!` would panic on one that is not UTF-8.
+pub fn json_paths(paths: &[PathBuf]) -> serde_json::Value {
+    paths.iter().map(|path| path.to_string_lossy()).collect()
 }
 
 /// Prints a result to stdout, as JSON or as text.

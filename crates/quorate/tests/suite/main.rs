@@ -2,6 +2,7 @@
 
 mod check;
 mod log;
+mod paths;
 mod up;
 
 use std::process::{Command, Stdio};

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, print_result};
+use quorate_cli::failure::{Done, Failure, json_paths, print_result};
 use quorate_etcd::store::Store;
 use serde_json::{Value, json};
 
@@ -76,7 +76,7 @@ impl Etcd {
         json!({
             "read": found.lines, "lacking": found.lacks.causes().collect::<Vec<_>>(), "revision": store.revision().0,
             "compacted": store.compacted().0.max(0), "keys": store.keys(), "leases": store.leases().len(),
-            "users": store.auth().users().len(), "cluster": cluster, "directories": self.to,
+            "users": store.auth().users().len(), "cluster": cluster, "directories": json_paths(&self.to),
         })
     }
 

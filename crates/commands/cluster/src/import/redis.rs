@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli::admin;
-use quorate_cli::failure::{Done, Failure, Kind, print, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, json_paths, print, print_result};
 use quorate_cli::servers::{Endpoints, address, next_step};
 use quorate_client::is_distrust;
 use quorate_keyspace::rdb::{Problem, ReadError, Reader, Record};
@@ -101,7 +101,7 @@ impl Redis {
             let report = json!({
                 "keys": count_keys(&data.store), "libraries": data.libraries(), "expired": data.expired,
                 "ignored_modules": data.modules,
-                "cluster": cluster, "directories": self.to,
+                "cluster": cluster, "directories": json_paths(&self.to),
             });
             print_result(&report.to_string());
         } else {

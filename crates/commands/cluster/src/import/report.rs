@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_cli::failure::print_result;
+use quorate_cli::failure::{json_paths, print_result};
 use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, Summary};
 use serde_json::json;
@@ -109,7 +109,7 @@ impl NewCluster {
     pub(crate) fn json(&self) -> serde_json::Value {
         json!({
             "cluster": format!("{:x}", self.cluster), "zxid": format!("0x{:x}", self.zxid.0),
-            "znodes": self.znodes, "keys": self.keys, "directories": self.directories,
+            "znodes": self.znodes, "keys": self.keys, "directories": json_paths(&self.directories),
         })
     }
 }
