@@ -10,6 +10,7 @@ from tests.harness import ROOT, Cluster, run, tools
 # It has every service, but neither `init` nor placement: each node is a Redis replica.
 BEFORE_INIT = tools.Release("3aa506fbe6e76c6ef186bf79c169dbf0657bca8c", "guest")
 RELEASED = tools.Release("3a7083faa9decd29f77097749786a01d017bda50", "guest")
+LATEST = tools.Release("7b20208", "guest")
 
 _FIRST_STABLE_FORMATS = "d2b7d379db5d2c9006ec33dc9012d372cf85f46a"
 _newest_tag = run("git", "describe", "--tags", "--abbrev=0", cwd=ROOT, code=None).stdout.strip()

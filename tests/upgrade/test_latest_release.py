@@ -1,0 +1,121 @@
+"""This build and the latest release: an upgrade with its way back, and each build's commands at the other's nodes."""
+
+import functools
+import os
+import shutil
+
+import pytest
+
+from tests.guests.replicas import MODULES, expose_guests
+from tests.harness import QUORATE, Cluster, eventually, step, tools, wait_until
+from tests.workloads import STORES, JobsLoad, Loads, RedisLoad
+
+from .builds import LATEST
+
+pytestmark = [pytest.mark.release, pytest.mark.needs(LATEST, tools.GUESTS)]
+DONE, REFUSED = 0, 1
+REPOSITORY = "--repository $PWD/repository --password-file password"
+# A command, its exit code, and a part of its output. Each row builds on those above it.
+ROWS = [
+    ("status --strict --raft --workers", DONE, "n3"),
+    ("top --rounds 1 --json", DONE, "requests_per_s"),
+    ("node list", DONE, "voter"),
+    ("view list", DONE, "redis"),
+    ("dashboard", DONE, "https://"),
+    ("config set files.replication 2", DONE, ""),
+    ("config get files.replication", DONE, "2"),
+    ("config set no_such_key 1", REFUSED, "no_such_key"),
+    ("clock confirm 2020-01-01", REFUSED, ""),
+    ("log skip --group kv --index 1", REFUSED, ""),
+    ("invite --revoke $(quorate invite)", DONE, ""),
+    ("user add ann --grant etcd:/ann/", DONE, "ann"),
+    ("user grant ann s3:photos", DONE, ""),
+    ("user revoke ann etcd:/ann/", DONE, ""),
+    ("user list", DONE, "s3:photos"),
+    ("user renew ann", DONE, ""),
+    ("user rotate ann --keep-old", DONE, "ann"),
+    ("user rotate ann --finish", DONE, ""),
+    ("user rotate ann; . ann/env; quorate user list", DONE, "ann"),
+    ("user key remove ann $(quorate user key add ann | sed -n 's/.*KEY_ID=//p')", DONE, ""),
+    ("user refusals ann", DONE, ""),
+    ("user remove ann", DONE, ""),
+    ("user grant ann etcd", REFUSED, "ann"),
+    ("redis create shop --maxmemory 8M", DONE, "shop"),
+    ("redis set shop --policy allkeys-lru", DONE, ""),
+    ("redis list", DONE, "allkeys-lru"),
+    ("export redis --instance shop --to shop.rdb", DONE, ""),
+    ("redis set nothing --policy allkeys-lru", REFUSED, "nothing"),
+    ("mr run --mapper cat --input /words --output /copy; quorate fs cat '/copy/part-*'", DONE, "some words"),
+    ("mr kill $(quorate mr run --mapper 'sleep 600' --input /words --output /never --detach)", DONE, ""),
+    ("mr list", DONE, "killed"),
+    (f"guest run kv {MODULES}/kv.wasm --port 7100", DONE, "kv runs on"),
+    (f"guest upgrade kv {MODULES}/kv.wasm", DONE, "kv runs"),
+    ("guest move kv --to 3", DONE, "n3"),
+    ("guest list", DONE, "kv"),
+    (f"backup {REPOSITORY}", DONE, "holds"),
+    ("guest stop kv", DONE, ""),
+    ("redis delete shop --yes", DONE, ""),
+    (f"restore {REPOSITORY} --path /words --as /again; quorate fs cat /again", DONE, "some words"),
+    (f"restore {REPOSITORY} --instance shop --as copy; quorate redis list", DONE, "copy"),
+    (f"restore {REPOSITORY} --guest kv; quorate guest list", DONE, "kv"),
+    ("backup authority keep --recovery-secret-file secret", DONE, ""),
+    ("backup authority omit", DONE, ""),
+    (f"backup schedule set {REPOSITORY} --every 1d", DONE, ""),
+    ("backup schedule remove", DONE, ""),
+    ("node lead 2", DONE, ""),
+    ("node drain 4 --no-wait", DONE, ""),
+    ("node drain 4 --cancel", DONE, ""),
+    ("node demote 99", REFUSED, "99"),
+    ("restart --only 4", DONE, ""),
+    ("node drain 4", DONE, ""),
+    ("node remove 4", DONE, ""),
+    ("authority rotate", DONE, ""),
+]
+
+
+def install(build, folder):
+    """A package manager replaces the files in this way."""
+    for program in build, build.with_name("quorate-guest"):
+        os.replace(shutil.copy(program, folder / "new"), folder / program.name)
+    return folder / "quorate"
+
+
+def levels(cluster, kind):
+    return {node.status()[f"{kind}_level"] for node in cluster}
+
+
+def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
+    with Cluster(workers=1, binary=install(LATEST.path, tmp_path)) as cluster:
+        cluster.quorate("redis create queue --maxmemory 32M")
+        [old_level] = levels(cluster, "cluster")
+        with Loads(cluster, [*STORES, JobsLoad, functools.partial(RedisLoad, instance="queue")], roaming=True, pause_s=1) as loads:
+            for build, command in (QUORATE, "upgrade --hold"), (LATEST.path, "upgrade"), (QUORATE, "upgrade --hold"):
+                with step(f"`{command}` to {build}"):
+                    install(build, tmp_path)
+                    cluster.quorate(command)
+                    assert all(cluster.binary.samefile(f"/proc/{node.pid}/exe") for node in cluster)
+                    assert levels(cluster, "cluster") == {old_level}
+                    cluster.wait_until_healthy()
+                    loads.wait_for_progress()
+                    for load in loads:
+                        load.read_back()
+            cluster.quorate("upgrade --finish")
+            wait_until("the new level", lambda: levels(cluster, "cluster") == levels(cluster, "build") != {old_level})
+        cluster.wait_until_healthy()
+
+
+@pytest.mark.parametrize(("nodes", "commands"), [
+    pytest.param(LATEST.path, QUORATE, id="new-commands"),
+    pytest.param(QUORATE, LATEST.path, id="old-commands"),
+])
+def test_commands_work_at_the_nodes_of_the_other_build(nodes, commands):
+    with Cluster(binary=nodes, prepare=expose_guests) as cluster:
+        cluster.use_command(commands)
+        cluster.join("worker")
+        cluster.wait_until_healthy()
+        cluster.admin.shell("echo a-long-enough-password >password; echo some words | quorate fs put - /words")
+        for command, code, text in ROWS:
+            with step(command):
+                done = cluster.admin.run(f"quorate {command}", code)
+                assert text in done.stdout + done.stderr, done
+        eventually(lambda: cluster.quorate("authority abandon"))
