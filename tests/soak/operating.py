@@ -17,9 +17,16 @@ from .site import Departure, Site
 
 # Done, refused, unknown, and not sent.
 EXIT_CODES = (0, 1, 2, 69)
+FILE_ERROR = 74
 HOSTS_MIN, HOSTS_MAX = 3, 8
 # The time that the cluster gets to copy the data of a removed node.
 REPAIR_S = 30
+
+
+def is_orderly(done: Done) -> bool:
+    """A repeated `user add` refuses to overwrite the first one's folder. Any other complaint about a file is a fault."""
+    keeps_folder = done.returncode == FILE_ERROR and "the folder is not empty" in done.stderr
+    return (done.returncode in EXIT_CODES or keeps_folder) and not PANIC.search(done.stderr)
 
 
 class Operator:
@@ -92,7 +99,7 @@ class Operator:
         done = Done(line, command.returncode, output, errors)
         said = " ".join(done.stderr.split())[-400:] if done.returncode else ""
         self.site.note(f"  exit {done.returncode} of `{line.partition(' --repository')[0]}` {said}")
-        assert self._has_given_up or (done.returncode in EXIT_CODES and not PANIC.search(errors)), done
+        assert self._has_given_up or is_orderly(done), done
         return done
 
     def back_up(self) -> int:
