@@ -12,7 +12,7 @@ use quorate_guests::{
     Action, Command, Durability, Greeting, Hash, Order, Phase, Record, ReplicaStats, Request, Spec,
 };
 use quorate_runtime::cluster::level::ClusterLevel;
-use quorate_runtime::members::{Connector, PlacementWatch};
+use quorate_runtime::members::{Certified, Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::threads::event_loop::RequestQueue;
 use tokio::sync::watch;
@@ -37,6 +37,7 @@ pub(super) struct LocalGuests {
     pub(super) budget: Budget,
     pub(super) directory: PathBuf,
     pub(super) connector: Connector,
+    pub(super) certified: Option<Rc<Certified>>,
     pub(super) queue: RequestQueue<Request>,
     pub(super) last_request: Cell<RequestId>,
     pub(super) placement: PlacementWatch,
@@ -67,6 +68,10 @@ impl LocalGuests {
         let address = self.address_of(to).ok_or(io::ErrorKind::NotFound)?;
         let channel =
             tokio::time::timeout(DIAL_TIMEOUT, self.connector.connect(to, &address)).await??;
+        // A process keeps its link for as long as the other end answers, even from a removed node.
+        if let Some(certified) = &self.certified {
+            certified.watch(to, &channel)?;
+        }
         channel.write_all(&greeting.to_padded()).await?;
         Ok(channel)
     }

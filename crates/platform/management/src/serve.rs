@@ -396,12 +396,13 @@ fn start(
         lanes: Lanes::default(),
         links: links.clone(),
         connector: connector.clone(),
+        certified: config.managed.then(|| Certified::start(&known)),
     };
     let skips = roles::OwnSkips::open(data_dir.skips())?;
     context.groups.skips = skips.stored.borrow().groups.clone();
     let services = Services::start(opened.services, &mut context)?;
     reporter.start_sampling(services.clone());
-    let StartContext { mut groups, views, mut lanes, published, .. } = context;
+    let StartContext { mut groups, views, mut lanes, published, certified, .. } = context;
     let parts = roles::Parts {
         client,
         membership: membership.clone(),
@@ -485,7 +486,7 @@ fn start(
     peers.begin(&roster, &members);
     let acceptor = Acceptor {
         data_dir: data_dir.clone(),
-        certified: config.managed.then(|| Certified::start(&known)),
+        certified,
         members: known.clone(),
         auth: opened.auth,
         events: events.clone(),

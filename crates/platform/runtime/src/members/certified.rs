@@ -2,6 +2,7 @@
 //! for the node that it names. Once that node or its CA is revoked, open connections are closed too.
 
 use std::cell::RefCell;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Weak;
@@ -29,7 +30,7 @@ impl Open {
     }
 }
 
-/// The incoming connections on all lanes.
+/// The incoming connections on all lanes, and the outgoing ones that nothing else would close.
 pub struct Certified {
     known: KnownMembers,
     open: RefCell<Vec<Open>>,
@@ -41,6 +42,11 @@ impl Certified {
         let certified = Rc::new(Self { known: known.clone(), open: RefCell::default() });
         spawn_essential("member revocation", certified.clone().close_revoked());
         certified
+    }
+
+    /// Checks a connection that this node has opened, and closes it once `node` is revoked.
+    pub fn watch(&self, node: NodeId, channel: &Channel) -> io::Result<()> {
+        self.admit(node, channel).map_err(io::Error::other)
     }
 
     pub(super) fn admit(&self, node: NodeId, channel: &Channel) -> Result<(), Refused> {

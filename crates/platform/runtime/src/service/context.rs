@@ -1,13 +1,15 @@
 //! A service starts in two steps, so that all ports can be opened before the log is read. A port
 //! conflict is therefore reported immediately, and clients that connect early simply wait.
 
-use crate::cluster::level::ClusterLevel;
+use std::rc::Rc;
+
 use quorate_contracts::{GroupId, NodeId};
 use quorate_roster::Roster;
 
 use super::Running;
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
+use crate::cluster::level::ClusterLevel;
 use crate::cluster::membership::MembershipHandle;
 use crate::cluster::records::ClusterRecords;
 use crate::cluster::users::UserWatch;
@@ -16,7 +18,7 @@ use crate::config::{MemberAddress, NodeConfig};
 use crate::disk::{DataDir, DiskGauge};
 use crate::error::ServeError;
 use crate::groups::{GroupBuilder, Inbox};
-use crate::members::{Connector, Lane, Lanes, Link, LinkEvent, Links, PlacementWatch};
+use crate::members::{Certified, Connector, Lane, Lanes, Link, LinkEvent, Links, PlacementWatch};
 use crate::net::Detached;
 use crate::tls::CertificateLoader;
 
@@ -82,6 +84,8 @@ pub struct StartContext<'a> {
     pub links: Links,
     /// Connects to members on the control lane.
     pub connector: Connector,
+    /// Closes the connections of revoked nodes, if the cluster has its own authority.
+    pub certified: Option<Rc<Certified>>,
 }
 
 impl StartContext<'_> {
