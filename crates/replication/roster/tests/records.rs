@@ -50,8 +50,7 @@ fn any_update_that_covers_a_copy_gives_the_newer_shared_records() {
     let mut all = vec![Records::default()];
     for _ in 0..30 {
         let mut next = all[all.len() - 1].clone();
-        let section =
-            [Section::USERS, Section::TRUST, Section::KEYS][random.between(0, 2) as usize];
+        let section = [Section::USERS, Section::TRUST, Section::KEYS][random.below(3) as usize];
         let key = random.between(0, 2).to_string();
         let edit = match random.between(0, 2) {
             0 => next.delete(section, &key),

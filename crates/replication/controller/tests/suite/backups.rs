@@ -264,7 +264,7 @@ fn after_any_faults_each_period_has_one_good_run() {
     for seed in first..first + variable("SCHEDULE_SEEDS").unwrap_or(8) {
         let mut world = World::new(seed, &schedule_request(EVERY_S));
         while world.now_s < 600 {
-            let id = world.random.between(1, 3);
+            let id = 1 + world.random.below(3);
             let for_s = world.random.below(50);
             let until_s = world.now_s + for_s;
             match world.random.below(9) {

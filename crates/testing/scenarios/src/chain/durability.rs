@@ -34,7 +34,7 @@ const LEAVING_MAX: Duration = Duration::from_millis(300);
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     use Durability::{Always, Everysec, Memory};
     let mut random = Random::new(seed).derive("script");
-    let mut profile = FaultProfile::quiet(random.between(3, 4), LEASE);
+    let mut profile = FaultProfile::quiet(random.between(3, 5), LEASE);
     profile.durability = [Always, Everysec, Everysec, Memory][random.below(4) as usize];
     profile.snapshot_log_bytes = 1 << random.between(10, 16);
     super::run_script(NAME, seed, profile, options, |fixture| {

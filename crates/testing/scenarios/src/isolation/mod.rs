@@ -107,7 +107,7 @@ impl Run {
     }
 
     fn any_node(&mut self) -> NodeId {
-        NodeId(self.random.between(1, self.bugs.len() as u64))
+        NodeId(1 + self.random.below(self.bugs.len() as u64))
     }
 
     fn new_value(&mut self) -> u64 {

@@ -55,7 +55,7 @@ impl WorkerFaults {
             for _ in 0..random.below(30) {
                 let at = Time::from_millis(random.below(STORM.as_millis() as u64));
                 let period = Duration::from_millis(random.between(10, 3_900));
-                let member = NodeId(random.between(1, members));
+                let member = NodeId(1 + random.below(members));
                 let is_noticed = random.below(2) == 0;
                 let (fault, ending) = match random.below(100) {
                     0 => (Fault::LoseRack, None),

@@ -133,7 +133,7 @@ impl Operator {
         let id = format!("{:x}", site.random.next_u64());
         let token = TokenKey { digest: id.clone(), id };
         let role = site.pick(&[JoinRole::Auto, JoinRole::Voter, JoinRole::Worker]);
-        let uses = site.random.between(1, 2) as u32;
+        let uses = site.random.between(1, 3) as u32;
         let valid_s = site.pick(&[3, DAY_S]);
         let terms = Terms { role, uses: Some(uses), valid_s: Some(valid_s) };
         let unix_s = known.view().unix_s;

@@ -85,7 +85,7 @@ impl Run {
         options.limits.snapshot_piece_bytes = random.between(300, 3_000) as usize;
         options.limits.window_bytes = random.between(2_000, 10_000) as usize;
         let disks = Disks::new(&mut random, options.nodes);
-        let victim = Some(NodeId(random.between(1, options.nodes)));
+        let victim = Some(NodeId(1 + random.below(options.nodes)));
         let shared = disks.clone();
         let mut world = World::new(script.seed, options, move |node, seed| {
             (shared.start(node, seed), Master::new(node, Config::default(), RequestId::first(seed)))
@@ -98,7 +98,7 @@ impl Run {
     }
 
     fn any_node(&mut self) -> NodeId {
-        NodeId(self.random.between(1, self.script.profile.nodes))
+        NodeId(1 + self.random.below(self.script.profile.nodes))
     }
 
     /// Lets time pass, and does what a node does around its master.

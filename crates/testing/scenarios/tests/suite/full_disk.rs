@@ -140,7 +140,7 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
         let mut acknowledged = BTreeSet::new();
         let mut turned_away = BTreeSet::new();
         for _ in 0..600 {
-            let id = NodeId(random.between(1, 3));
+            let id = NodeId(1 + random.below(3));
             match random.below(60) {
                 0 if world.up().count() > 1 => world.crash(id, random.chance_ppm(500_000)),
                 1 | 2 => world.restart(id),

@@ -340,7 +340,7 @@ fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
         let mut next = FIRST_VALUE;
         let mut acknowledged = BTreeSet::new();
         for _ in 0..150 {
-            let id = NodeId(random.between(1, 3));
+            let id = NodeId(1 + random.below(3));
             match random.below(8) {
                 0 if world.up().count() > 1 => world.crash(id, random.chance_ppm(500_000)),
                 1 | 2 => world.restart(id),

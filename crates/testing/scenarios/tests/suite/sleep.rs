@@ -109,8 +109,8 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
         let mut next = 1;
         let mut written = BTreeSet::new();
         for _ in 0..120 {
-            let id = NodeId(random.between(1, nodes));
-            let other = NodeId(random.between(1, nodes));
+            let id = NodeId(1 + random.below(nodes));
+            let other = NodeId(1 + random.below(nodes));
             match random.below(12) {
                 0 => world.crash(id, random.chance_ppm(700_000)),
                 1 | 2 => world.restart(id),
