@@ -6,7 +6,7 @@ import pytest
 from kazoo.exceptions import ConnectionLoss, MarshallingError, QuotaExceededError
 from redis import ResponseError
 
-from tests.harness import MIB, QUORATE, Cluster, eventually, faults, wait_until
+from tests.harness import MIB, QUORATE, Cluster, Refused, eventually, faults, wait_until
 from tests.upgrade.builds import RELEASED
 from tests.workloads import FilesLoad, Loads, RedisLoad
 from tests.zookeeper import wire
@@ -132,6 +132,24 @@ def test_the_settings_of_files_apply_on_every_node(cluster):
     eventually(lambda: cluster.admin.fails("quorate fs --timeout 1 mkdir $(seq -f /many/%0200g 400)", "namespace_bytes_max"))
     apply(cluster, "files.namespace_bytes_max 64M")
     cluster.quorate("fs mkdir /one-more")
+
+
+def test_a_write_that_was_refused_for_lack_of_room_succeeds_under_a_new_sequence_number(cluster):
+    load = FilesLoad(cluster, large_bytes=KIB)
+    (client,) = load.clients
+    eventually(load.prepare)
+    with load.user.webhdfs() as client.connection:
+        load.compete(client)
+        apply(cluster, "files.namespace_bytes_max 64K")
+        eventually(lambda: cluster.admin.fails("quorate fs --timeout 1 mkdir $(seq -f /many/%0200g 400)", "namespace_bytes_max"))
+        with pytest.raises(Refused, match="NSQuotaExceeded"):
+            load.compete(client)
+        apply(cluster, "files.namespace_bytes_max 64M")
+        eventually(lambda: cluster.quorate("fs mkdir /one-more"))
+        with pytest.raises(Refused, match="NSQuotaExceeded"):
+            client.connection.put(f"/{load.name}/client-0/large", load.large(2), client=load.first_client_id, sequence=2)
+        load.compete(client)
+    load.verify()
 
 
 @pytest.mark.long

@@ -18,6 +18,8 @@ class FilesLoad(Workload):
         self.large_bytes, self.first_client_id = large_bytes, secrets.randbits(48)
         # Each client numbers its requests, and repeats one until it is acknowledged.
         self.acknowledged = [0] * len(self.clients)
+        # A repeated number gets the first reply again, so a refusal for lack of room uses one up.
+        self.refused = [0] * len(self.clients)
 
     def connect(self, user: User, node: Node, timeout_s: float) -> WebHdfs:
         return user.webhdfs(node, timeout_s)
@@ -45,17 +47,22 @@ class FilesLoad(Workload):
     def compete(self, client: Client) -> None:
         """Of every eight requests, the second replaces the client's large file, the fourth creates a file, and the others append."""
         connection, sequence = client.connection, self.acknowledged[client.number] + 1
-        once, own = {"client": self.first_client_id + client.number, "sequence": sequence}, f"/{self.name}/client-{client.number}"
-        if sequence % 8 == 2:
-            if sequence > 8:
-                found = connection.get(f"{own}/large")
-                assert found == self.large(sequence - 8) or found == self.large(sequence), f"{own}/large is wrong"
-            connection.put(f"{own}/large", self.large(sequence), **once)
-        elif sequence % 8 == 4:
-            # Without `overwrite`, a request that is applied twice is refused.
-            connection.call("PUT", f"{own}/{sequence}", "CREATE", b"once", **once)
-        else:
-            connection.call("POST", f"/{self.name}/log", "RECORDAPPEND", self.line(client, sequence), **once)
+        once, own = {"client": self.first_client_id + client.number, "sequence": sequence + self.refused[client.number]}, f"/{self.name}/client-{client.number}"
+        try:
+            if sequence % 8 == 2:
+                if sequence > 8:
+                    found = connection.get(f"{own}/large")
+                    assert found == self.large(sequence - 8) or found == self.large(sequence), f"{own}/large is wrong"
+                connection.put(f"{own}/large", self.large(sequence), **once)
+            elif sequence % 8 == 4:
+                # Without `overwrite`, a request that is applied twice is refused.
+                connection.call("PUT", f"{own}/{sequence}", "CREATE", b"once", **once)
+            else:
+                connection.call("POST", f"/{self.name}/log", "RECORDAPPEND", self.line(client, sequence), **once)
+        except Refused as refusal:
+            # The refusal of an append is not remembered, so an earlier attempt may still arrive.
+            self.refused[client.number] += sequence % 8 in (2, 4) and "NSQuotaExceeded" in str(refusal)
+            raise
         self.acknowledged[client.number] = sequence
 
     def verify(self) -> None:
