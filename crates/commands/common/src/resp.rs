@@ -83,15 +83,11 @@ impl Connection {
     }
 
     /// Connects a client to its assigned server, and authenticates if a password is set in the
-    /// user's folder or the environment.
+    /// user's folder or the environment. The user's name may select an instance.
     pub async fn open(servers: &Endpoints, client: usize) -> io::Result<Self> {
         let mut connection = Self::dial(servers, client).await?;
-        if let Some(token) = servers.tls.as_ref().and(crate::admin::user_token()) {
-            connection
-                .call(&["AUTH", token].map(str::to_owned))
-                .await?
-                .map_err(io::Error::other)?;
-        } else if let Ok(password) = std::env::var("REDISCLI_AUTH") {
+        let token = servers.tls.as_ref().and(crate::admin::user_token()).map(str::to_owned);
+        if let Some(password) = token.or_else(|| std::env::var("REDISCLI_AUTH").ok()) {
             let mut words = vec!["AUTH".to_owned()];
             words.extend(std::env::var("QUORATE_REDIS_USER"));
             words.push(password);
