@@ -16,9 +16,9 @@ pub enum Error {
     /// A queue is full.
     #[error("the server has too many requests in progress; try again later")]
     Busy,
-    /// The servers that have the bytes are out of descriptors or memory, or their disks hang.
+    /// The servers that have the bytes do not answer in time, are out of descriptors or memory, or their disks hang.
     #[error(
-        "the chunkservers are short of descriptors or memory, or their disks hang; try again later"
+        "the chunkservers are overloaded or short of descriptors or memory, or their disks hang; try again later"
     )]
     Shortage,
     /// A record or a command exceeds its limit.

@@ -51,6 +51,9 @@ struct Fetch {
     was_declined: bool,
     /// Whether one of the servers in `tried` is working, but has not answered yet.
     is_queued: bool,
+    /// Whether one of them has not answered in time, and whether one has said that it lacks the bytes.
+    is_unanswered: bool,
+    was_denied: bool,
 }
 
 #[derive(Default)]
@@ -90,6 +93,8 @@ impl Fetches {
             began: cx.now,
             was_declined: false,
             is_queued: false,
+            is_unanswered: false,
+            was_denied: false,
         };
         let fetch = self.running.entry(key).or_insert(fetch);
         if is_local && !matches!(fetch.sources, Sources::Only(_)) {
@@ -130,6 +135,8 @@ impl Fetches {
         fetch.tried.clear();
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
         let was_queued = std::mem::take(&mut fetch.is_queued);
+        let was_denied = std::mem::take(&mut fetch.was_denied);
+        let is_slow = std::mem::take(&mut fetch.is_unanswered) && !was_denied;
         let limit = match was_queued {
             true => cx.config.timeout * QUEUED_TIMEOUTS_MAX,
             false => cx.config.timeout / 2,
@@ -139,6 +146,7 @@ impl Fetches {
                 _ if fetch.was_declined => Error::Shortage,
                 _ if was_queued => Error::Busy,
                 Sources::Only(_) => Error::Interrupted,
+                _ if is_slow => Error::Shortage,
                 _ => cause,
             };
             self.ended.push((fetch.key, Err(error)));
@@ -178,7 +186,7 @@ impl Fetches {
         if !bytes.is_empty() {
             self.served_at.insert(from, cx.now);
         }
-        let Some(fetch) = self.running.get(&id) else {
+        let Some(fetch) = self.running.get_mut(&id) else {
             self.running.entry(!id).and_modify(|fetch| fetch.was_declined = true);
             return;
         };
@@ -188,6 +196,7 @@ impl Fetches {
             self.ended.push((fetch.key, Err(Error::Unreadable(fetch.range.chunk))));
             self.running.remove(&id);
         } else if fetch.is_asking(from) {
+            fetch.was_denied = true;
             let cached = self.locations.get_mut(&fetch.range.chunk).into_iter().flatten();
             cached.for_each(|sources| sources.sort_by_key(|node| *node == from));
             self.advance(cx, id);
@@ -220,6 +229,7 @@ impl Fetches {
         for fetch in self.running.values_mut().filter(|fetch| is_due(fetch)) {
             let Some(&slow) = fetch.tried.last() else { continue };
             cx.blame(slow);
+            fetch.is_unanswered = true;
             let is_recent = |at: &Time| now.since(*at) < cx.config.timeout / 2;
             let serves_others = self.served_at.get(&slow).is_some_and(is_recent);
             // This node is alive, and declines if its disk hangs.

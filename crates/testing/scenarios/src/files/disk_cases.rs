@@ -122,6 +122,16 @@ fn a_read_that_waits_too_long_reports_load_and_not_a_lost_chunk() {
 
 /// GFS-3
 #[test]
+fn a_server_that_is_too_slow_to_answer_has_not_lost_its_chunk() {
+    let mut case = cluster(0, 1, 1, &with_long_timeouts());
+    case.put("/a", 10_000);
+    case.wait(1_000);
+    case.site.host(NodeId(4)).paused_until = case.site.world.now() + Duration::from_secs(600);
+    assert_eq!(case.get("/a"), Ending::Failed(Error::Shortage));
+}
+
+/// GFS-3
+#[test]
 fn a_silent_server_does_not_hide_a_lost_chunk() {
     let mut case = Case::with(&[1; 3], &with_long_timeouts());
     case.put("/a", 10_000);
