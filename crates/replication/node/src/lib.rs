@@ -10,6 +10,7 @@
 //! | `proxy` | stands for a group that runs on another thread, and notices when it stalls |
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
+//! | `router` | gives a busy group its own connection to a member |
 //! | `detector` | decides when a silent member is suspected |
 //! | `membership_tracker` | applies changes in the member list to the groups |
 //! | `group_bootstrap` | adds groups to an existing cluster |
@@ -39,6 +40,7 @@ mod hosted;
 mod membership_tracker;
 mod node;
 mod proxy;
+mod router;
 pub mod rpc;
 
 pub use detector::Detector;
@@ -49,3 +51,4 @@ pub use hosted::{Event, Hosted};
 pub use membership_tracker::{Due, MembershipTracker, RosterComparison};
 pub use node::Node;
 pub use proxy::{Delivery, DeliveryQueue, Proxy, Summary};
+pub use router::Router;

@@ -127,6 +127,12 @@ impl Progress {
         }
     }
 
+    /// Whether the entries in flight could hold up a heartbeat.
+    pub(crate) fn has_backlog(&self) -> bool {
+        const BACKLOG_BYTES: usize = 64 << 10;
+        self.in_flight_bytes >= BACKLOG_BYTES
+    }
+
     /// Whether to send the new commit index immediately. A follower that is not in streaming mode
     /// receives it with the next heartbeat instead.
     pub(crate) fn wants_commit(&self, commit: LogIndex) -> bool {

@@ -48,6 +48,21 @@ impl<M> ReplicaMessage<M> {
         };
         entries.is_empty()
     }
+
+    /// Whether the message may pass the entries that its sender has sent before. Any message may be
+    /// reordered, but for the others that costs a rejection and a second transfer.
+    pub fn may_overtake(&self) -> bool {
+        let Self::Raft(Message { body, .. }) = self else {
+            return !matches!(self, Self::Forward(_));
+        };
+        match body {
+            Body::AppendEntries { prev, entries, .. } => {
+                entries.is_empty() && *prev == EntryId::ZERO
+            }
+            Body::InstallSnapshot { .. } | Body::Hibernate { .. } => false,
+            _ => true,
+        }
+    }
 }
 
 /// A request to a replica.

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::leader::Leader;
 use crate::log::{Slice, cost};
 use crate::node::Outputs;
-use crate::progress::ReplicationMode;
+use crate::progress::{Progress, ReplicationMode};
 use crate::{Body, Limits};
 
 impl Leader {
@@ -133,9 +133,20 @@ impl Leader {
             }
         }
         for to in receivers {
+            if self.progress.get(&to).is_some_and(Progress::has_backlog) {
+                self.send_sign_of_life(cx, to, out);
+            }
             self.send_heartbeat(cx, to, out);
             self.retry_snapshot(cx, now, to, out);
         }
+    }
+
+    /// Sends a heartbeat that checks no entry, so it need not wait behind those in flight. On a slow
+    /// link, they can take longer than an election timeout.
+    fn send_sign_of_life(&self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
+        let (prev, entries) = (EntryId::ZERO, Vec::new());
+        let round = self.rounds.newest();
+        cx.send(out, to, Body::AppendEntries { prev, entries, commit: *cx.commit, round });
     }
 
     /// Sends an empty append, which checks that the follower has the entry just before its next

@@ -175,6 +175,7 @@ pub struct Clerk {
     propose_again_at: Option<Time>,
     /// The retry delay. It doubles each time, so that retries do not overload a slow cluster.
     timeout: Duration,
+    padding_bytes: usize,
 }
 
 /// A client request.
@@ -235,7 +236,14 @@ impl Clerk {
             reads: BTreeMap::new(),
             propose_again_at: None,
             timeout: TIMEOUT,
+            padding_bytes: 0,
         }
+    }
+
+    /// Makes each entry this much larger.
+    #[must_use]
+    pub fn padded(self, padding_bytes: usize) -> Self {
+        Self { padding_bytes, ..self }
     }
 
     fn new_id(&mut self) -> RequestId {
@@ -264,7 +272,10 @@ impl Clerk {
     }
 
     fn propose(&self, id: RequestId, value: u64) -> ServiceOutput<Self> {
-        ServiceOutput::Propose(Proposal::encode(self.node, id, |out| out.u64(value)))
+        ServiceOutput::Propose(Proposal::encode(self.node, id, |out| {
+            out.u64(value);
+            out.raw(&vec![0; self.padding_bytes]);
+        }))
     }
 
     fn propose_all(&mut self, now: Time, out: &mut Vec<ServiceOutput<Self>>) {

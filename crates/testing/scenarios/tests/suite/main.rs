@@ -6,4 +6,5 @@ mod full_disk;
 mod histories;
 mod log_repair;
 mod sleep;
+mod slow_links;
 mod support;

@@ -8,6 +8,7 @@ use quorate_contracts::{GroupId, Incarnation, NodeId, Random, Recovered, Time};
 use quorate_node::Node;
 use quorate_raft::{Config, Lease, Limits, Members, Raft, Timing};
 
+use crate::nodes::bandwidth::Bandwidth;
 use crate::nodes::drive::{Checked, Event};
 use crate::nodes::environment::SimEnvironment;
 use crate::nodes::group::{AnyGroup, Groups, Start};
@@ -32,6 +33,8 @@ pub struct WorldOptions {
     pub founders: Option<u64>,
     /// Network delays and fault rates.
     pub network: NetworkOptions,
+    /// Limits the speed of the links.
+    pub bandwidth: Option<Bandwidth>,
     /// Disk latencies.
     pub store: StoreOptions,
     /// If set, each server runs the production storage engine on a simulated disk, and its groups
@@ -66,6 +69,7 @@ impl Default for WorldOptions {
             nodes: 3,
             founders: None,
             network: NetworkOptions::default(),
+            bandwidth: None,
             store: StoreOptions::default(),
             disk: None,
             timing: Timing::default(),
@@ -111,6 +115,7 @@ impl Cluster {
             machines,
             network: Network::new(options.network, options.nodes, &random.derive("network")),
             groups: groups.made.iter().map(|(id, _)| (*id, Watched::default())).collect(),
+            downlinks: BTreeMap::new(),
             traffic: Traffic::default(),
             hash: TraceHash::default(),
             trace: Vec::new(),

@@ -9,6 +9,7 @@ use quorate_contracts::{
 use quorate_node::Environment;
 use quorate_raft::{Body, ReplicaMessage};
 
+use crate::nodes::bandwidth::Downlink;
 use crate::nodes::cluster::WorldOptions;
 use crate::nodes::disk_store::DiskStore;
 use crate::nodes::drive::{Checked, DiskEvent, Event};
@@ -30,6 +31,7 @@ pub(crate) struct SimEnvironment {
     pub(crate) queue: Queue<Event>,
     pub(crate) machines: Servers<Machine>,
     pub(crate) network: Network,
+    pub(crate) downlinks: BTreeMap<NodeId, Downlink>,
     pub(crate) options: WorldOptions,
     /// Each group's checker state.
     pub(crate) groups: Vec<(GroupId, Watched)>,
@@ -169,8 +171,15 @@ impl Environment for SimEnvironment {
         }
         self.messages += 1;
         let number = self.messages;
-        let arrivals = self.network.arrivals(from, to, is_request(&message));
+        let mut arrivals = self.network.arrivals(from, to, is_request(&message));
         let now = self.now;
+        if let Some(bandwidth) = self.options.bandwidth {
+            let sender = (from, Some(group).filter(|_| !message.may_overtake()));
+            let link = self.downlinks.entry(to).or_default();
+            let takes = link.transmit(bandwidth, now, sender, message.to_bytes().len());
+            arrivals = arrivals
+                .map(|delay| delay.and(Some(takes + self.options.network.requests.delay_min)));
+        }
         self.note_of(place, || TraceEventKind::Sent {
             message: number,
             from,

@@ -1,5 +1,6 @@
 //! Simulated servers. A [`Cluster`] runs Raft groups, and [`Peers`] run any other protocol.
 
+mod bandwidth;
 mod clock;
 mod cluster;
 mod coverage;
@@ -24,6 +25,7 @@ mod trace;
 mod traffic;
 mod world;
 
+pub use bandwidth::Bandwidth;
 pub use clock::Clock;
 pub use cluster::{Cluster, WorldOptions};
 pub use coverage::{Coverage, CoveragePoint};
