@@ -23,6 +23,7 @@ use super::buffers::Buffers;
 use super::http::redirects::Redirects;
 use super::io::Io;
 use super::master_queue::MasterQueue;
+use super::neighbours::Neighbours;
 use super::status::{Activity, State};
 
 /// A message for the data thread.
@@ -164,6 +165,7 @@ impl Shared {
 pub(super) struct DataPath {
     pub(super) shared: Arc<Shared>,
     pub(super) buffers: Buffers,
+    pub(super) neighbours: Neighbours,
     pub(super) driver: RefCell<DataDriver<Io>>,
     pub(super) to_control: mpsc::UnboundedSender<ToControl>,
 }
@@ -171,12 +173,14 @@ pub(super) struct DataPath {
 impl DataPath {
     pub(super) fn new(
         driver: DataDriver<Io>,
+        neighbours: Neighbours,
         shared: Arc<Shared>,
         to_control: mpsc::UnboundedSender<ToControl>,
     ) -> Rc<Self> {
         Rc::new(Self {
             shared,
             buffers: Buffers::default(),
+            neighbours,
             driver: RefCell::new(driver),
             to_control,
         })

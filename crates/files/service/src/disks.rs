@@ -1,5 +1,6 @@
 //! Runs the jobs of the chunk directories, on threads that may block.
 
+use std::fs::File;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use quorate_files::{DiskDone, DiskJob, Input};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
+use quorate_runtime::threads::bulk::{BULK_BYTES, spawn_bulk};
 use quorate_runtime::threads::tasks::{spawn_blocking, spawn_essential};
 
 use super::buffers::Buffers;
@@ -19,6 +21,7 @@ use super::volume::{ChunkFiles, classified};
 #[derive(Clone)]
 pub(super) struct Disks {
     directories: Vec<Arc<ChunkDirectory>>,
+    pub(super) data_dir: Arc<File>,
     level: ClusterLevel,
 }
 
@@ -33,7 +36,9 @@ impl Disks {
         let all =
             ChunkDirectory::check_all(paths, data_dir.path(), cluster, data_dir.was_recovered());
         let directories = all.map_err(ConfigError::Invalid)?.into_iter().map(Arc::new).collect();
-        Ok(Self { directories, level })
+        let unreadable = |error| ConfigError::Invalid(format!("cannot open `data_dir`: {error}"));
+        let data_dir = File::open(data_dir.path()).map_err(unreadable)?.into();
+        Ok(Self { directories, data_dir, level })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -57,13 +62,15 @@ impl Disks {
             let done = match read_from_cache(&directory, job, &buffers) {
                 Ok(done) => done,
                 Err(job) => {
+                    let is_bulk = job.is_bulk(BULK_BYTES);
                     let work = move || {
                         let claimed = directory.claim(may_record).map_err(classified);
                         let mut files = ChunkFiles::new(claimed, &directory.spreading, &buffers);
                         files.may_spread = may_spread;
                         job.run(&mut files)
                     };
-                    spawn_blocking(work).await.expect("disk jobs return their errors")
+                    let running = if is_bulk { spawn_bulk(work) } else { spawn_blocking(work) };
+                    running.await.expect("disk jobs return their errors")
                 }
             };
             data_path.wake().input(Input::Disk(done));

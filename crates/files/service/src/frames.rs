@@ -14,8 +14,9 @@ use std::io::{self, ErrorKind, IoSlice};
 use bytes::{Buf, Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_append};
 use quorate_runtime::net::Channel;
+use quorate_runtime::threads::bulk::spawn_bulk;
 
-use super::buffers::Buffers;
+use super::buffers::{Buffer, Buffers};
 
 const PREFIX_BYTES: usize = 12;
 const PART_BYTES_MAX: usize = 4 << 20;
@@ -48,6 +49,11 @@ impl SendQueue {
         self.parts.extend([head.into(), payload]);
     }
 
+    pub(super) fn append(&mut self, mut later: Self) {
+        self.parts.append(&mut later.parts);
+        self.bytes += later.bytes;
+    }
+
     /// Writes as much as the socket accepts. Returns whether everything was written.
     pub(super) fn write_to(&mut self, channel: &Channel) -> io::Result<bool> {
         while self.bytes > 0 {
@@ -73,45 +79,56 @@ impl SendQueue {
 }
 
 pub(super) struct FrameReader {
-    channel: Channel,
+    /// `None` while a bulk thread reads.
+    channel: Option<Channel>,
     buffered: BytesMut,
     buffers: Buffers,
 }
 
 impl FrameReader {
     pub(super) fn new(channel: Channel, buffers: Buffers) -> Self {
-        Self { channel, buffered: BytesMut::new(), buffers }
+        Self { channel: Some(channel), buffered: BytesMut::new(), buffers }
     }
 
-    /// Reads the next frame. Fails with `InvalidData` if the frame is corrupt.
-    pub(super) async fn next(&mut self) -> io::Result<Frame> {
-        let prefix = self.take(PREFIX_BYTES).await?;
+    /// Reads the next frame. Fails with `InvalidData` if the frame is corrupt. `offloads` says whether a
+    /// bulk thread reads so many bytes.
+    pub(super) async fn next(&mut self, offloads: &dyn Fn(usize) -> bool) -> io::Result<Frame> {
+        let prefix = self.take(PREFIX_BYTES, false).await?;
         let [header_bytes, payload_bytes, checksum] = [0, 4, 8].map(|at| (&prefix[at..]).get_u32());
         if header_bytes.max(payload_bytes) as usize > PART_BYTES_MAX {
             return Err(io::Error::new(ErrorKind::InvalidData, "a frame is too long"));
         }
-        let header = self.take(header_bytes as usize).await?;
+        let header = self.take(header_bytes as usize, false).await?;
         if crc32c_append(crc32c(&prefix[..8]), &header) != checksum {
             return Err(io::Error::new(ErrorKind::InvalidData, "a frame fails its checksum"));
         }
-        Ok(Frame { header, payload: self.take(payload_bytes as usize).await? })
+        let length = payload_bytes as usize;
+        Ok(Frame { header, payload: self.take(length, offloads(length)).await? })
     }
 
-    async fn take(&mut self, length: usize) -> io::Result<Bytes> {
+    async fn take(&mut self, length: usize, is_offloaded: bool) -> io::Result<Bytes> {
         if length > self.buffered.len() + READ_BYTES {
             let mut buffer = self.buffers.take(length);
-            let (early, rest) = buffer.as_mut().split_at_mut(self.buffered.len());
-            self.buffered.copy_to_slice(early);
-            self.channel.read_exact(rest).await?;
-            return Ok(buffer.freeze());
+            let mut filled = self.buffered.len();
+            self.buffered.copy_to_slice(&mut buffer.as_mut()[..filled]);
+            if !is_offloaded {
+                self.channel()?.read_exact(&mut buffer.as_mut()[filled..]).await?;
+                return Ok(buffer.freeze());
+            }
+            loop {
+                (buffer, filled) = self.read_on_bulk_thread(buffer, filled).await?;
+                if filled == length {
+                    return Ok(buffer.freeze());
+                }
+                self.channel()?.readable().await?;
+            }
         }
+        let channel = self.channel.as_ref().ok_or(ErrorKind::BrokenPipe)?;
         while self.buffered.len() < length {
             self.buffered.reserve(READ_BYTES);
-            match self.channel.try_read(&mut self.buffered) {
+            match channel.try_read(&mut self.buffered) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.channel.readable().await?
-                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => channel.readable().await?,
                 read => _ = read?,
             }
         }
@@ -119,6 +136,32 @@ impl FrameReader {
         let bytes = Bytes::copy_from_slice(&self.buffered[..length]);
         self.buffered.advance(length);
         Ok(bytes)
+    }
+
+    fn channel(&self) -> io::Result<&Channel> {
+        Ok(self.channel.as_ref().ok_or(ErrorKind::BrokenPipe)?)
+    }
+
+    /// Fills the buffer with what has arrived, and returns it with its new length.
+    async fn read_on_bulk_thread(
+        &mut self,
+        mut buffer: Buffer,
+        mut filled: usize,
+    ) -> io::Result<(Buffer, usize)> {
+        let channel = self.channel.take().ok_or(ErrorKind::BrokenPipe)?;
+        let read = move || {
+            while filled < buffer.as_ref().len() {
+                match channel.try_read_slice(&mut buffer.as_mut()[filled..]) {
+                    Ok(0) => return Err(io::Error::from(ErrorKind::UnexpectedEof)),
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                    count => filled += count?,
+                }
+            }
+            Ok((channel, buffer, filled))
+        };
+        let (channel, buffer, filled) = spawn_bulk(read).await??;
+        self.channel = Some(channel);
+        Ok((buffer, filled))
     }
 }
 
@@ -137,7 +180,7 @@ mod tests {
             let mut reader = FrameReader::new(Channel::plain(stream), Buffers::default());
             let mut frames = Vec::new();
             loop {
-                match reader.next().await {
+                match reader.next(&|length| length % 2 == 0).await {
                     Ok(frame) => frames.push(frame),
                     Err(error) => return (frames, error.kind()),
                 }

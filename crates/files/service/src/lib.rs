@@ -15,6 +15,7 @@
 //! | `thread` | starts the data thread, and restarts it after a failure |
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other nodes |
+//! | `neighbours` | whether large transfers move to bulk threads |
 //! | `chunk_directory`, `known_disks` | whether a directory is on its disk, and may be used |
 //! | `spreading` | the subdirectories of a crowded chunk directory |
 //! | `scrub_file` | the scrub's saved position |
@@ -45,6 +46,7 @@ mod links;
 mod master_inputs;
 mod master_queue;
 mod namespace_budget;
+mod neighbours;
 mod page_cache;
 mod page_files;
 mod queries;

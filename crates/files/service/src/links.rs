@@ -1,7 +1,7 @@
 //! The tasks that read and write data connections between members. The data driver decides when a
-//! connection is opened or closed.
+//! connection is opened or closed. Beside small requests, bulk threads read and write the large frames.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -11,12 +11,14 @@ use quorate_contracts::NodeId;
 use quorate_files::{Input, Message};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::{Channel, Detached};
+use quorate_runtime::threads::bulk::spawn_bulk;
 use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::data_path::DataPath;
 use super::frames::{Frame, FrameReader, SendQueue};
+use super::neighbours::Neighbours;
 
 /// A task that is aborted when this handle is dropped.
 pub(super) struct Task(JoinHandle<()>);
@@ -44,13 +46,14 @@ async fn receive(
     channel: Detached,
 ) -> io::Result<Infallible> {
     let mut frames = FrameReader::new(channel.attach()?, data_path.buffers.clone());
+    let offloads = |bytes| data_path.neighbours.should_offload(bytes);
     loop {
-        let Frame { header, payload } = frames.next().await?;
-        let is_bulk = payload.len() >= 256 << 10;
+        let Frame { header, payload } = frames.next(&offloads).await?;
+        let is_large = payload.len() >= 256 << 10;
         let message = Message::decode(&header, payload);
         let message = message.map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason.0))?;
         data_path.wake().input(Input::Received(member, message));
-        if is_bulk {
+        if is_large {
             // Yield so that the payload is verified and forwarded while it is still in the CPU
             // cache.
             tokio::task::yield_now().await;
@@ -68,6 +71,8 @@ pub(super) struct Writer {
 #[derive(Default)]
 struct Link {
     queue: RefCell<SendQueue>,
+    /// The bytes that a bulk thread has taken from the queue.
+    lent_bytes: Cell<usize>,
     queued: Notify,
 }
 
@@ -86,13 +91,7 @@ impl Writer {
                 tokio::time::sleep(delay).await;
             }
             if let Ok(channel) = connector.connect_to_send(to, &address).await {
-                // The only thing that the member can send on this connection is a rejection. It is
-                // not reported here, because the control connection already reports it.
-                let mut rejection = [0];
-                tokio::select! {
-                    _ = channel.read_exact(&mut rejection) => {}
-                    _ = sending.write(&channel) => {}
-                }
+                _ = sending.write(channel, &data_path.neighbours).await;
             }
             data_path.wake().writer_closed(to);
         });
@@ -100,7 +99,7 @@ impl Writer {
     }
 
     pub(super) fn backlog(&self) -> usize {
-        self.link.queue.borrow().bytes()
+        self.link.queue.borrow().bytes() + self.link.lent_bytes.get()
     }
 
     pub(super) fn push(&self, message: &Message) {
@@ -111,10 +110,38 @@ impl Writer {
 }
 
 impl Link {
-    async fn write(&self, channel: &Channel) -> io::Result<Infallible> {
+    async fn write(&self, mut channel: Channel, neighbours: &Neighbours) -> io::Result<()> {
         loop {
-            let is_sent = self.queue.borrow_mut().write_to(channel)?;
-            if is_sent { self.queued.notified().await } else { channel.writable().await? }
+            let is_sent;
+            (channel, is_sent) = self.write_some(channel, neighbours).await?;
+            // The only thing that the member can send on this connection is a rejection. It is
+            // not reported here, because the control connection already reports it.
+            let mut rejection = [0];
+            tokio::select! {
+                ended = channel.read_exact(&mut rejection) => return ended,
+                () = self.queued.notified(), if is_sent => {}
+                ready = channel.writable(), if !is_sent => ready?,
+            }
         }
+    }
+
+    /// Writes as much as the socket accepts, and says whether that was all.
+    async fn write_some(
+        &self,
+        channel: Channel,
+        neighbours: &Neighbours,
+    ) -> io::Result<(Channel, bool)> {
+        if !neighbours.should_offload(self.queue.borrow().bytes()) {
+            let is_sent = self.queue.borrow_mut().write_to(&channel)?;
+            return Ok((channel, is_sent));
+        }
+        let mut lent = self.queue.take();
+        self.lent_bytes.set(lent.bytes());
+        let (is_sent, channel, mut rest) =
+            spawn_bulk(move || (lent.write_to(&channel), channel, lent)).await?;
+        self.lent_bytes.set(0);
+        rest.append(self.queue.take());
+        self.queue.replace(rest);
+        Ok((channel, is_sent?))
     }
 }

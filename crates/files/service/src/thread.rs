@@ -26,6 +26,7 @@ use super::disks::Disks;
 use super::http::s3::{Gateway, Keyring, expire_regularly};
 use super::http::{Access, Api, Protocol, accept, serve_services};
 use super::io::Io;
+use super::neighbours::Neighbours;
 use super::scrub_file::ScrubFile;
 use crate::file_system::FileCommand;
 
@@ -120,7 +121,8 @@ async fn run(
     if restarts > 0 {
         driver.report_restart();
     }
-    let data_path = DataPath::new(driver, parts.shared, parts.to_control);
+    let neighbours = Neighbours::new(disks.data_dir.clone());
+    let data_path = DataPath::new(driver, neighbours, parts.shared, parts.to_control);
     keep_running("scrub position", move || scrub_file.clone().save_regularly());
     spawn_essential("disk hang reports", report_hangs(data_path.clone(), level.clone()));
     spawn_essential("settings", follow_settings(data_path.clone()));

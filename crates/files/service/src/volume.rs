@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_bulk::{free_deleted, start_write_back};
+use quorate_bulk::{free_deleted, write_back};
 use quorate_files::{Space, Volume};
 use quorate_storage::is_shortage;
 
@@ -14,7 +14,7 @@ use super::buffers::Buffers;
 use super::page_cache;
 use super::spreading::Spreading;
 
-/// Write-back starts immediately for a write of at least this size. This overlaps the disk I/O with
+/// Write-back starts immediately once this many bytes are written. This overlaps the disk I/O with
 /// copying the next part. It also prevents a later sync from causing a burst of writes that would
 /// delay the consensus log.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
@@ -120,13 +120,13 @@ impl Volume for ChunkFiles<'_> {
 
     fn write(&mut self, name: &str, mut offset: u64, parts: &[Bytes]) -> io::Result<()> {
         let file = self.file(name, Mode::Write)?;
+        let mut dirty_from = offset;
         for part in parts {
-            let length = part.len() as u64;
             file.write_all_at(part, offset)?;
-            if length >= WRITE_BACK_BYTES {
-                start_write_back(file, offset..offset + length);
+            offset += part.len() as u64;
+            if offset - dirty_from >= WRITE_BACK_BYTES {
+                write_back(file, std::mem::replace(&mut dirty_from, offset)..offset)?;
             }
-            offset += length;
         }
         Ok(())
     }

@@ -4,11 +4,17 @@
 //! dirty pages at once, and when it discards the blocks of a large deleted file. The functions here
 //! split both kinds of work into small steps.
 //!
-//! `rename` replaces a file of any size in one step.
+//! | file | what it does |
+//! | --- | --- |
+//! | `gate/` | holds the steps back while they delay a log |
+//! | `rename` | replaces a file of any size in one step |
+//! | `shared` | memory that a node shares with its child processes |
 //!
-//! Out of scope: a limit on the rate.
+//! Out of scope: a fixed limit on the rate.
 
+mod gate;
 mod rename;
+mod shared;
 
 use std::fs::File;
 use std::fs::TryLockError::WouldBlock;
@@ -20,14 +26,19 @@ use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 
+pub use gate::{
+    LogGate, has_urgent_neighbour, join_gates, mark_bulk_thread, path_of_gates, step,
+    waited_at_gates,
+};
 pub use rename::{rename_durably, sync_parent, write_then_rename};
+pub use shared::{create_shared, map_shared};
 
 /// The size of one step. On ext4 mounted with `discard`, freeing 64 MiB stalls all syncs for 35 ms,
 /// whereas freeing this amount stalls them for 1 ms.
 pub const STEP_BYTES: u64 = 1 << 20;
 
 /// Starts writing a range of a file to disk, without waiting for it.
-pub fn start_write_back(file: &File, range: Range<u64>) {
+fn start_write_back(file: &File, range: Range<u64>) {
     if let Some(length) = NonZero::new(range.end - range.start) {
         // On Linux, `DontNeed` starts the write-back of dirty pages without evicting them from the
         // page cache.
@@ -35,8 +46,19 @@ pub fn start_write_back(file: &File, range: Range<u64>) {
     }
 }
 
-/// Starts the write-back of each step that an append has completed. Call this after every append.
-/// A file that is smaller than one step stays in memory.
+/// Writes a range of a file to disk. It waits for the disk only while the gate is narrow.
+pub fn write_back(file: &File, range: Range<u64>) -> io::Result<()> {
+    step(file, range.end - range.start, |is_narrow| {
+        if is_narrow {
+            return file.sync_data();
+        }
+        start_write_back(file, range);
+        Ok(())
+    })
+}
+
+/// Starts the write-back of each step that an append has completed, and never waits, not even at the
+/// gate. Call this after every append. A file that is smaller than one step stays in memory.
 pub fn write_behind(file: &File, appended: Range<u64>) {
     start_write_back(file, completed_steps(appended));
 }
@@ -44,7 +66,8 @@ pub fn write_behind(file: &File, appended: Range<u64>) {
 /// Like [`write_behind`], but waits for the disk. Use this for a writer that is faster than the
 /// disk, because it would otherwise fill the disk's queue and cache.
 pub fn sync_behind(file: &File, appended: Range<u64>) -> io::Result<()> {
-    if completed_steps(appended).is_empty() { Ok(()) } else { file.sync_data() }
+    let Range { start, end } = completed_steps(appended);
+    if start == end { Ok(()) } else { step(file, end - start, |_| file.sync_data()) }
 }
 
 /// The whole steps that an append has completed.
@@ -58,7 +81,7 @@ pub fn shrink(file: &File, to: u64) -> io::Result<()> {
     let mut bytes = file.metadata()?.len();
     while bytes > to {
         bytes = bytes.saturating_sub(STEP_BYTES).max(to);
-        file.set_len(bytes)?;
+        step(file, STEP_BYTES, |_| file.set_len(bytes))?;
     }
     Ok(())
 }

@@ -74,6 +74,12 @@ impl GroupId {
     pub fn begins_with_cluster(self) -> bool {
         self <= Self::KEY_VALUE
     }
+
+    /// Whether bulk work yields to this group's writes. Those of files and jobs belong to bulk work
+    /// itself, which would otherwise hold itself back.
+    pub fn has_urgent_writes(self) -> bool {
+        matches!(self, Self::COORDINATION | Self::KEY_VALUE)
+    }
 }
 
 impl RequestId {

@@ -118,6 +118,8 @@ enum Action {
 impl Backup {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
+        // The command may share its host with a node. Some containers forbid this.
+        _ = rustix::process::nice(quorate_runtime::threads::bulk::NICENESS);
         match (&self.action, &self.repository, &self.to) {
             (Some(Action::List(location)), ..) => list::run(location),
             (Some(Action::Ls(paths)), ..) => paths.run(),

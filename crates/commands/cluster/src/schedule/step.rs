@@ -1,4 +1,4 @@
-//! Ties a process of a scheduled backup to its node, and lowers its priority.
+//! Ties a process of a scheduled backup to its node.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -8,9 +8,7 @@ use std::process::Command;
 
 use clap::Args;
 use quorate_cli::failure::{Failure, Kind};
-use rustix::process::{Pid, Signal, getppid, nice, set_parent_process_death_signal};
-
-const NICE: i32 = 10;
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 #[derive(Args)]
 pub(super) struct Step {
@@ -34,8 +32,7 @@ impl Step {
         if Pid::as_raw(getppid()) != self.node_pid {
             return Err(io::Error::other("the node has exited"));
         }
-        // Some containers forbid both. If memory runs out, the kernel should end the backup first.
-        _ = nice(NICE);
+        // If memory runs out, the kernel should end the backup first. Some containers forbid this.
         _ = std::fs::write("/proc/self/oom_score_adj", "1000");
         Err(Command::new("/proc/self/exe").arg0("quorate").arg("backup").args(&self.words).exec())
     }

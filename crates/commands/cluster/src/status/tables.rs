@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, counted, duration, left, right};
+use quorate_runtime::status::names;
 use quorate_server::health::{Health, Impairment, impairment};
 use quorate_server::{NodeStatus, ServicesStatus, host_of};
 
@@ -25,6 +26,7 @@ pub(super) fn text(rows: &[Row], health: &Health, detail: Detail, colours: bool)
         redis::instances(&cluster),
         files::summary(&cluster),
         budgets::room(rows),
+        held_back(rows),
     ];
     let services = Vec::from_iter(services.into_iter().flatten()).join("\n");
     let parts = [
@@ -46,6 +48,20 @@ fn coordination(rows: &[Row]) -> Option<String> {
     let znodes = counted(zookeeper.znodes as u64, "znode");
     let sessions = counted(zookeeper.sessions as u64, "session");
     Some(format!("ZooKeeper: {znodes}, {sessions}\netcd: {}", counted(etcd.keys, "key")))
+}
+
+/// Says on which nodes bulk work waits, and for what.
+fn held_back(rows: &[Row]) -> Option<String> {
+    let of_resource = |resource: &str| {
+        let waits = |node: &&NodeStatus| {
+            node.bulk_waits.iter().any(|it| it.is_held_back && it.resource == resource)
+        };
+        let nodes = rows.iter().flat_map(|row| &row.status).filter(waits);
+        let ids = Vec::from_iter(nodes.map(|node| node.id));
+        (!ids.is_empty()).then(|| format!("for the {resource} on {}", names(&ids)))
+    };
+    let parts = Vec::from_iter(["disk", "cores", "network"].into_iter().filter_map(of_resource));
+    (!parts.is_empty()).then(|| format!("Bulk work: waits {}", parts.join("; ")))
 }
 
 pub(super) fn of_nodes(rows: &[Row]) -> Table<8> {

@@ -110,6 +110,21 @@ impl DiskJob {
         matches!(self.work, Work::Read { range, purpose: Purpose::Serve { .. }, .. } if range.length <= BLOCK_BYTES)
     }
 
+    /// Whether the job moves at least so many bytes, or no client waits for it.
+    pub fn is_bulk(&self, bytes_min: usize) -> bool {
+        match &self.work {
+            Work::Scan | Work::Probe { .. } => false,
+            Work::Append { .. } => self.work.bytes() >= bytes_min,
+            Work::Read { range, purpose: Purpose::Serve { .. }, .. } => {
+                range.length as usize >= bytes_min
+            }
+            Work::Read { .. }
+            | Work::Inventory { .. }
+            | Work::Stage { .. }
+            | Work::Remove { .. } => true,
+        }
+    }
+
     /// Runs a read on a volume that may refuse it. After any error, the job can run on another.
     #[expect(
         clippy::result_large_err,

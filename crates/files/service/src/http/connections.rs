@@ -13,6 +13,7 @@ use quorate_files::webhdfs::{Context, Operation, Request, Response};
 use quorate_runtime::net::http::{self, HttpOptions};
 use quorate_runtime::net::{Accepted, Eviction, Port, Progress, Stream, TRANSFERS};
 use quorate_runtime::os::{unix_ms, wait_for_voters};
+use quorate_runtime::threads::bulk::BULK_BYTES;
 use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::common_name;
 use tokio::sync::Notify;
@@ -108,7 +109,7 @@ impl Connection {
         // S3's clients keep the case of the names of metadata.
         let title_case = !matches!(self.protocol, Protocol::S3(_));
         let options = HttpOptions { buffer_bytes_max, title_case, ..HTTP };
-        let socket = Socket { stream, api: &self.api };
+        let socket = Socket::new(stream, &self.api);
         let connection = http::serve(socket, options, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.data_path.shared.closing.subscribe();
@@ -157,6 +158,7 @@ impl Connection {
         wait_for_voters().await;
         let (head, body) = request.into_parts();
         let mut body = RequestBody::new(body, self.eviction.clone());
+        let is_small = body.length().is_some_and(|length| length < BULK_BYTES as u64);
         let expects = head.headers.contains_key(header::EXPECT);
         let mut reply = match &self.protocol {
             Protocol::S3(gateway) => {
@@ -164,6 +166,10 @@ impl Connection {
             }
             _ => self.respond_in_webhdfs(&head, &mut body).await,
         };
+        // A redirect is the first half of a transfer.
+        if is_small && reply.body().rest.is_none() && !reply.status().is_redirection() {
+            self.api.data_path.neighbours.note_small_request();
+        }
         let has_rest = body.length() != Some(0);
         // After `Expect`, the client may or may not still send the body, so the server cannot tell
         // where the next request starts.

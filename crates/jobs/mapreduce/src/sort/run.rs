@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_bulk::{free_deleted, sync_behind};
+use quorate_bulk::{completed_steps, free_deleted, has_urgent_neighbour, sync_behind};
 use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 
@@ -78,7 +78,7 @@ pub(super) struct RunWriter<'a> {
     name: Arc<RunFile>,
     file: File,
     written: u64,
-    /// Whether the file is written to the disk as it grows.
+    /// Whether the file is written to the disk as it grows, even if no log shares the disk.
     pub(super) syncs: bool,
     /// Both buffers reserve space at the front for the block header.
     plain: Vec<u8>,
@@ -138,7 +138,8 @@ impl<'a> RunWriter<'a> {
         let start = self.written;
         self.written += block.len() as u64;
         self.file.write_all(block).doing("write", self.name.path.display())?;
-        if self.syncs {
+        let ends_step = !completed_steps(start..self.written).is_empty();
+        if ends_step && (self.syncs || has_urgent_neighbour(&self.file)) {
             sync_behind(&self.file, start..self.written)
                 .doing("write", self.name.path.display())?;
         }

@@ -52,6 +52,8 @@ pub(super) struct Sandbox {
     /// Whether the admin ports must be closed, and the inherited rules that do so.
     pub(super) closes_ports: bool,
     pub(super) port_rules: Option<std::os::fd::RawFd>,
+    /// Where the task finds the gates of the node's disks, before it is confined.
+    pub(super) disk_gates: Option<String>,
 }
 
 /// What the node sends to a task process: the rules, whether the process may call `seccomp`, and
@@ -69,6 +71,7 @@ pub fn enter_task() -> io::Result<TaskOrder> {
     io::stdin().read_line(&mut line)?;
     let (sandbox, may_filter, order): Instructions<TaskOrder> = serde_json::from_str(&line)?;
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    sandbox.disk_gates.iter().for_each(|path| quorate_bulk::join_gates(path, true));
     keeper::start()?;
     // Ignore errors, because some containers forbid changing the OOM score. The node still enforces
     // the memory limit.

@@ -20,9 +20,9 @@ use quorate_jobs::task::Segment;
 use quorate_jobs::{AttemptId, JobId};
 use quorate_runtime::budget::Meter;
 use quorate_runtime::disk::absolute;
+use quorate_runtime::threads::bulk::spawn_bulk;
 use quorate_runtime::threads::supervision::spawn_temporary_thread;
 use quorate_runtime::threads::sync::{Mutex, lock};
-use quorate_runtime::threads::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
 
 use super::write_back::WriteBack;
@@ -64,7 +64,7 @@ impl Folders {
             log_bytes_max: limits.log_disk_bytes,
             open_files: meters.open_files.clone(),
             disk: meters.disk.clone().map(|meter| (meter, Mutex::new(Instant::now()))),
-            write_back: WriteBack::default(),
+            write_back: WriteBack::new(root),
         })
     }
 
@@ -83,7 +83,7 @@ impl Folders {
     pub(super) fn discard(&self, folder: PathBuf) {
         self.write_back.forget(&folder);
         let open_files = self.open_files.clone();
-        spawn_blocking(move || remove(&folder, &open_files));
+        spawn_bulk(move || remove(&folder, &open_files));
     }
 
     pub(super) fn job(&self, job: JobId) -> PathBuf {
@@ -171,7 +171,7 @@ impl Folders {
         old.for_each(|entry| self.discard(entry.path()));
         let logs = self.logs.clone();
         let bytes_max = self.log_bytes_max;
-        spawn_blocking(move || trim_logs(&logs, job, bytes_max));
+        spawn_bulk(move || trim_logs(&logs, job, bytes_max));
     }
 }
 

@@ -60,6 +60,7 @@ impl Setup {
                 is_strict: node.config.managed,
                 closes_ports: node.config.admin_trusts_owner(),
                 port_rules: None,
+                disk_gates: quorate_bulk::path_of_gates(),
             },
             closed_ports: Mutex::default(),
             configured_admin_ports: node.config.members.iter().map(|it| it.admin.port()).collect(),

@@ -3,6 +3,7 @@
 //! Map output need not be durable, and a short job deletes it before the disk has seen it. But it
 //! cannot be left to the kernel, which would write it all at once and stall the log's syncs. So the
 //! worker writes the oldest output itself, when that has waited for [`DELAY`] or too much waits.
+//! While clients wait for a log on the same disk, nothing waits, because any `sync` would flush it all.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -12,9 +13,9 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_bulk::STEP_BYTES;
+use quorate_bulk::{STEP_BYTES, has_urgent_neighbour, step};
+use quorate_runtime::threads::bulk::spawn_bulk;
 use quorate_runtime::threads::sync::{Mutex, lock};
-use quorate_runtime::threads::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
 
 /// The kernel starts after 30 s. A disk writes the largest backlog in the time between.
@@ -37,7 +38,18 @@ impl Unwritten {
     fn write(&self) -> io::Result<()> {
         // A task could have replaced the file with a link or a pipe.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = rustix::fs::open(&self.path, flags, Mode::empty())?;
+        let file = File::from(rustix::fs::open(&self.path, flags, Mode::empty())?);
+        let folder = self.path.parent().ok_or(io::ErrorKind::NotFound)?;
+        let folder =
+            File::from(rustix::fs::open(folder, flags | OFlags::DIRECTORY, Mode::empty())?);
+        step(&file, self.bytes(), |_| {
+            self.write_range(&file)?;
+            // This empties the disk's own cache, which the log's next sync would have to do otherwise.
+            folder.sync_data()
+        })
+    }
+
+    fn write_range(&self, file: &File) -> io::Result<()> {
         let offset = self.range.start.cast_signed();
         let length = self.bytes().cast_signed();
         let mode = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
@@ -46,9 +58,7 @@ impl Unwritten {
         if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, mode) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        // This empties the disk's own cache, which the log's next sync would have to do otherwise.
-        let folder = self.path.parent().ok_or(io::ErrorKind::NotFound)?;
-        File::from(rustix::fs::open(folder, flags | OFlags::DIRECTORY, Mode::empty())?).sync_data()
+        Ok(())
     }
 }
 
@@ -85,20 +95,27 @@ impl Backlog {
     }
 }
 
-#[derive(Default)]
-pub(super) struct WriteBack(Mutex<Backlog>);
+pub(super) struct WriteBack {
+    backlog: Mutex<Backlog>,
+    /// A folder on the output's disk.
+    root: PathBuf,
+}
 
 impl WriteBack {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { backlog: Mutex::default(), root }
+    }
+
     /// Adds the whole steps that an append has completed, so small files are left to the kernel. Then
     /// waits until at most `bytes_max` are unwritten, which holds a writer to the disk's speed.
     pub(super) async fn add(&self, path: &Path, appended: Range<u64>, bytes_max: u64) {
-        lock(&self.0).push(path, quorate_bulk::completed_steps(appended), Instant::now());
+        lock(&self.backlog).push(path, quorate_bulk::completed_steps(appended), Instant::now());
         while self.write_step(None, bytes_max).await {}
     }
 
     /// Drops the files in a folder that is being deleted.
     pub(super) fn forget(&self, folder: &Path) {
-        lock(&self.0).forget(folder);
+        lock(&self.backlog).forget(folder);
     }
 
     /// Writes each part when it is due.
@@ -111,9 +128,11 @@ impl WriteBack {
 
     /// Returns whether there was a step to write.
     async fn write_step(&self, now: Option<Instant>, bytes_max: u64) -> bool {
-        let Some(step) = lock(&self.0).take_step(now, bytes_max) else { return false };
+        let is_shared = File::open(&self.root).is_ok_and(|root| has_urgent_neighbour(&root));
+        let bytes_max = if is_shared { 0 } else { bytes_max };
+        let Some(step) = lock(&self.backlog).take_step(now, bytes_max) else { return false };
         // If the disk loses the bytes, the reduce task finds a wrong checksum, and the map runs again.
-        if let Ok(Err(error)) = spawn_blocking(move || step.write()).await {
+        if let Ok(Err(error)) = spawn_bulk(move || step.write()).await {
             tracing::debug!(%error, "did not write map output to the disk");
         }
         true

@@ -24,6 +24,7 @@ use crate::members::{Connector, Lane};
 use crate::net::Channel;
 use crate::service::StartContext;
 use crate::status::NodeStatus;
+use crate::threads::bulk::spawn_bulk;
 use crate::threads::tasks::{spawn_blocking, spawn_local};
 
 const PIECE_BYTES: u64 = 256 << 10;
@@ -105,7 +106,7 @@ impl Supervisor {
         for offset in (0..length).step_by(PIECE_BYTES as usize) {
             let piece = read(&channel, PIECE_BYTES.min(length - offset)).await?;
             let file = file.clone();
-            spawn_blocking(move || {
+            spawn_bulk(move || {
                 file.write_all_at(&piece, offset)?;
                 quorate_bulk::sync_behind(&file, offset..offset + piece.len() as u64)
             })

@@ -99,6 +99,7 @@ async fn run<F: ChainAdapter>(
     commands.handle_signals()?;
     let (start, tls, fds) = receive_start(&node).await?;
     confine(name, &start)?;
+    start.disk_gates.iter().for_each(|path| quorate_bulk::join_gates(path, false));
     let mut fds = fds.into_iter();
     let (lock, marker) = fds.next().zip(fds.next()).ok_or(io::ErrorKind::InvalidInput)?;
     // The data directory stays locked until the process has exited.

@@ -51,6 +51,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
         let delay = self.start.disk_delay_file();
         let completions = self.completions.clone();
         let disk = RealDisk::delayed(&path, delay, move |it| completions.push(it))?;
+        disk.make_all_urgent();
         Ok(LogDirectory { disk, identity, path: path.display().to_string() })
     }
 

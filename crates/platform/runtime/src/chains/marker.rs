@@ -3,13 +3,13 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Release;
 
+use quorate_bulk::{create_shared, map_shared};
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
-use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, memfd_create};
 
 /// Identifies an operation of a service. The runtime does not interpret it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,33 +26,16 @@ impl WireFormat for Operation {
 }
 
 /// A flag that says whether an operation is set, followed by the operation.
-type Words = [AtomicU64; 5];
-const BYTES: usize = size_of::<Words>();
+const WORDS: usize = 5;
 
 /// The child's side of the memory.
 #[derive(Clone, Copy)]
-pub struct Marker(&'static Words);
+pub struct Marker(&'static [AtomicU64; WORDS]);
 
 impl Marker {
     /// Maps the memory for the rest of the process's life.
-    #[expect(unsafe_code, reason = "a system call for each operation would be too slow")]
     pub(super) fn map(memory: OwnedFd) -> io::Result<Self> {
-        let file = File::from(memory);
-        let is_sealed = fcntl_get_seals(&file)?.contains(SealFlags::SHRINK);
-        if !is_sealed || file.metadata()?.len() < BYTES as u64 {
-            return Err(io::Error::other("the node's shared memory is too small or not sealed"));
-        }
-        let access = libc::PROT_READ | libc::PROT_WRITE;
-        let fd = file.as_raw_fd();
-        // SAFETY: the kernel chooses the address, so the mapping overlaps nothing and is aligned to
-        // a page. It is never unmapped, and its file has `BYTES` bytes and cannot shrink. Any bytes
-        // are valid atomics, and this process reaches them only as such.
-        unsafe {
-            match libc::mmap(std::ptr::null_mut(), BYTES, access, libc::MAP_SHARED, fd, 0) {
-                libc::MAP_FAILED => Err(io::Error::last_os_error()),
-                address => Ok(Self(&*address.cast::<Words>())),
-            }
-        }
+        map_shared(&memory.into()).map(Self)
     }
 
     /// Notes the operation that starts now, or that none is executing.
@@ -73,11 +56,7 @@ pub(super) struct MarkerFile(File);
 
 impl MarkerFile {
     pub(super) fn create() -> io::Result<Self> {
-        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-        let file = File::from(memfd_create("operation", flags)?);
-        file.set_len(BYTES as u64)?;
-        fcntl_add_seals(&file, SealFlags::SHRINK)?;
-        Ok(Self(file))
+        create_shared("operation", WORDS).map(Self)
     }
 
     pub(super) fn share(&self) -> io::Result<OwnedFd> {
@@ -86,7 +65,7 @@ impl MarkerFile {
 
     /// The operation that was noted last, unless it has finished.
     pub(super) fn read(&self) -> Option<Operation> {
-        let mut bytes = [[0; 8]; 5];
+        let mut bytes = [[0; 8]; WORDS];
         self.0.read_exact_at(bytes.as_flattened_mut(), 0).ok()?;
         let [is_set, words @ ..] = bytes.map(u64::from_ne_bytes);
         (is_set == 1).then_some(Operation(words))

@@ -234,6 +234,7 @@ impl ChainSetup {
             instance: None,
             data_dir: bytes(node.data_dir.path()),
             disk_delay_file: node.config.disk_delay_file.as_deref().map(bytes),
+            disk_gates: quorate_bulk::path_of_gates(),
             durability: self.durability,
             replicas_min: self.limits.replicas_needed(has_two_members) as u64,
             memory_bytes: self.limits.memory_bytes,

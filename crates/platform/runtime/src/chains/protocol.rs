@@ -67,6 +67,7 @@ pub(super) struct Start {
     pub(super) instance: Option<(String, u8)>,
     pub(super) data_dir: Vec<u8>,
     pub(super) disk_delay_file: Option<Vec<u8>>,
+    pub(super) disk_gates: Option<String>,
     pub(super) durability: Durability,
     pub(super) replicas_min: u64,
     pub(super) memory_bytes: u64,
@@ -82,8 +83,8 @@ pub(super) struct Start {
 }
 
 wire_format!(struct Start {
-    node_pid, credentials, instance, data_dir, disk_delay_file, durability, replicas_min, memory_bytes,
-    descriptors, digest_interval_ms, snapshot_log_bytes, segment_bytes, reserve_bytes,
+    node_pid, credentials, instance, data_dir, disk_delay_file, disk_gates, durability, replicas_min,
+    memory_bytes, descriptors, digest_interval_ms, snapshot_log_bytes, segment_bytes, reserve_bytes,
     free_bytes_min, free_bytes_of_others, service,
 });
 

@@ -11,7 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 pub use quorate_bulk::open_pinned;
-use quorate_bulk::{free_deleted, shrink};
+use quorate_bulk::{LogGate, free_deleted, shrink, step};
 use quorate_contracts::Histogram;
 use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
@@ -44,8 +44,18 @@ pub struct RealDisk {
     log: Lane,
     background: Lane,
     gauge: DiskGauge,
+    urgency: Arc<Urgency>,
 }
 
+/// Which appends to the log a client waits for. The disk's gate protects those.
+#[derive(Debug, Default)]
+struct Urgency {
+    next: AtomicBool,
+    all: AtomicBool,
+}
+
+/// A larger append is slow by itself, so it says nothing about its neighbours.
+const URGENT_BYTES_MAX: usize = 64 << 10;
 /// The physical sector of current disks: the unit in which they lose data.
 pub(crate) const SECTOR_BYTES: u64 = 4 << 10;
 /// How long a thread waits before it repeats an operation after a shortage.
@@ -131,6 +141,7 @@ impl RealDisk {
         completed: impl Fn(Completion) + Clone + Send + 'static,
     ) -> io::Result<Self> {
         let gauge = DiskGauge { directory: directory.to_path_buf(), ..DiskGauge::default() };
+        let urgency = Arc::<Urgency>::default();
         let spawn = |name: &'static str, background: Option<Sender<Submitted>>| {
             let (submit, submitted) = channel();
             let mut worker = Worker {
@@ -140,6 +151,8 @@ impl RealDisk {
                 delay: delay.map(Path::to_path_buf),
                 background,
                 appender: None,
+                urgency: urgency.clone(),
+                gate: None,
             };
             let completed = completed.clone();
             let thread = spawn_essential_thread(name, move || worker.run(&submitted, &completed))?;
@@ -147,7 +160,17 @@ impl RealDisk {
         };
         let background = spawn("beside the log", None)?;
         let log = spawn("log", background.submit.clone())?;
-        Ok(Self { directory: directory.to_path_buf(), log, background, gauge })
+        Ok(Self { directory: directory.to_path_buf(), log, background, gauge, urgency })
+    }
+
+    /// Says that a client waits for the next append to the log.
+    pub(crate) fn make_next_urgent(&self) {
+        self.urgency.next.store(true, Ordering::Relaxed);
+    }
+
+    /// Says that clients wait for all appends.
+    pub(crate) fn make_all_urgent(&self) {
+        self.urgency.all.store(true, Ordering::Relaxed);
     }
 
     /// The disk's statistics.
@@ -223,6 +246,7 @@ fn repeat_read(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
 }
 
 /// The state of one I/O thread, including its open files.
+#[derive(Default)]
 struct Worker {
     directory: PathBuf,
     open: HashMap<String, File>,
@@ -232,6 +256,8 @@ struct Worker {
     /// The background worker that frees disk space on behalf of this worker.
     background: Option<Sender<Submitted>>,
     appender: Option<Appender>,
+    urgency: Arc<Urgency>,
+    gate: Option<LogGate>,
 }
 
 impl Worker {
@@ -279,28 +305,19 @@ impl Worker {
 
     /// Runs an operation. It can be repeated after a shortage.
     fn execute(&mut self, operation: &Operation) -> io::Result<Bytes> {
-        let is_log_append = operation.is_log_append();
         match *operation {
             Operation::Create { ref name, bytes } => {
                 self.open.remove(name);
                 self.create(name, bytes)?;
             }
+            Operation::Write { ref name, offset, ref data, sync } if operation.is_log_append() => {
+                self.append(name, offset, data, sync)?;
+            }
             Operation::Write { ref name, offset, ref data, sync } => {
-                self.file(name)?;
+                self.file(name)?.write_all_at(data, offset)?;
                 let file = &self.open[name];
-                if is_log_append {
-                    let known = self.appender.take().filter(|it| it.name == *name);
-                    let appender = known.map_or_else(|| Appender::new(name, file), Ok)?;
-                    self.appender.insert(appender).append(file, offset, data)?;
-                } else {
-                    file.write_all_at(data, offset)?;
-                }
                 if sync {
-                    let began = Instant::now();
-                    file.sync_data().map_err(never_repeated)?;
-                    self.delay();
-                    let took = began.elapsed();
-                    lock(&self.gauge.syncs).add(took);
+                    step(file, data.len() as u64, |_| self.sync(file))?;
                 }
             }
             Operation::Read { ref name, offset, length } => {
@@ -328,6 +345,34 @@ impl Worker {
             }
         }
         Ok(Bytes::new())
+    }
+
+    fn append(&mut self, name: &str, offset: u64, data: &[u8], sync: bool) -> io::Result<()> {
+        let began = Instant::now();
+        self.file(name)?;
+        let file = &self.open[name];
+        let known = self.appender.take().filter(|it| it.name == *name);
+        let appender = known.map_or_else(|| Appender::new(name, file), Ok)?;
+        self.appender.insert(appender).append(file, offset, data)?;
+        if !sync {
+            return Ok(());
+        }
+        let Urgency { next, all } = &*self.urgency;
+        let is_urgent = next.swap(false, Ordering::Relaxed) || all.load(Ordering::Relaxed);
+        self.sync(file)?;
+        if is_urgent && data.len() <= URGENT_BYTES_MAX {
+            self.gate = self.gate.or_else(|| LogGate::of(file));
+            self.gate.inspect(|gate| gate.record_sync(began.elapsed()));
+        }
+        Ok(())
+    }
+
+    fn sync(&self, file: &File) -> io::Result<()> {
+        let began = Instant::now();
+        file.sync_data().map_err(never_repeated)?;
+        self.delay();
+        lock(&self.gauge.syncs).add(began.elapsed());
+        Ok(())
     }
 
     fn delay(&self) {
@@ -424,9 +469,7 @@ mod tests {
     fn a_replaced_file_is_opened_again() {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let (open, gauge, delay, background, appender) = Default::default();
-        let mut worker =
-            Worker { directory: directory.clone(), open, gauge, delay, background, appender };
+        let mut worker = Worker { directory: directory.clone(), ..Worker::default() };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
             worker.execute(&Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();

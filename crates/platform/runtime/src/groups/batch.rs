@@ -20,7 +20,7 @@ enum Action {
     Persist(WriteMark, Record),
     ReadLog { from: LogIndex, to: LogIndex, bytes_max: usize },
     Snapshot(SnapshotOutput),
-    Send(NodeId, Range<usize>),
+    Send { to: NodeId, may_overtake: bool, at: Range<usize> },
 }
 
 /// What a group's thread says about the group.
@@ -31,7 +31,7 @@ pub struct Feedback {
     /// The group's part of the node's status, if that was asked for.
     pub(super) report: Option<Box<NodeStatus>>,
     pub(super) malformed: Option<(NodeId, Malformed)>,
-    /// The messages that must wait for a write.
+    /// The messages that must wait for a write. They are votes and acknowledgements, which may overtake entries.
     pub(super) held: Vec<(WriteMark, NodeId, Bytes)>,
 }
 
@@ -77,8 +77,8 @@ impl Batch {
                     shared.read_log(group, from, to, bytes_max)
                 }
                 Action::Snapshot(work) => shared.snapshot(group, work),
-                Action::Send(to, at) => {
-                    _ = shared.members.push_encoded(to, group, &self.messages[at])
+                Action::Send { to, may_overtake, at } => {
+                    shared.members.push_encoded(to, group, may_overtake, &self.messages[at])
                 }
             }
         }
@@ -116,7 +116,8 @@ impl Environment for Batch {
         let start = self.messages.len();
         WireWriter::append(&mut self.messages, |out| out.put(&message));
         self.has_work |= !message.is_heartbeat();
-        self.actions.push(Action::Send(to, start..self.messages.len()));
+        let at = start..self.messages.len();
+        self.actions.push(Action::Send { to, may_overtake: message.may_overtake(), at });
     }
 
     fn replied(&mut self, _: GroupId, _: When) {
@@ -139,7 +140,7 @@ mod tests {
             let message = ReplicaMessage::<Infallible>::Condition(Condition::Well);
             batch.send(GroupId(1), when, NodeId(to), message);
         }
-        assert!(matches!(batch.actions[..], [Action::Send(NodeId(2), _)]));
+        assert!(matches!(batch.actions[..], [Action::Send { to: NodeId(2), .. }]));
         assert!(matches!(batch.feedback.held[..], [(WriteMark(7), NodeId(3), _)]));
     }
 }

@@ -54,7 +54,11 @@ impl Shared {
 
 impl Environment for Shared {
     fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record) {
-        self.storage.as_mut().expect(NO_LOG).persist(group, mark, record);
+        let storage = self.storage.as_mut().expect(NO_LOG);
+        if group.has_urgent_writes() {
+            storage.disk().make_next_urgent();
+        }
+        storage.persist(group, mark, record);
     }
 
     fn read_log(&mut self, group: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize) {
@@ -79,7 +83,7 @@ impl Environment for Shared {
         to: NodeId,
         message: ReplicaMessage<M>,
     ) {
-        self.members.push(to, group, &message);
+        self.members.push_of_replica(to, group, &message);
     }
 
     fn replied(&mut self, _: GroupId, _: When) {}

@@ -1,5 +1,5 @@
 //! The control thread's driver. It drives the groups (`quorate_node`) according to the rules of
-//! `contracts::Process`. The groups share one log, one connection per member and one timer queue
+//! `contracts::Process`. The groups share one log, a control connection per member and one timer queue
 //! (RAFT-23).
 //!
 //! In each round, the loop drains the inbox, reads the clock, passes the inputs to the groups and
@@ -26,7 +26,10 @@ use crate::disk::{RealDisk, SECTOR_BYTES};
 use crate::groups::{Administered, Batch, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms, wall_ms};
-use crate::status::{ClientPort, DiskState, GroupStatus, NodeStatus, SettingsStatus};
+use crate::status::{
+    BulkWaits, ClientPort, DiskState, GroupStatus, NodeStatus, SettingsStatus, sample_waits,
+};
+use crate::threads::bulk::waited_for_cores;
 use crate::threads::event_loop::{Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX};
 use crate::threads::tasks::spawn_local;
 
@@ -66,6 +69,7 @@ pub struct Host {
     status_requests: Vec<oneshot::Sender<NodeStatus>>,
     /// Those that wait for the reports in progress, and until when.
     reporting: Option<(Time, Vec<oneshot::Sender<NodeStatus>>)>,
+    bulk_waits: Vec<BulkWaits>,
     cluster_level: u32,
     failure: Option<String>,
 }
@@ -155,6 +159,7 @@ impl Host {
             reporting: None,
             ports: BTreeMap::new(),
             settings: watch::Sender::default(),
+            bulk_waits: Vec::new(),
             cluster_level: 0,
             failure: None,
         }
@@ -195,6 +200,9 @@ impl Host {
 
     fn receive(&mut self, event: MemberEvent) {
         match event {
+            // A late entry would make a leader that has died seem alive, and delay the election.
+            MemberEvent::Message { inbound, .. }
+                if inbound.is_of_group && !self.shared.known.hears(inbound.member()) => {}
             MemberEvent::Message { inbound, group, body } => {
                 let read =
                     self.node.receive(self.now, inbound.member(), group, &body, &mut self.shared);
@@ -346,6 +354,12 @@ impl Host {
     fn second(&mut self) {
         self.second_at = self.now + SECOND;
         self.announce_time();
+        let sums = [
+            ("disk", quorate_bulk::waited_at_gates()),
+            ("cores", waited_for_cores()),
+            ("network", self.shared.members.held_back()),
+        ];
+        sample_waits(&mut self.bulk_waits, sums);
         self.peers.second(self.node.tracker(), &self.shared.members);
     }
 
@@ -381,6 +395,7 @@ impl Host {
             resident_bytes: resident_bytes(),
             member_packets_sent: self.shared.members.packets_sent(),
             member_traffic: self.shared.members.traffic(),
+            bulk_waits: self.bulk_waits.clone(),
             services: self.catalog.empty_status(),
             ..NodeStatus::default()
         };

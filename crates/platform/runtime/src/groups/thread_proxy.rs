@@ -106,7 +106,8 @@ impl Hosted<Shared> for ThreadProxy {
             if self.report.spans.is_some() {
                 self.proxy.queue().send(ThreadInput::DurableAt(mark, stamp()));
             }
-            self.gate.open(mark, |_, (to, body)| _ = shared.members.push_encoded(to, group, &body));
+            self.gate
+                .open(mark, |_, (to, body)| shared.members.push_encoded(to, group, true, &body));
             // With its acknowledgements sent, a follower can learn of this with its next input.
             is_due = !self.proxy.is_follower();
         }
@@ -197,7 +198,7 @@ impl Administered for ThreadProxy {
     ) {
         for (mark, to, body) in held {
             if let Some((to, body)) = self.gate.pass(When::Durable(mark), (to, body)) {
-                shared.members.push_encoded(to, self.id(), &body);
+                shared.members.push_encoded(to, self.id(), true, &body);
             }
         }
         // A replica that has lost its leader may wait for a write of its own.

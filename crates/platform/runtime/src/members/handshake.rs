@@ -14,7 +14,7 @@
 //! a member is accepted, because Raft can tell its incarnations apart. Raft identifies founding
 //! members only by id, so the handshake accepts only their first incarnation.
 //!
-//! A worker waits for one more byte on its link: 0, or the reason for a rejection.
+//! On a worker's link and on a group's connection, the dialler waits for one more byte: 0, or the reason for a rejection.
 //!
 //! The secret only authenticates the handshake. Encryption and protection against tampering require TLS.
 
@@ -189,7 +189,7 @@ pub(super) async fn receive_hello(
         Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
         Err(Refused::NewIncarnation(..)) => Rejection::OtherDirectory,
         Err(Refused::Revoked(_)) => Rejection::Revoked,
-        Ok((_, Lane::LINK)) => {
+        Ok((_, Lane::LINK | Lane::GROUP)) => {
             return channel.write_all(&[0]).await.map_err(Refused::Silent).and(checked);
         }
         _ => return checked,
@@ -266,9 +266,11 @@ fn check_identity(
         return Err(Refused::NotAMember(from));
     }
     // A new worker is not known yet. It can do nothing but register until the table lists it.
-    match Lane(hello[LANE_AT]) {
+    let lane = Lane(hello[LANE_AT]);
+    let is_for_members = matches!(lane, Lane::CONTROL | Lane::GROUP);
+    match lane {
         Lane::LINK => return Ok(from),
-        lane if lane != Lane::CONTROL && members.is_worker(from, incarnation) => return Ok(from),
+        _ if !is_for_members && members.is_worker(from, incarnation) => return Ok(from),
         _ if !members.contains(from) => {
             members.record_applicant(from);
             return Err(Refused::NotAMember(from));

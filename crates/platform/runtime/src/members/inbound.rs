@@ -57,6 +57,8 @@ pub(crate) type MemberEvents = Queue<MemberEvent>;
 #[derive(Debug, Default)]
 pub struct Inbound {
     member: NodeId,
+    /// Whether this is a group's own connection.
+    pub(crate) is_of_group: bool,
     refused: Cell<Option<Malformed>>,
     over: Notify,
     /// Whether any data has arrived since the last check.
@@ -120,7 +122,7 @@ pub struct Acceptor {
     pub auth: MemberAuth,
     /// Set if the cluster's own authority issues the certificates.
     pub certified: Option<Rc<Certified>>,
-    /// Takes what arrives on the control lane.
+    /// Takes what arrives for the groups.
     pub events: MemberEvents,
     /// Takes the connections on all other lanes.
     pub lanes: Lanes,
@@ -161,7 +163,14 @@ impl Acceptor {
                 else {
                     return;
                 };
+                self.events.push(MemberEvent::Lost(member));
                 ended
+            }
+            Ok((channel, (member, Lane::GROUP))) => {
+                let inbound = Rc::new(Inbound { is_of_group: true, ..Inbound::new(member) });
+                let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
+                // Only the control connection says whether the member is silent.
+                frames.await.or_else(|it| if let Refused::Mute(_) = it { Ok(()) } else { Err(it) })
             }
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),
@@ -230,7 +239,6 @@ pub(super) async fn listen(
         () = falls_silent(&inbound, silence) => Err(Refused::Mute(silence)),
     };
     detector.abort();
-    events.push(MemberEvent::Lost(inbound.member));
     match inbound.refused.get() {
         Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
         None => result,

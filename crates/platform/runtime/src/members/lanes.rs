@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 
 use super::inbound::listen;
-use super::{Inbound, MemberEvents, Traffic};
+use super::{Inbound, MemberEvent, MemberEvents, Traffic};
 use crate::net::{Channel, Detached};
 
 /// Identifies one of the connections that a node opens to each member.
@@ -19,6 +19,8 @@ pub struct Lane(pub u8);
 impl Lane {
     /// The connection that carries the Raft groups' messages.
     pub(crate) const CONTROL: Self = Self(0);
+    /// A busy group's own connection.
+    pub(super) const GROUP: Self = Self(u8::MAX - 1);
     /// The connection that a worker opens to a voter.
     pub const LINK: Self = Self(u8::MAX);
 }
@@ -50,7 +52,9 @@ pub(crate) async fn listen_on_lane(
     silence: Duration,
 ) {
     let member = inbound.member();
-    if let Err(reason) = listen(&channel, inbound, &events, &Traffic::default(), silence).await {
+    let ended = listen(&channel, inbound, &events, &Traffic::default(), silence).await;
+    events.push(MemberEvent::Lost(member));
+    if let Err(reason) = ended {
         tracing::warn!(%member, %reason, "closed a member's data connection");
     }
 }

@@ -22,6 +22,7 @@
 //! | `inbound` | incoming connections |
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
+//! | `group_connection` | a busy group's own connection |
 //! | `lanes` | further connections, for bulk data |
 //! | `second_session` | moves a TLS connection to a child process |
 //! | `links` | the connections between workers and voters |
@@ -30,6 +31,7 @@
 
 mod certified;
 mod credentials;
+mod group_connection;
 mod handshake;
 mod inbound;
 mod keepalive;
@@ -49,6 +51,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{ClusterId, GroupId, NodeId, Random, WireFormat, WireWriter};
+use quorate_node::Router;
+use quorate_raft::ReplicaMessage;
 use quorate_storage::Identity;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -61,6 +65,7 @@ use crate::net::{Channel, Outbox};
 use crate::os::boot_clock;
 use crate::threads::tasks::spawn_essential;
 use crate::tls::Reloadable;
+use group_connection::GroupConnection;
 use handshake::LocalMember;
 use keepalive::Keepalive;
 use rejection::LastRejection;
@@ -141,11 +146,20 @@ struct Outbound {
     address: String,
     backlog_bytes: usize,
     outbox: RefCell<Option<Rc<Outbox>>>,
+    /// The connections of busy groups. They end with `outbox`.
+    router: RefCell<Router<Rc<GroupConnection>>>,
     /// Whether anything has been sent since the keepalive timer last fired.
     used: Cell<bool>,
     /// Signalled when the member is removed or changes its address.
     closed: Notify,
     rejection: LastRejection,
+}
+
+impl Outbound {
+    /// The bytes that wait for the groups' own connections.
+    fn backlog_of_groups(&self) -> usize {
+        self.router.borrow().connections().map(|it| it.backlog()).sum()
+    }
 }
 
 impl Members {
@@ -263,46 +277,93 @@ impl Members {
     /// Adds a message to a member's batch. If the member is not connected, or its queue has no room
     /// for the message, drops the message and returns false.
     pub fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
-        self.push_with(to, group, |out| out.put(message))
+        self.push_with(to, group, true, |out| out.put(message))
     }
 
-    /// Like [`Self::push`], for a message that another thread has encoded.
-    pub(crate) fn push_encoded(&self, to: NodeId, group: GroupId, message: &[u8]) -> bool {
-        self.push_with(to, group, |out| out.raw(message))
+    /// Like [`Self::push`], but a busy group's entries leave the control connection to the others.
+    pub(crate) fn push_of_replica<M: WireFormat>(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        message: &ReplicaMessage<M>,
+    ) {
+        self.push_with(to, group, message.may_overtake(), |out| out.put(message));
     }
 
-    fn push_with(&self, to: NodeId, group: GroupId, encode: impl FnOnce(&mut WireWriter)) -> bool {
+    /// Like [`Self::push_of_replica`], for a message that another thread has encoded.
+    pub(crate) fn push_encoded(&self, to: NodeId, group: GroupId, may_overtake: bool, body: &[u8]) {
+        self.push_with(to, group, may_overtake, |out| out.raw(body));
+    }
+
+    fn push_with(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        may_overtake: bool,
+        encode: impl FnOnce(&mut WireWriter),
+    ) -> bool {
         let connections = self.connections.borrow();
         let Some(outbound) = connections.get(&to) else { return false };
-        if let Some(outbox) = &*outbound.outbox.borrow() {
-            let push = |frame: &[u8]| {
-                let fits =
-                    frame.len() <= SMALL_FRAME_BYTES || outbox.backlog() <= outbound.backlog_bytes;
-                if fits {
-                    self.traffic.sent(to, frame.len());
-                    outbox.push(frame);
-                }
-                fits
-            };
-            if with_frame(group, encode, push) {
-                return true;
-            }
+        let control = outbound.outbox.borrow();
+        let is_queued = control.as_ref().is_some_and(|control| {
+            let push =
+                |frame: &[u8]| self.queue((to, group), outbound, control, may_overtake, frame);
+            with_frame(group, encode, push)
+        });
+        if !is_queued {
+            self.traffic.lost(to);
         }
-        self.traffic.lost(to);
-        false
+        is_queued
+    }
+
+    fn queue(
+        &self,
+        (to, group): (NodeId, GroupId),
+        outbound: &Rc<Outbound>,
+        control: &Rc<Outbox>,
+        may_overtake: bool,
+        frame: &[u8],
+    ) -> bool {
+        if frame.len() > SMALL_FRAME_BYTES
+            && control.backlog() + outbound.backlog_of_groups() > outbound.backlog_bytes
+        {
+            return false;
+        }
+        self.traffic.sent(to, frame.len());
+        let open = || {
+            GroupConnection::open(&self.connector, (to, group), outbound.clone(), control.clone())
+        };
+        let mut router = outbound.router.borrow_mut();
+        let own = (!may_overtake).then(|| router.route(boot_clock(), group, frame.len(), open));
+        match own.flatten() {
+            Some(own) => own.push(frame),
+            None => control.push(frame),
+        }
+        true
     }
 
     /// Sends all batches.
     pub(crate) fn flush(&self) {
-        for outbound in self.connections.borrow().values() {
-            if let Some(outbox) = &*outbound.outbox.borrow()
-                && outbox.backlog() > 0
-            {
-                self.packets_sent.set(self.packets_sent.get() + 1);
-                outbound.used.set(true);
+        let flush = |outbox: &Outbox| {
+            let has_batch = outbox.backlog() > 0;
+            if has_batch {
+                self.packets_sent.update(|count| count + 1);
                 outbox.flush();
             }
+            has_batch
+        };
+        for outbound in self.connections.borrow().values() {
+            if outbound.outbox.borrow().as_deref().is_some_and(flush) {
+                outbound.used.set(true);
+            }
+            let router = outbound.router.borrow();
+            router.connections().filter_map(|it| it.outbox()).for_each(|it| _ = flush(it));
         }
+    }
+
+    /// For how long the entries of busy groups have waited for a full link, since startup.
+    pub(crate) fn held_back(&self) -> Duration {
+        self.traffic.held_back.get()
     }
 
     /// The number of packets sent since startup. Each batch of messages to a member counts as one
@@ -318,7 +379,8 @@ impl Members {
 }
 
 /// Sends keepalives on idle connections. With adaptive failure detection, they are sent on busy
-/// connections too, because they are used to measure the round-trip time.
+/// connections too, because they are used to measure the round-trip time. A group's connection
+/// always gets an empty one.
 async fn send_keepalives(
     connections: Connections,
     interval: Duration,
@@ -330,6 +392,17 @@ async fn send_keepalives(
         let due = boot_clock() + interval;
         tokio::time::sleep(interval).await;
         let timestamp = boot_clock();
+        let mut is_link_full = false;
+        for outbound in connections.borrow().values() {
+            for outbox in outbound.router.borrow().connections().filter_map(|it| it.outbox()) {
+                is_link_full |= outbox.backlog() > 0;
+                with_frame(KEEPALIVE_GROUP, |_| {}, |frame| outbox.push(frame));
+                outbox.flush();
+            }
+        }
+        if is_link_full {
+            traffic.held_back.update(|total| total + interval);
+        }
         for (to, outbound) in
             connections.borrow().iter().filter(|(_, outbound)| is_adaptive || !outbound.used.take())
         {
@@ -536,5 +609,6 @@ async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<R
     };
     outbox.abort();
     *outbound.outbox.borrow_mut() = None;
+    outbound.router.take();
     rejection
 }

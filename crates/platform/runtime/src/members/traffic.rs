@@ -1,8 +1,9 @@
 //! Counts the traffic exchanged with each member since startup.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,7 @@ pub struct Traffic {
     counters: Rc<RefCell<BTreeMap<NodeId, MemberTraffic>>>,
     /// Each member's last keepalive timestamp, and the local time at which it arrived.
     timestamps: Rc<RefCell<BTreeMap<NodeId, (Time, Time)>>>,
+    pub(super) held_back: Rc<Cell<Duration>>,
 }
 
 impl Traffic {

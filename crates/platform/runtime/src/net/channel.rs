@@ -163,7 +163,8 @@ impl Channel {
         self.try_decrypt(tls, &mut buffer.limit(room))
     }
 
-    fn try_read_slice(&self, mut out: &mut [u8]) -> io::Result<usize> {
+    /// Like [`Self::try_read`], and safe on any thread.
+    pub fn try_read_slice(&self, mut out: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.stream.try_read(out) };
         self.try_decrypt(tls, &mut out)
     }

@@ -1,7 +1,7 @@
 //! Reads from sockets with few system calls.
 //!
 //! A short read means that the socket is drained, so its readiness flag is cleared without a further
-//! call. No wake-up is lost, because new data raises a new event and only this thread handles events.
+//! call. No wake-up is lost, because new data raises a new event. With TLS, that holds on any thread.
 //!
 //! rustls asks a socket for 4 KiB at a time. Here one call reads as much as the caller has room for,
 //! and all of it is decrypted at once. So a connection holds no more memory than rustls alone would.
@@ -22,7 +22,7 @@ thread_local! {
     static CIPHERTEXT: RefCell<Box<[u8]>> = RefCell::new(vec![0; CIPHERTEXT_BYTES_MAX].into());
 }
 
-/// Reads into the buffer's spare capacity.
+/// Reads into the buffer's spare capacity. Call it only on the thread that handles the socket's events.
 pub(super) fn read_plain(socket: &TcpStream, buffer: &mut BytesMut) -> io::Result<usize> {
     let room = buffer.capacity() - buffer.len();
     socket.try_read_buf(buffer).inspect(|&count| note_read(socket, count, room))
@@ -113,6 +113,16 @@ struct Reader<'a>(&'a TcpStream);
 
 impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(buffer).inspect(|&count| note_read(self.0, count, buffer.len()))
+        let mut count = 0;
+        // Tokio keeps the flag if an event has arrived since this call began.
+        let read = self.0.try_io(Interest::READABLE, || {
+            count = rustix::io::read(self.0, &mut *buffer)?;
+            if (1..buffer.len()).contains(&count) {
+                Err(ErrorKind::WouldBlock.into())
+            } else {
+                Ok(())
+            }
+        });
+        if count > 0 { Ok(count) } else { read.map(|()| 0) }
     }
 }

@@ -142,6 +142,7 @@ impl Metrics {
         budgets(self, &status.budgets);
         writes(self, &status.writes);
         super::failures::add_metrics(self, &status.failures, status.panics);
+        super::held_back::add_metrics(self, &status.bulk_waits);
         groups(self, &status.groups);
         super::outage::add_metrics(self, &status.groups);
         super::digests::add_metrics(self, status);

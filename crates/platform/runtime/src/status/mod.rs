@@ -5,6 +5,7 @@ mod clock;
 mod digests;
 mod expiry;
 mod failures;
+mod held_back;
 mod metrics;
 mod node_role;
 mod outage;
@@ -34,6 +35,8 @@ pub use clock::{ClockStatus, TimeSource};
 pub use digests::DigestStatus;
 pub(crate) use digests::log_alarm;
 pub use expiry::{Expiry, Holder};
+pub use held_back::BulkWaits;
+pub(crate) use held_back::sample_waits;
 pub use metrics::{Column, Metrics};
 pub(crate) use outage::log_outage;
 pub use outage::{OutageKind, OutageStatus};
@@ -130,6 +133,9 @@ pub struct NodeStatus<S = Sections> {
     /// Counters of the traffic exchanged with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
+    /// How long bulk work has waited for each resource.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bulk_waits: Vec<BulkWaits>,
     /// The host's clock, in Unix milliseconds. The value is 0 if the node runs an older build.
     pub unix_ms: u64,
     /// The cluster's time, as the node knows it.

@@ -5,6 +5,7 @@
 //! ordered channels, and each connection stays on one thread. A connection thread waits while its
 //! group is behind, so services do not share them.
 
+pub mod bulk;
 pub mod event_loop;
 mod permits;
 pub mod supervision;

@@ -1,7 +1,7 @@
-//! Hashes a body on another thread, while the data thread receives and sends the next piece.
+//! Hashes a body on a bulk thread, while the data thread receives and sends the next piece.
 
 use bytes::Bytes;
-use quorate_runtime::threads::tasks::spawn_blocking;
+use quorate_runtime::threads::bulk::spawn_bulk;
 use quorate_s3::Digests;
 use tokio::task::JoinHandle;
 
@@ -26,8 +26,7 @@ impl Hashing {
             digests.update(&bytes);
             digests
         };
-        *self =
-            if is_small { Self::Idle(Some(work())) } else { Self::Running(spawn_blocking(work)) };
+        *self = if is_small { Self::Idle(Some(work())) } else { Self::Running(spawn_bulk(work)) };
     }
 
     /// Takes the digests of all pieces.
