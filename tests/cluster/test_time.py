@@ -1,5 +1,6 @@
 """One wrong clock changes no date, and deletes nothing early. When all clocks jump, files expire only after an operator has confirmed the time."""
 
+import contextlib
 import json
 import re
 import ssl
@@ -85,7 +86,8 @@ def writable_redis(node):
 
 def restart(node, is_reboot):
     """After a reboot, the monotonic clock does not tell the node how old its stored time is."""
-    with faults.killed(node):
+    # Until it has heard the others, a node with a wrong clock may refuse the certificate of the first request.
+    with contextlib.suppress(Refused), faults.killed(node):
         if is_reboot:
             file = node.data_dir / "clock.json"
             file.write_text(json.dumps(json.loads(file.read_text()) | {"boot": "1"}))
