@@ -94,7 +94,7 @@ def test_a_full_link_causes_no_election_and_fails_no_small_request(neighbour, sc
 def test_bulk_work_ends_under_a_flood_of_small_requests(tmp_path):
     config = {"files.dead_after_ms": 5000, "snapshot_log_bytes": 4 * MIB, "segment_bytes": 4 * MIB, "log_reserve_bytes": MIB}
     with Cluster(3, 1, on_disk=True, config=config) as cluster:
-        cluster.admin.shell("base64 /dev/urandom | head -c 100M | quorate fs put - /lines")
+        cluster.admin.shell("head -c 75M /dev/urandom | base64 | quorate fs put - /lines")
         (tmp_path / "password").write_text("a password")
         has_ended = False
 

@@ -119,3 +119,18 @@ def test_commands_work_at_the_nodes_of_the_other_build(nodes, commands):
                 done = cluster.admin.run(f"quorate {command}", code)
                 assert text in done.stdout + done.stderr, done
         eventually(lambda: cluster.quorate("authority abandon"))
+
+
+def test_large_values_reach_the_members_of_the_other_build():
+    """The old build refuses a group's own connection, so the entries stay on the control connection."""
+
+    def mix(node):
+        node.binary = QUORATE if node.id == 3 else LATEST.path
+
+    with Cluster(binary=LATEST.path, prepare=mix) as cluster:
+        for leader in 3, 1:
+            eventually(lambda leader=leader: cluster.quorate(f"node lead {leader}"))
+            report = cluster.admin.json("bench kv --clients 3 --size 256K --keys 1 --rate 10 --warmup 0 --seconds 5")
+            assert report["operations"] and not report["errors"]
+            assert cluster.leader("kv").id == leader
+            wait_until("equal logs", lambda: len({node.groups()["kv"]["applied"] for node in cluster}) == 1)
