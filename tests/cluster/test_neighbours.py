@@ -78,6 +78,19 @@ def test_a_redis_replica_shares_the_gates_of_its_node():
         assert node and node == replica
 
 
+@pytest.mark.long
+def test_the_status_says_when_bulk_work_waits_for_a_full_link():
+    def waits():
+        return "Bulk work: waits for the network on n" in cluster.admin.run("quorate status").stdout
+
+    with Cluster() as cluster, slow_links(cluster, 100):
+        assert not waits()
+        values = background(load, cluster, "bench kv --clients 32 --size 512K --keys 1", 8)
+        wait_until("a line about the network", waits)
+        values.result()
+        wait_until("the end of that line", lambda: not waits())
+
+
 @pytest.mark.timed
 @pytest.mark.parametrize("neighbour", [LARGE_VALUES, UPLOADS])
 def test_a_full_link_causes_no_election_and_fails_no_small_request(neighbour, scaled):

@@ -27,8 +27,12 @@ pub struct Router<C> {
 
 impl<C> Default for Router<C> {
     fn default() -> Self {
-        let (own, sent_bytes, period_ends, paused_until) = Default::default();
-        Self { own, sent_bytes, period_ends, paused_until }
+        Self {
+            own: BTreeMap::new(),
+            sent_bytes: BTreeMap::new(),
+            period_ends: Time::ZERO,
+            paused_until: Time::ZERO,
+        }
     }
 }
 

@@ -144,7 +144,8 @@ impl Leader {
     /// Sends a heartbeat that checks no entry, so it need not wait behind those in flight. On a slow
     /// link, they can take longer than an election timeout.
     fn send_sign_of_life(&self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
-        let (prev, entries) = (EntryId::ZERO, Vec::new());
+        let prev = EntryId::ZERO;
+        let entries = Vec::new();
         let round = self.rounds.newest();
         cx.send(out, to, Body::AppendEntries { prev, entries, commit: *cx.commit, round });
     }

@@ -43,9 +43,11 @@ fn run(case: Case, first_word: u64) -> (u64, u64) {
     let words = [(); WORDS].map(|()| AtomicU64::new(first_word));
     let gate = Gate(&words);
     let mut writers = [Writer::Ready; WRITERS];
-    let (mut free_at, mut bulk_time) = (0, 0);
+    let mut free_at = 0;
+    let mut bulk_time = 0;
     let mut syncs = Vec::new();
-    let (mut sync_began, mut sync_at) = (None, 0);
+    let mut sync_began = None;
+    let mut sync_at = 0;
     for now in (0..20 * SECOND).step_by(TICK as usize) {
         let is_counted = now >= 10 * SECOND;
         let mut submit = |time| {
@@ -53,14 +55,14 @@ fn run(case: Case, first_word: u64) -> (u64, u64) {
             free_at
         };
         if sync_at <= now && now < case.syncs_until {
-            (sync_began, sync_at) = match sync_began {
-                None => (Some(now), submit(case.sync_time)),
-                Some(began) => {
-                    gate.record_sync(began, now);
-                    syncs.extend(is_counted.then_some(now - began));
-                    (None, now + case.sync_pause)
-                }
-            };
+            if let Some(began) = sync_began.take() {
+                gate.record_sync(began, now);
+                syncs.extend(is_counted.then_some(now - began));
+                sync_at = now + case.sync_pause;
+            } else {
+                sync_began = Some(now);
+                sync_at = submit(case.sync_time);
+            }
         }
         for (index, writer) in writers.iter_mut().enumerate().filter(|_| now >= SECOND) {
             let hangs = case.has_hang && index == 0 && now > 2 * SECOND;
