@@ -106,3 +106,11 @@ def test_a_session_loses_a_revoked_grant(shared):
     assert [status(shared, it, Cookie=cookie) for it in ("GET /metrics", "GET /backup/records")] == [200, 401]
     shared.quorate("user revoke loser status")
     assert status(shared, "GET /metrics", Cookie=cookie) == 403
+
+
+def test_the_harness_keeps_waiting_while_one_page_replaces_another(page, tmp_path):
+    (tmp_path / "first.html").write_text("<title>first</title>")
+    (tmp_path / "second.html").write_text("<title>second</title>")
+    page.go(f"file://{tmp_path}/first.html")
+    page.wait("the first page", "document.title === 'first'")
+    page.wait("the second page", "document.title === 'second' || new Promise(() => location.assign('second.html'))")

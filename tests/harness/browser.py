@@ -10,6 +10,7 @@ Start it after the cluster: Chromium aborts its requests when the host's address
 from __future__ import annotations
 
 import base64
+import contextlib
 import itertools
 import json
 import os
@@ -47,6 +48,12 @@ FAINT = """(() => {
   const faint = [...document.body.querySelectorAll("*")].filter((e) => says(e) && !e.closest(":disabled") && contrast(e) < 4.5);
   return [...new Set(faint.map((e) => `${e.tagName} .${e.className}: ${e.textContent.slice(0, 30)}: ${contrast(e).toFixed(2)}`))].slice(0, 9);
 })()"""
+# How Chromium answers a command whose page was replaced before the reply.
+NAVIGATED = ("Inspected target navigated or closed", "Execution context was destroyed.", "Cannot find default execution context")
+
+
+class Navigated(AssertionError):
+    """The page was replaced while a command was running in it."""
 
 
 def element(selector: str) -> str:
@@ -85,6 +92,8 @@ class Browser:
         while time.monotonic() < end:
             for reply in self.read(0.5):
                 if reply.get("id") == request["id"]:
+                    if reply.get("error", {}).get("message") in NAVIGATED:
+                        raise Navigated(f"{method}: {reply['error']}")
                     assert "error" not in reply, f"{method}: {reply['error']}"
                     return reply["result"]
         raise AssertionError(f"the browser does not answer {method}")
@@ -166,10 +175,16 @@ class Page:
     def wait(self, what: str, script: str, seconds: float = PATIENCE_S) -> Any:
         """Returns the first true value of an expression."""
         guarded = f"((value) => (value instanceof Node ? true : value))(document.readyState !== 'loading' && ({script}))"
+
+        def look() -> Any:
+            with contextlib.suppress(Navigated):
+                return self.run(guarded)
+
         try:
-            return wait_until(what, lambda: self.run(guarded), seconds)
+            return wait_until(what, look, seconds)
         except BaseException as error:
-            error.add_note(f"the page says: {self.run('document.body?.innerText.slice(0, 900)')}\nits errors: {self.problems}")
+            with contextlib.suppress(Navigated):
+                error.add_note(f"the page says: {self.run('document.body?.innerText.slice(0, 900)')}\nits errors: {self.problems}")
             raise
 
     def text(self, selector: str) -> str:
@@ -191,7 +206,8 @@ class Page:
 
     def submit(self, selector: str, value: str) -> None:
         """Fills in a field, and submits its form."""
-        self.run(f"((it) => {{ it.value = {json.dumps(value)}; it.form.requestSubmit(); }})({element(selector)})")
+        with contextlib.suppress(Navigated):
+            self.run(f"((it) => {{ it.value = {json.dumps(value)}; it.form.requestSubmit(); }})({element(selector)})")
 
     def choose_files(self, selector: str, *files: Path) -> None:
         chooser = self.call("Runtime.evaluate", expression=element(selector))["result"]["objectId"]
