@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from tests.harness import MIB, PATIENCE_S, Cluster, background, faults, run, step
+from tests.harness import MIB, PATIENCE_S, Cluster, background, faults, run, step, wait_until
 
 from .chains import ROLES, connect, create_instance, settled, start_chain, subscribe
 from .loads import counter, repeating
@@ -71,6 +71,32 @@ def test_on_slow_links_no_replica_leaves_and_little_is_sent_twice(chain, role, v
     # Other replicas first send their writes to the head.
     hops = 2 if role == "head" else 3
     assert sent_bytes(chain) - before < 2 * hops * SLOW_LINK_BYTES
+
+
+@pytest.mark.parametrize("megabits", [40, 10])
+def test_on_links_below_the_healthy_speed_no_replica_leaves_and_no_write_fails(chain, megabits):
+    for node in chain:
+        qdisc(node, f"add dev eth0 root tbf rate {megabits}mbit burst 32k latency 20ms")
+    epoch, before = chain[0].status()["views"][0]["epoch"], sent_bytes(chain)
+    with repeating(counter(connect(chain[0], timeout=60), "other"), pause_s=0.05):
+        report = chain[0].cluster.admin.json("bench redis --clients 4 --size 1M --keys 16 --warmup 0 --seconds 20")
+    assert report["operations"] and not report["errors"], report
+    assert chain[0].status()["views"][0]["epoch"] == epoch
+    # A write needs up to three hops, and four may have been under way at the end. TCP and the echoes add to that.
+    assert sent_bytes(chain) - before < 2 * 3 * (report["operations"] + 4) * MIB
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_a_replica_leaves_if_only_its_link_is_slow(chain, role):
+    slow = chain[ROLES.index(role)]
+    shape = "root tbf rate 10mbit burst 32k latency 20ms"
+    qdisc(slow, f"add dev eth0 {shape}")
+    run(*f"tc qdisc add dev {slow.host.name} {shape}".split())
+    others = [node for node in chain if node is not slow]
+    writes = background(connect(others[0], timeout=60).set, "large", bytes(8 * MIB))
+    wait_until("its removal", lambda: any(f"{slow} is removed because its slow network link" in node.log.read() for node in others))
+    assert not any("is removed" in line and f"{slow} is" not in line for node in chain for line in node.log.read().splitlines())
+    assert writes.result()
 
 
 def fail_during_burst(clients, key, failure):

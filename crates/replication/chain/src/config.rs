@@ -23,7 +23,8 @@ pub struct Config {
     /// serving.
     pub slow_disk: Duration,
     /// The speed of the slowest link or disk that counts as healthy. The timeouts for both grow by
-    /// the time that the entries in flight need at this speed.
+    /// the time that the entries in flight need at this speed. A slower link is judged by its
+    /// progress.
     pub bytes_per_second_min: u64,
     /// The head refuses writes while fewer replicas than this are serving.
     pub writes_min: usize,

@@ -77,6 +77,7 @@ mod rejoining;
 mod replica;
 mod replication;
 mod request;
+mod slow_links;
 mod snapshots;
 mod state_transfer;
 mod supervision;
@@ -93,6 +94,7 @@ pub use placement::{
 pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};
+pub use slow_links::ARRIVAL_INTERVAL;
 pub use supervision::{
     ChainRoute, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, SupervisorAction,
     Verdict, ViewKnowledge,

@@ -30,6 +30,8 @@ pub(crate) struct Link {
     acknowledged_at: Time,
     /// Since when an acknowledgement has been overdue.
     overdue_since: Option<Time>,
+    /// Until when the entries that the successor lacks count as still on their way.
+    flows_until: Time,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +54,7 @@ impl Link {
             heard_at: now,
             acknowledged_at: now,
             overdue_since: None,
+            flows_until: Time::ZERO,
         }
     }
 
@@ -70,6 +73,18 @@ impl Link {
     pub(crate) fn postpone_probe(&mut self, now: Time) {
         self.acknowledged_at = now;
         self.overdue_since = None;
+    }
+
+    /// Notes that a long message to or from the successor is making progress.
+    pub(crate) fn record_flow(&mut self, now: Time, counts_for: Duration) {
+        self.postpone_probe(now);
+        self.flows_until = now + counts_for;
+    }
+
+    /// Whether to heed a request to resend. On a slow link, the answer to a probe comes while the
+    /// entries behind that probe are still arriving. The successor repeats a true request.
+    pub(crate) fn may_resend(&self, now: Time) -> bool {
+        now >= self.flows_until
     }
 
     /// Notes that an acknowledgement is overdue, and returns for how long it has been.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, LogIndex, Malformed, Refusal, RequestId, WireFormat, WireReader, WireWriter,
-    wire_format,
+    Entry, EntryId, LogIndex, Malformed, NodeId, Refusal, RequestId, WireFormat, WireReader,
+    WireWriter, wire_format,
 };
 use quorate_raft::digests::DigestMessage;
 use quorate_views::Epoch;
@@ -124,6 +124,20 @@ pub enum Body<M> {
         /// The tail's commit index.
         commit: LogIndex,
     },
+    /// Says that a message to this replica is still arriving. It is sent only from level 14 on.
+    Receiving {
+        /// Where that message comes from.
+        sender: NodeId,
+        /// Its speed since the last report.
+        bytes_per_second: u64,
+    },
+    /// Measures the speed of a link, there and back.
+    Echo {
+        /// Whether this is the way back.
+        is_reply: bool,
+        /// Zeros.
+        padding: Bytes,
+    },
     /// A message between instances of the service. It is delivered regardless of its epoch.
     Service(M),
     /// A message about digests. It is delivered regardless of its epoch.
@@ -163,6 +177,8 @@ wire_format!(enum Body<M> {
     14 => Behind,
     20 => WantEntries { log, executed, offline },
     21 => Resume { last, commit },
+    22 => Receiving { sender, bytes_per_second },
+    23 => Echo { is_reply, padding },
     30 => Digest(message),
 });
 
@@ -214,6 +230,8 @@ mod tests {
                 offline: LogIndex(1),
             },
             Body::Resume { last: id(5), commit: last },
+            Body::Receiving { sender: NodeId(3), bytes_per_second: 6 },
+            Body::Echo { is_reply: true, padding: vec![0; 2].into() },
         ]
         .map(|body| {
             let message = Message { epoch: Epoch(4), body };
@@ -246,6 +264,8 @@ mod tests {
             "000000000000000414000000000000000300000000000000020000000100000000000000040000000000\
              0000020000000000000005000000000000000200000000000000040000000000000001",
             "000000000000000415000000000000000500000000000000020000000000000009",
+            "00000000000000041600000000000000030000000000000006",
+            "00000000000000041701000000020000",
         ];
         assert_eq!(encoded, expected);
     }

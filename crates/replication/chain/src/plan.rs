@@ -162,6 +162,9 @@ impl<S: ChainService> Replica<S> {
         if let Some(reason) = view.members.iter().find_map(|it| self.member_fault(now, it.node)) {
             return Some((without(view, |it| self.member_fault(now, it).is_some()), reason));
         }
+        if let Some(slow) = view.serving().find(|it| self.slow_links.blames(it.node)) {
+            return Some((without(view, |it| it == slow.node), Reason::SlowLink(slow.node)));
+        }
         if self.is_slow(now) && self.present(now) >= self.config.replicas_min {
             return Some(self.left(self.disk_fault().unwrap_or(Reason::SlowDisk)));
         }

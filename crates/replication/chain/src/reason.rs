@@ -19,6 +19,7 @@ pub enum Reason {
     Requested(NodeId),
     NoLease(NodeId),
     Unresponsive(NodeId),
+    SlowLink(NodeId),
     SlowDisk,
     FullDisk,
     FailedDisk,
@@ -67,6 +68,10 @@ impl fmt::Display for Reason {
             Self::Unresponsive(node) => write!(
                 f,
                 "{node} is removed because it does not answer this replica: check its load and the network between the two"
+            ),
+            Self::SlowLink(node) => write!(
+                f,
+                "{node} is removed because its slow network link delays every write, while the others are fast: check the link and what else uses it"
             ),
             Self::SlowDisk => write!(
                 f,

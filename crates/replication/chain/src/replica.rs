@@ -24,6 +24,7 @@ use crate::reading::Reads;
 use crate::reason::CopyCause;
 use crate::rejoining::Joins;
 use crate::replication::Predecessor;
+use crate::slow_links::SlowLinks;
 use crate::snapshots::Files;
 use crate::view_change::{Place, ReplicaState};
 use crate::{Assignment, Body, ChainReply, ChainRequest, Config, LeasedView, Message, Status};
@@ -50,6 +51,8 @@ pub struct Replica<S: ChainService> {
     /// The highest index that this replica may report as synced. See `busy`.
     pub(crate) reported_max: LogIndex,
     is_upgraded: bool,
+    pub(crate) reports_arrivals: bool,
+    pub(crate) slow_links: SlowLinks,
     /// The predecessor's progress.
     pub(crate) predecessor: Predecessor,
     /// The successor's progress.
@@ -116,7 +119,11 @@ impl<S: ChainService> Process for Replica<S> {
                 self.handle_view(now, leased_view, out)
             }
             Input::Requested(ChainRequest::Busy(member)) => self.member_is_busy(now, member),
+            Input::Requested(ChainRequest::Arriving { sender, bytes_per_second }) => {
+                self.message_is_arriving(now, sender, bytes_per_second, out);
+            }
             Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,
+            Input::Requested(ChainRequest::ReportArrivals) => self.reports_arrivals = true,
             Input::Requested(ChainRequest::WritesMin(count)) => self.config.set_writes_min(count),
             Input::Requested(ChainRequest::Assign(assignment)) => self.assignment = assignment,
             Input::Persisted { mark } => self.persisted(mark, out),
@@ -157,6 +164,8 @@ impl<S: ChainService> Replica<S> {
             executions: Executions::default(),
             reported_max: LogIndex(u64::MAX),
             is_upgraded: false,
+            reports_arrivals: false,
+            slow_links: SlowLinks::default(),
             predecessor: Predecessor::default(),
             successor: None,
             inherited: LogIndex::ZERO,
@@ -235,7 +244,7 @@ impl<S: ChainService> Replica<S> {
             && (self.executed != self.applied || !self.service.is_reading())
     }
 
-    /// Whether every member of the cluster understands all messages of this build.
+    /// See [`ChainRequest::Upgrade`].
     pub fn is_upgraded(&self) -> bool {
         self.is_upgraded
     }
@@ -338,6 +347,10 @@ impl<S: ChainService> Replica<S> {
             }
             Body::CopyAgain { last } => self.copy_again(now, last),
             Body::Behind => self.is_ahead |= matches!(self.replica_state, ReplicaState::Copying(_)),
+            Body::Receiving { sender, bytes_per_second } => {
+                self.member_is_receiving(now, from, sender, bytes_per_second, out);
+            }
+            Body::Echo { is_reply, padding } => self.take_echo(now, from, is_reply, padding, out),
             Body::Probe | Body::Service(_) | Body::Digest(_) => {}
         }
     }

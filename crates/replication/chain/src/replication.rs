@@ -124,6 +124,7 @@ impl<S: ChainService> Replica<S> {
         let base = self.first_sendable();
         let Some(link) = self.successor.as_mut().filter(|link| link.to == from) else { return };
         link.postpone_probe(now);
+        let resend = resend && link.may_resend(now);
         if link.joins && last < base {
             // The newcomer needs entries that have been discarded, so tell it to start over. Skip
             // this if a newer acknowledgement shows that it already has them.

@@ -27,8 +27,18 @@ pub enum ChainRequest<R> {
     ViewChanged(LeasedView),
     /// This member is working on a slow command, and answers nothing until it ends.
     Busy(NodeId),
-    /// Every member of the cluster understands all messages of this build.
+    /// A message has been arriving for [`ARRIVAL_INTERVAL`](crate::ARRIVAL_INTERVAL) since it
+    /// began, or since the last such request.
+    Arriving {
+        /// Where the message comes from.
+        sender: NodeId,
+        /// Its speed in that time.
+        bytes_per_second: u64,
+    },
+    /// Every member of the cluster understands the messages with which a replica keeps its log.
     Upgrade,
+    /// Every member of the cluster understands [`Body::Receiving`](crate::Body::Receiving).
+    ReportArrivals,
     /// The head refuses writes while fewer replicas than this are serving.
     WritesMin(usize),
     /// What the placement table says about the chain, or `None` if the chain has no row.

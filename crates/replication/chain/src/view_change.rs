@@ -5,6 +5,7 @@ use quorate_views::{Epoch, Role, View};
 
 use crate::link::Link;
 use crate::replication::Predecessor;
+use crate::slow_links::SlowLinks;
 use crate::state_transfer::Copying;
 use crate::{Config, LeasedView, Replica};
 
@@ -166,6 +167,7 @@ impl<S: ChainService> Replica<S> {
         self.knows_commits = knew && self.is_tail();
         self.inherited = self.log.last().index;
         self.roll.clear();
+        self.slow_links = SlowLinks::default();
         self.drop_batch();
         self.reads.ask_again();
         if self.is_serving() {

@@ -411,6 +411,9 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         if Feature::BoundedWork.is_on(level) {
             self.driver.upgrade();
         }
+        if Feature::FifthRelease.is_on(level) {
+            self.driver.report_arrivals();
+        }
     }
 
     /// Replaces the replica with an empty one, and tells that what the node has said.
@@ -472,11 +475,13 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         }
         // Client requests arrive on this thread, so none can arrive after the clock has been read.
         self.now = self.read_clock();
-        // A member's answers wait behind a large write that it is sending.
-        for inbound in self.inbounds.values().filter(|it| it.take_large_frame_progress()) {
-            self.driver.member_is_busy(self.now, inbound.member());
+        let events = self.inbox.take();
+        for event in &events {
+            if let MemberEvent::Arriving { member, bytes_per_second } = *event {
+                self.driver.message_is_arriving(self.now, member, bytes_per_second);
+            }
         }
-        let messages = self.inbox.take().into_iter().filter_map(|event| {
+        let messages = events.into_iter().filter_map(|event| {
             let MemberEvent::Message { inbound, body, .. } = event else { return None };
             let message = Message::from_bytes(&body).map_err(|reason| inbound.refuse(reason));
             Some((inbound.member(), message.ok()?))

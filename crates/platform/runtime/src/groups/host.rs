@@ -210,6 +210,7 @@ impl Host {
                     inbound.refuse(reason);
                 }
             }
+            MemberEvent::Arriving { .. } => {}
             MemberEvent::Lost(member) => {
                 tracing::info!(%member, "lost the connection to a member");
                 self.step_all(|| Event::MemberLost(member));

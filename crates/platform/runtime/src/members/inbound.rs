@@ -12,6 +12,7 @@ use quorate_node::Detector;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+use super::frame_progress::FrameProgress;
 use super::handshake::{self, Refused};
 use super::keepalive::Keepalive;
 use super::{
@@ -31,8 +32,6 @@ const FRAME_HEADER_BYTES: usize = 16;
 /// an entry of the maximum size.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// On a slow link, a frame of this size noticeably delays those behind it.
-const LARGE_FRAME_BYTES: usize = 1 << 20;
 
 /// What an incoming connection reports to an event loop.
 pub enum MemberEvent {
@@ -44,6 +43,13 @@ pub enum MemberEvent {
         group: GroupId,
         /// The message.
         body: Bytes,
+    },
+    /// A member's message takes a long time, but another part of it has arrived.
+    Arriving {
+        /// The sender.
+        member: NodeId,
+        /// The speed of that part.
+        bytes_per_second: u64,
     },
     /// A member's connection was lost.
     Lost(NodeId),
@@ -63,8 +69,6 @@ pub struct Inbound {
     over: Notify,
     /// Whether any data has arrived since the last check.
     heard: Cell<bool>,
-    /// Whether a part of a large frame has arrived since the last check.
-    large_frame_grew: Cell<bool>,
     /// The failure detector, which is created when the member sends its first adaptive keepalive.
     detector: RefCell<Option<Detector>>,
 }
@@ -80,11 +84,6 @@ impl Inbound {
         if let Some(detector) = &mut *self.detector.borrow_mut() {
             detector.record_arrival(boot_clock());
         }
-    }
-
-    /// Whether a part of a large frame has arrived since the last call.
-    pub(crate) fn take_large_frame_progress(&self) -> bool {
-        self.large_frame_grew.take()
     }
 
     fn record_keepalive(&self, keepalive: &Keepalive, traffic: &Traffic) {
@@ -282,6 +281,7 @@ async fn read_frames(
 ) -> Result<(), Refused> {
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let mut more = channel.may_hold_more();
+    let mut progress = FrameProgress::default();
     loop {
         if more {
             tokio::task::coop::consume_budget().await;
@@ -295,7 +295,14 @@ async fn read_frames(
                 inbound.record_arrival();
                 traffic.received(inbound.member, read);
                 more = channel.may_hold_more();
+                let buffered = buffer.len();
                 take_frames(&mut buffer, inbound, events, traffic)?;
+                if buffer.len() < buffered {
+                    progress = FrameProgress::default();
+                }
+                if let Some(bytes_per_second) = progress.report(boot_clock, buffer.len()) {
+                    events.push(MemberEvent::Arriving { member: inbound.member, bytes_per_second });
+                }
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => more = false,
             Err(_) => return Ok(()),
@@ -318,7 +325,6 @@ fn take_frames(
         }
         if buffer.len() < 8 + length {
             buffer.reserve(8 + length - buffer.len());
-            inbound.large_frame_grew.set(length >= LARGE_FRAME_BYTES);
             return Ok(());
         }
         buffer.advance(8);

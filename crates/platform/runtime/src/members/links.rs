@@ -170,7 +170,9 @@ impl Links {
                     MemberEvent::Message { group, body, .. } => {
                         self.deliver(connection, group, body)
                     }
-                    MemberEvent::Lost(_) | MemberEvent::Suspected(_) => {}
+                    MemberEvent::Arriving { .. }
+                    | MemberEvent::Lost(_)
+                    | MemberEvent::Suspected(_) => {}
                 }
             }
         };

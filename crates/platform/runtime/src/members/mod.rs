@@ -31,6 +31,7 @@
 
 mod certified;
 mod credentials;
+mod frame_progress;
 mod group_connection;
 mod handshake;
 mod inbound;

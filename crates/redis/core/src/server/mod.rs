@@ -531,6 +531,7 @@ impl ChainService for Server {
     fn postpone_timeouts(&mut self, now: Time) {
         self.waits_since = now;
         self.scripts.postpone_timeouts(now);
+        self.pipeline.wait_for_progress(now);
     }
 
     fn read_options(&self, barrier: RequestId) -> ReadOptions {

@@ -28,6 +28,9 @@ const REPEAT_AFTER_MAX: Duration = Duration::from_secs(2);
 /// A retry also waits for the batches to pass the whole chain at this speed. On slow links, copies
 /// of a large batch would otherwise queue up behind it.
 const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
+/// How long a retry waits at most while the chain is slow but makes progress. The batch may have
+/// been lost, and the progress be that of others.
+const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The retry delay after a proposal is refused or the chain is reconfigured.
 const REPEAT_SOON: Duration = Duration::from_millis(50);
 
@@ -87,6 +90,8 @@ pub(super) struct Pipeline {
     open: OpenBatch,
     sealed: ProposalQueue<SealedBatch>,
     sealed_bytes: usize,
+    /// Until when progress postpones the next retry.
+    waits_until: Time,
     /// The watches and subscriptions in all batches, which the store does not count yet.
     pub(super) listeners: usize,
 }
@@ -139,6 +144,7 @@ impl Pipeline {
             open: OpenBatch::default(),
             sealed: ProposalQueue::new(REPEAT_AFTER, REPEAT_AFTER_MAX),
             sealed_bytes: 0,
+            waits_until: Time::ZERO,
             listeners: 0,
         }
     }
@@ -268,7 +274,12 @@ impl Pipeline {
             self.seal();
         }
         let mut bytes = 0;
-        for (_, batch) in self.sealed.take_due(now) {
+        // The quick retries after a change of the chain wait for nothing, unless they are large.
+        let may_wait = self.sealed.timer.delay >= REPEAT_AFTER || self.sealed_bytes >= BATCH_BYTES;
+        for (position, batch) in self.sealed.take_due(now) {
+            if position == 0 && may_wait {
+                self.waits_until = now + PROGRESS_WAIT_MAX;
+            }
             batch.proposed_at.get_or_insert(now);
             bytes += batch.proposal.len();
             out.push(ServiceOutput::Propose(batch.proposal.clone()));
@@ -281,13 +292,21 @@ impl Pipeline {
         self.sealed.timer.at += transit_time;
     }
 
+    /// Postpones the next retry, because a member is busy or a large message is on its way.
+    pub(super) fn wait_for_progress(&mut self, now: Time) {
+        let timer = &mut self.sealed.timer;
+        timer.at = timer.at.max(self.waits_until.min(now + REPEAT_AFTER_MAX));
+    }
+
     pub(super) fn repeat_soon(&mut self, now: Time) {
+        self.waits_until = Time::ZERO;
         self.sealed.timer.retry_by(now + REPEAT_SOON);
     }
 
     /// Schedules an immediate retry after the chain is reconfigured. The retry interval is short,
     /// because the head drops proposals until it has learned of the change.
     pub(super) fn repeat_now(&mut self) {
+        self.waits_until = Time::ZERO;
         self.sealed.timer.at = Time::ZERO;
         self.sealed.timer.delay = REPEAT_SOON;
     }
@@ -298,6 +317,7 @@ impl Pipeline {
         self.applied += 1;
         self.sealed_bytes -= batch.proposal.len();
         self.listeners -= batch.listeners;
+        self.waits_until = now + PROGRESS_WAIT_MAX;
         self.postpone_retry(self.sealed_bytes);
         Some(batch)
     }

@@ -213,7 +213,19 @@ impl<E: ChainEnvironment> Driver<E> {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Busy(member))));
     }
 
-    /// Lets the replica send all messages of this build, because every member understands them.
+    /// See [`ChainRequest::Arriving`]. A round must follow.
+    pub fn message_is_arriving(&mut self, now: Time, sender: NodeId, bytes_per_second: u64) {
+        self.set_time(now);
+        let request = ChainRequest::Arriving { sender, bytes_per_second };
+        self.step(Input::Requested(LeasedRequest::Replica(request)));
+    }
+
+    /// See [`ChainRequest::ReportArrivals`].
+    pub fn report_arrivals(&mut self) {
+        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::ReportArrivals)));
+    }
+
+    /// See [`ChainRequest::Upgrade`].
     pub fn upgrade(&mut self) {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Upgrade)));
     }

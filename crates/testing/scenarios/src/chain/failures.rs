@@ -5,6 +5,7 @@ mod joins;
 mod large_writes;
 mod memory;
 mod rejoins;
+mod slow_links;
 
 use std::time::Duration;
 

@@ -32,6 +32,7 @@
 //! | [`instances`] | the scenario for named instances, whose chains share nodes and their memory |
 //! | `failures` | tests of single failures |
 
+mod arrivals;
 mod clients;
 mod comparison;
 pub mod divergence;

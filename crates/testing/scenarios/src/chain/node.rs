@@ -9,6 +9,7 @@ use quorate_views::{
     Message as ViewsMessage, SharedLease, ViewServerInput, ViewServerRequest, ViewUpdate,
 };
 
+use super::arrivals::{Arrivals, SharedSlowLinks};
 use super::machine::{Effect, Machine, SharedVolume};
 use super::server::{Message, Outputs, Reply, Request, Server, Setting, VIEW_SERVER, ViewStore};
 use super::workload::{MessageOf, RequestOf, Workload};
@@ -56,6 +57,7 @@ pub(super) struct Node<W: Workload> {
     id: NodeId,
     setting: Setting,
     lease: SharedLease,
+    slow_links: SharedSlowLinks,
     slots: Vec<Slot<W>>,
     /// What each chain's row assigns.
     assignments: Vec<Option<Assignment>>,
@@ -69,6 +71,7 @@ struct Slot<W: Workload> {
     hold: Hold,
     updates: Vec<ViewUpdate>,
     messages: Vec<(NodeId, MessageOf<W>)>,
+    arrivals: Arrivals<MessageOf<W>>,
     /// Whether an input is waiting for a round.
     is_woken: bool,
 }
@@ -82,26 +85,40 @@ impl<W: Workload> Slot<W> {
     }
 
     fn idle(volume: SharedVolume) -> Self {
-        let (updates, messages) = Default::default();
-        Self { volume, driver: Err(None), hold: Hold::Nothing, updates, messages, is_woken: true }
+        let (updates, messages, arrivals) = Default::default();
+        let hold = Hold::Nothing;
+        Self { volume, driver: Err(None), hold, updates, messages, arrivals, is_woken: true }
     }
 
     fn deadline(&self) -> Option<Time> {
         let driver = self.driver.as_ref().ok().filter(|_| self.hold != Hold::Everything)?;
         let input = self.is_woken.then_some(Time::ZERO);
-        Some(input.into_iter().chain(driver.env().deadline()).fold(driver.deadline(), Time::min))
+        let others = [input, driver.env().deadline(), self.arrivals.deadline()];
+        Some(others.into_iter().flatten().fold(driver.deadline(), Time::min))
     }
 }
 
 impl<W: Workload> Node<W> {
-    pub(super) fn start(setting: Setting, id: NodeId, volumes: &[SharedVolume]) -> Self {
+    pub(super) fn start(
+        setting: Setting,
+        id: NodeId,
+        volumes: &[SharedVolume],
+        slow_links: SharedSlowLinks,
+    ) -> Self {
         let start = |(chain, volume)| match setting.workers {
             0 => Slot::start(&setting, id, chain, volume),
             _ => Slot::idle(volume),
         };
         let slots = volumes.iter().cloned().enumerate().map(start).collect();
         let assignments = vec![None; volumes.len()];
-        Self { id, setting, lease: SharedLease::new(id, setting.terms), slots, assignments }
+        Self {
+            id,
+            setting,
+            lease: SharedLease::new(id, setting.terms),
+            slow_links,
+            slots,
+            assignments,
+        }
     }
 
     /// A chain's replica, unless it has ended.
@@ -132,7 +149,10 @@ impl<W: Workload> Node<W> {
             }
             Input::Received { from, message: Message::Chain(chain, message) } => {
                 let slot = &mut self.slots[chain];
-                slot.messages.push((from, message));
+                match self.slow_links.get().and_then(|it| it.speed([from, self.id])) {
+                    Some(speed) => slot.arrivals.push(now, from, message, speed),
+                    None => slot.messages.push((from, message)),
+                }
                 slot.is_woken = true;
             }
             // Commands wait for the next wake-up, so that those of one tick share a round.
@@ -211,10 +231,15 @@ impl<W: Workload> Node<W> {
         slot.is_woken = false;
         if self.setting.is_upgraded && !driver.replica().is_upgraded() {
             driver.upgrade();
+            driver.report_arrivals();
         }
         driver.env_mut().finish_operations(now);
         if slot.hold == Hold::Nothing {
             slot.updates.drain(..).for_each(|update| driver.update(now, update));
+        }
+        let is_slow = self.slow_links.get().is_some();
+        for (sender, speed) in slot.arrivals.advance(now, is_slow, &mut slot.messages) {
+            driver.message_is_arriving(now, sender, speed);
         }
         let end = driver.round(now, slot.messages.drain(..));
         driver.env_mut().start_operations(now);

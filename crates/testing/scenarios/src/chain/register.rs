@@ -352,6 +352,13 @@ impl ChainService for RegisterService {
         });
     }
 
+    fn postpone_timeouts(&mut self, now: Time) {
+        for call in self.proposed.values_mut() {
+            call.again_at = now + 2 * AGAIN;
+            call.until = now + 10 * AGAIN;
+        }
+    }
+
     fn read_options(&self, barrier: RequestId) -> ReadOptions {
         let (_, key, staleness_max) = self.reads[&barrier];
         ReadOptions { object: Some(Object(u64::from(key))), staleness_max }

@@ -18,6 +18,7 @@ use quorate_sim::{Clock, DiskFaults, Peers, TraceEvent, TraceEventKind, TraceHas
 use quorate_storage::SnapshotContent;
 use quorate_views::{Epoch, Member, Role, View};
 
+use super::arrivals::SharedSlowLinks;
 use super::clients::Clients;
 use super::fault_profile::FaultProfile;
 use super::machine::{Backup, SharedVolume, Volume};
@@ -57,6 +58,7 @@ pub(super) struct Run<W: Workload = Clients> {
     pub(super) backup: Option<StateOf<W>>,
     /// Each node's directories, one for each chain.
     volumes: BTreeMap<NodeId, Vec<SharedVolume>>,
+    pub(super) slow_links: SharedSlowLinks,
     /// The nodes that are shutting down gracefully.
     stopping: BTreeSet<NodeId>,
     random: Random,
@@ -89,10 +91,14 @@ impl<W: Workload> Run<W> {
             .map(|id| (id, (0..profile.chains).map(&mut volume).collect()))
             .collect();
         let shared = volumes.clone();
+        let slow_links = SharedSlowLinks::default();
+        let links = slow_links.clone();
         let peers = Peers::new(seed, setting.server_count(), profile.network(), move |id, log| {
             starts.set(starts.get() + 1);
             match shared.get(&id) {
-                Some(volumes) => Server::Node(Box::new(Node::start(setting, id, volumes))),
+                Some(volumes) => {
+                    Server::Node(Box::new(Node::start(setting, id, volumes, links.clone())))
+                }
                 None => Server::Keeper(Box::new(Host::start(&setting, starts.get(), log))),
             }
         });
@@ -108,6 +114,7 @@ impl<W: Workload> Run<W> {
             replies: Vec::new(),
             backup: None,
             volumes,
+            slow_links,
             stopping: BTreeSet::new(),
             random: random.derive("faults"),
             operator: random.derive("operator"),
@@ -388,6 +395,7 @@ impl<W: Workload> Run<W> {
     pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.end_stranding();
         self.end_extra_drains();
+        self.slow_links.set(None);
         self.peers.network().options = Default::default();
         self.group.iter_mut().for_each(|group| group.world.stop_faults());
         for id in self.setting.servers() {

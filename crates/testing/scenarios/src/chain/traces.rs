@@ -28,6 +28,7 @@ pub(super) fn describe<M: std::fmt::Debug>(message: &Message<quorate_chain::Mess
             Body::Ack { last, commit, .. } => format!("Ack last {last} commit {commit}"),
             Body::Forward(proposals) => format!("Forward +{}", proposals.len()),
             Body::Piece { copy, offset, .. } => format!("SnapshotPiece of {copy} at {offset}"),
+            Body::Echo { is_reply, .. } => if *is_reply { "EchoReply" } else { "Echo" }.into(),
             body => format!("{body:?}"),
         },
     }

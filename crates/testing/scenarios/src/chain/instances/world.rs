@@ -77,7 +77,9 @@ impl World {
         let mut peers = Peers::new(seed, NODES + 1, profile.network(), move |id, log| {
             starts.set(starts.get() + 1);
             match shared.get(&id) {
-                Some(volumes) => Server::Node(Box::new(Node::start(setting, id, volumes))),
+                Some(volumes) => {
+                    Server::Node(Box::new(Node::start(setting, id, volumes, <_>::default())))
+                }
                 None => Server::Keeper(Box::new(Host::start(&setting, starts.get(), log))),
             }
         });

@@ -1,0 +1,110 @@
+//! Links that are far slower than the timeouts allow for, but make progress.
+
+use quorate_contracts::{NodeId, Random};
+
+use super::{FaultProfile, Fixture, LEASE, MAIN, Run};
+use crate::chain::arrivals::SlowLinks;
+use crate::chain::clients::Clients;
+
+/// The slowest healthy speed. An echo is about as large as a write.
+const HEALTHY: u64 = 2_000;
+/// A write needs several leases for each hop.
+const SLOW: u64 = 8;
+
+#[derive(Clone, Copy, Debug)]
+enum Slow {
+    All,
+    /// The links of the replica at this position.
+    Only(usize),
+}
+
+/// Starts a chain, and returns it at the moment when links become slow.
+fn start(slow: Slow, change: impl Fn(&mut FaultProfile)) -> Fixture {
+    let mut profile = FaultProfile::quiet(3, LEASE);
+    profile.bytes_per_second_min = HEALTHY;
+    change(&mut profile);
+    let fixture = Fixture::start(5, profile);
+    let of = match slow {
+        Slow::All => None,
+        Slow::Only(position) => Some(fixture.line()[position]),
+    };
+    fixture.run.slow_links.set(Some(SlowLinks { of, bytes_per_second: SLOW }));
+    fixture
+}
+
+/// Sends two writes to a node, and returns the members at the first change or when both are done.
+fn members_after_writes(fixture: &mut Fixture, node: NodeId) -> Vec<NodeId> {
+    let epoch = fixture.view(MAIN).epoch;
+    let writes = [fixture.write(node), fixture.write(node)];
+    fixture.until("the writes end, or the chain changes", 200 * LEASE, |fixture| {
+        fixture.view(MAIN).epoch != epoch || writes.iter().all(|it| fixture.is_answered(*it))
+    });
+    fixture.line()
+}
+
+#[test]
+fn nobody_leaves_if_all_links_are_slow() {
+    for origin in 0..3 {
+        let mut fixture = start(Slow::All, |_| {});
+        let line = fixture.line();
+        let began = fixture.now();
+        assert_eq!(members_after_writes(&mut fixture, line[origin]), line, "from {origin}");
+        assert!(fixture.now().since(began) > 4 * LEASE, "the links were not slow");
+    }
+}
+
+#[test]
+fn without_reports_a_slow_successor_looks_dead() {
+    let mut fixture = start(Slow::All, |profile| profile.is_upgraded = false);
+    let line = fixture.line();
+    assert_eq!(members_after_writes(&mut fixture, line[0]), [line[0], line[2]]);
+}
+
+#[test]
+fn a_replica_leaves_if_only_its_links_are_slow() {
+    for position in 0..3 {
+        let mut fixture = start(Slow::Only(position), |_| {});
+        let mut line = fixture.line();
+        let began = fixture.now();
+        let members = members_after_writes(&mut fixture, line[0]);
+        line.remove(position);
+        assert_eq!(members, line, "position {position}");
+        assert!(fixture.now().since(began) < 3 * LEASE, "position {position}");
+    }
+}
+
+#[test]
+fn a_slow_replica_stays_if_writes_need_it() {
+    let mut fixture = start(Slow::Only(1), |_| {});
+    let line = fixture.line();
+    for node in &line {
+        fixture.run.command(*node, super::Command::SetWritesMin(3));
+    }
+    assert_eq!(members_after_writes(&mut fixture, line[0]), line);
+}
+
+#[test]
+fn a_slow_link_that_stops_is_noticed_as_quickly_as_any() {
+    let mut fixture = start(Slow::All, |_| {});
+    let line = fixture.line();
+    fixture.write(line[0]);
+    fixture.pass(LEASE);
+    assert_eq!(fixture.line(), line);
+    fixture.run.peers.network().cut_one_way(line[1], line[0]);
+    fixture.until("a neighbour leaves", LEASE, |fixture| fixture.line().len() == 2);
+}
+
+#[test]
+fn histories_stay_linearizable_on_slow_links_among_other_faults() {
+    for seed in 0..40 {
+        let mut random = Random::new(seed).derive("slow links");
+        let mut profile = FaultProfile::of_seed(seed);
+        profile.bytes_per_second_min = 100_000;
+        let mut run = Run::<Clients>::new(seed, profile);
+        let of = random.chance_ppm(700_000).then(|| run.setting.any_member(&mut random));
+        run.slow_links.set(Some(SlowLinks { of, bytes_per_second: random.between(300, 3_000) }));
+        if let Err(failure) = run.run(u64::MAX) {
+            panic!("seed {seed}: {}: {}", failure.property, failure.what);
+        }
+    }
+}
