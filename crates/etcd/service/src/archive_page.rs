@@ -64,7 +64,7 @@ impl Place {
         };
         segment.file.write_all_at(&page, start)?;
         let end = start + page.len() as u64;
-        write_behind(&segment.file, start..end);
+        write_behind(&segment.file, start..end)?;
         *lock(&self.0) = Content::Disk(segment.clone(), start..end);
         Ok(end)
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -32,12 +33,14 @@ pub(crate) struct PageFiles {
     /// The thread starts with its first job.
     jobs: Mutex<Option<Sender<Job>>>,
     is_failing: AtomicBool,
+    /// The kernel reports a failed write only once, so this keeps it for the next sync.
+    lost_write: Arc<Mutex<Option<io::Error>>>,
 }
 
 impl PageFiles {
     pub(crate) fn new(data_dir: &Path, reserve_bytes: u64) -> Self {
-        let (open, jobs, is_failing) = Default::default();
-        Self { data_dir: data_dir.into(), reserve_bytes, open, jobs, is_failing }
+        let (open, jobs, is_failing, lost_write) = Default::default();
+        Self { data_dir: data_dir.into(), reserve_bytes, open, jobs, is_failing, lost_write }
     }
 
     /// Deletes the pages of a node that has become a worker, and has given up its log.
@@ -76,8 +79,23 @@ impl PageFiles {
         let file =
             File::options().write(true).create(is_new).truncate(is_new).open(self.path(segment))?;
         file.write_all_at(bytes, offset)?;
-        quorate_bulk::write_behind(&file, offset..offset + bytes.len() as u64);
+        self.write_behind(segment, offset..offset + bytes.len() as u64);
         Ok(())
+    }
+
+    /// The group's thread must not wait at the disk's gate.
+    fn write_behind(&self, segment: SegmentId, appended: Range<u64>) {
+        if quorate_bulk::completed_steps(appended.clone()).is_empty() {
+            return;
+        }
+        let path = self.path(segment);
+        let lost = self.lost_write.clone();
+        self.in_background(move || {
+            let written = File::open(path).map(|file| quorate_bulk::write_behind(&file, appended));
+            if let Ok(Err(error)) = written {
+                lock(&lost).get_or_insert(error);
+            }
+        });
     }
 
     fn in_background(&self, job: impl FnOnce() + Send + 'static) {
@@ -141,7 +159,11 @@ impl PageVolume for PageFiles {
         paths.extend([self.directory(), self.data_dir.clone()]);
         let (sender, result) = channel();
         let sync = |path| despite_shortages(|| File::open(&path))?.sync_all();
-        self.in_background(move || _ = sender.send(paths.into_iter().try_for_each(sync)));
+        let lost = self.lost_write.clone();
+        self.in_background(move || {
+            let earlier = lock(&lost).take().map_or(Ok(()), Err);
+            _ = sender.send(earlier.and_then(|()| paths.into_iter().try_for_each(sync)));
+        });
         Box::new(move || match result.try_recv() {
             Err(TryRecvError::Empty) => None,
             result => Some(result.unwrap_or_else(|error| Err(io::Error::other(error)))),

@@ -57,13 +57,14 @@ pub fn write_back(file: &File, range: Range<u64>) -> io::Result<()> {
     })
 }
 
-/// Starts the write-back of each step that an append has completed, and never waits, not even at the
-/// gate. Call this after every append. A file that is smaller than one step stays in memory.
-pub fn write_behind(file: &File, appended: Range<u64>) {
-    start_write_back(file, completed_steps(appended));
+/// [Writes back](write_back) each step that an append has completed. Call this after every append.
+/// A file that is smaller than one step stays in memory.
+pub fn write_behind(file: &File, appended: Range<u64>) -> io::Result<()> {
+    let steps = completed_steps(appended);
+    if steps.is_empty() { Ok(()) } else { write_back(file, steps) }
 }
 
-/// Like [`write_behind`], but waits for the disk. Use this for a writer that is faster than the
+/// Like [`write_behind`], but always waits for the disk. Use this for a writer that is faster than the
 /// disk, because it would otherwise fill the disk's queue and cache.
 pub fn sync_behind(file: &File, appended: Range<u64>) -> io::Result<()> {
     let Range { start, end } = completed_steps(appended);
