@@ -57,6 +57,7 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         **{f"hdfs-{row}": f"{compare} hdfs --rows {row} --entries {options.files}" for row in HDFS_ROWS},
         "s3": f"{compare} s3 --entries {options.files}",
         "jobs": f"{compare} jobs --rounds {options.job_rounds}",
+        "neighbours": f"{newest} && bench/neighbours.py --quorate {quorate} --out {out}",
         "guests": f"bench/guests.py {rounds} --size {options.seconds / 10}",
         "ceiling": f"bench/ceiling.py {timing}",
         "threads": f"bench/threads.py {timing}",

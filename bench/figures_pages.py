@@ -26,7 +26,7 @@ REQUESTS = {
 # These steps name their own binary and machine, so each can be published without the others.
 ALONE = ("headline", "tls", "listing")
 # These steps print their part of a page.
-VERBATIM = ("guests", "backups", "ceiling", "threads", "instance-costs", "instance-growth", "s3-versions", "namespace")
+VERBATIM = ("neighbours", "guests", "backups", "ceiling", "threads", "instance-costs", "instance-growth", "s3-versions", "namespace")
 CAPPED = {
     "read": "reads of random chunks, four clients for each worker, MB/s",
     "read_limit": "the caps' limit for reads",

@@ -1,12 +1,11 @@
 """`bench/compare jobs`: the same jobs on Quorate, Hadoop and Spark, with DuckDB, Polars and GNU sort as yardsticks.
 
-The rows are wordcount, rust, mawk, sort, small and coordination. `--job-mb` sets the size of the sort; word counts read half as much.
+The rows are wordcount, rust, mawk, sort and small. `--job-mb` sets the size of the sort; word counts read half as much.
 The output of each system's first round is checked.
 """
 
 import argparse
 import contextlib
-import dataclasses
 import itertools
 import os
 import random
@@ -23,12 +22,11 @@ from tests.jobs import terasort
 
 from . import jobs_report, jobs_systems
 from .generators import family, processes, run
-from .hdfs_systems import WebHdfs
 from .jobs_systems import System
 from .production import HOME
-from .redis_compare import Results, finish
+from .redis_compare import Results
 
-INPUTS = {"wordcount": "words", "rust": "words", "mawk": "words", "sort": "records", "small": "small", "coordination": "records"}
+INPUTS = {"wordcount": "words", "rust": "words", "mawk": "words", "sort": "records", "small": "small"}
 
 
 def shell(script: str) -> None:
@@ -97,22 +95,6 @@ def run_job(system: System, row: str) -> Results:
         return {row: time.monotonic() - began} | dict(zip(("memory", "pss"), map(max, zip(*samples, strict=True)), strict=False))
 
 
-def coordination(system: System, servers: WebHdfs) -> Results:
-    # The window must span several sorts. GNU sort syncs only at its end, so a short window would miss its disk use.
-    seconds = max(servers.options.seconds, servers.options.job_mb // 25)
-    servers = dataclasses.replace(servers, options=argparse.Namespace(**vars(servers.options) | {"seconds": seconds}))
-
-    def p99_ms_beside(script: str) -> float:
-        load = servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk")
-        while load.poll() is None:
-            shell(script)
-        return float(finish(load)["p99_ms"])
-
-    before = servers.elections()
-    seen = {"p99 beside job": p99_ms_beside(f"{system.jobs['sort']} && {system.remove_output()}"), "elections": servers.elections() - before}
-    return seen | {"p99 beside plain": p99_ms_beside("LC_ALL=C nice -n 10 sort -S 150M -T . -o plain records && sync plain && rm plain")}
-
-
 def measure(name: str, system: System, rows: list[str], expected: dict[str, object]) -> Results:
     seen: Results = {}
     if system.fs:
@@ -122,8 +104,6 @@ def measure(name: str, system: System, rows: list[str], expected: dict[str, obje
         if expected and summarize_output(system, row) != expected[INPUTS[row]]:
             sys.exit(f"compare: the output of {row} on {name} is wrong")
         shell(system.remove_output())
-    if "coordination" in rows and system.servers and system.servers.zookeeper:
-        seen |= coordination(system, system.servers)
     print(name, {row: round(value, 2) for row, value in seen.items()}, file=sys.stderr)
     return {f"{name} {row}": value for row, value in seen.items()}
 

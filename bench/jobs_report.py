@@ -36,16 +36,6 @@ def table(rounds: Rounds, megabytes: int) -> str:
     return "".join(f"| {' | '.join(cells)} |\n" for cells in (["job", *SYSTEMS], ["---", *["--:"] * len(SYSTEMS)], *rows))
 
 
-def coordination(rounds: Rounds) -> str:
-    job, plain = (report.figure(median(rounds, f"Quorate p99 beside {load}")) for load in ("job", "plain"))
-    return f"""
-During Quorate's sort, the p99 latency of ZooKeeper `setData` (1,000 writes per second) is {job} ms. During GNU sort (same priority, 150 MiB buffer), \
-it is {plain} ms.
-Each figure covers several consecutive sorts, including the sync of their output. These latencies vary widely between rounds.
-Number of elections during the sorts: {sum(seen["Quorate elections"] for seen in rounds):.0f}.
-"""
-
-
 def saved_rounds(options: argparse.Namespace) -> Rounds:
     """With `--rows`, the other rows keep their saved results, unless those were measured without TLS."""
     saved = Path(options.out, "jobs.json")
@@ -67,7 +57,9 @@ Quorate has three nodes, with [TLS and authentication](headline.md#set-ups); the
 Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both clusters start before timing begins.
 Spark (`local[2]`, DataFrames, a heap of up to 4 GB) and the remaining tools use local files. Every system writes one copy of the output.
 The word count input is drawn from 100,000 words with a Zipf distribution. The sort input consists of random 100-byte lines.
-{coordination(rounds) if "Quorate elections" in rounds[0] else ""}"""
+
+[Small requests beside bulk work](neighbours.md) has the latency of other services during a sort.
+"""
     Path(options.out).mkdir(parents=True, exist_ok=True)
     Path(options.out, "jobs.json").write_text(json.dumps(rounds, indent=1) + "\n")
     Path(options.out, "jobs.md").write_text(page)
