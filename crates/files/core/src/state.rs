@@ -136,6 +136,9 @@ impl State {
             return None;
         }
         self.tables.advance(batch.proposer, batch.number.saturating_add(1));
+        if batch.items.len() > 1 {
+            self.namespace.prefetch(batch.items.iter().filter_map(Item::command));
+        }
         let outcomes = batch.items.into_iter().map(|item| self.execute(item, limit)).collect();
         Some(Applied { proposer: batch.proposer, number: batch.number, outcomes })
     }
@@ -184,6 +187,10 @@ pub(crate) fn frees_space(entry: &[u8]) -> bool {
 }
 
 impl Item {
+    fn command(&self) -> Option<&[u8]> {
+        if let Self::Namespace { command } = self { Some(command) } else { None }
+    }
+
     pub(crate) fn frees_space(&self) -> bool {
         let Self::Namespace { command } = self else { return false };
         Command::read_versioned(&mut WireReader::new(command)).is_ok_and(|it| it.frees_space())

@@ -21,7 +21,7 @@
 //! | backups and restores | `backups/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
-//! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `codec.rs` |
+//! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `prefetch.rs`, `codec.rs` |
 //! | snapshots and checkpoints | `snapshot.rs` |
 //!
 //! Out of scope: file contents, chunk locations.
@@ -46,6 +46,7 @@ mod inode;
 mod invariant_tests;
 mod machine;
 pub mod objects;
+mod prefetch;
 mod query;
 mod reading;
 mod resolve;

@@ -18,6 +18,8 @@ use quorate_storage::is_shortage;
 use quorate_storage::pages::{PageVolume, PendingSync, SegmentId};
 use rustix::fs::statvfs;
 
+use crate::page_cache;
+
 const DIRECTORY: &str = "namespace";
 /// Opening a file takes far less time than reading from the disk, so few stay open.
 const OPEN_FILES_MAX: usize = 4;
@@ -142,6 +144,19 @@ impl PageVolume for PageFiles {
     fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let file = self.file(segment)?;
         despite_shortages(|| file.read_exact_at(buffer, offset))
+    }
+
+    fn try_read(
+        &self,
+        segment: SegmentId,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> Option<io::Result<()>> {
+        match self.file(segment).and_then(|file| page_cache::read_or_load(&file, buffer, offset)) {
+            Ok(is_cached) => is_cached.then_some(Ok(())),
+            // Some file systems cannot read without waiting.
+            Err(_) => Some(self.read(segment, offset, buffer)),
+        }
     }
 
     fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {

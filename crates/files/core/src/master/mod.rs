@@ -231,6 +231,8 @@ impl Master {
         }
         out.extend(self.proposals.wake(now).into_iter().map(ServiceOutput::Propose));
         out.extend(self.queries.expire(now).map(ServiceOutput::Reply));
+        let resumed = self.queries.resume(now, state.namespace());
+        out.extend(resumed.into_iter().map(ServiceOutput::Reply));
         let barrier = self.queries.barrier(now, now + self.config.heartbeat);
         out.extend(barrier.map(|id| ServiceOutput::ReadBarrier { id }));
     }
@@ -304,7 +306,10 @@ impl Service for Master {
             ServiceInput::Refused { id, reason } => self.proposals.refused(now, id, reason),
             ServiceInput::ReadReady { id } => {
                 out.extend(
-                    self.queries.ready(id, state.namespace()).into_iter().map(ServiceOutput::Reply),
+                    self.queries
+                        .ready(now, id, state.namespace())
+                        .into_iter()
+                        .map(ServiceOutput::Reply),
                 );
             }
             ServiceInput::ReadRefused { .. } => {

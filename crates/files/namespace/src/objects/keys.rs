@@ -118,13 +118,13 @@ pub(super) fn unescape_key(name: &str) -> Option<String> {
 }
 
 /// The paths at which a key may be stored. If files exist at both, the plain one is the object.
-pub(super) struct Paths {
+pub(crate) struct Paths {
     pub(super) plain: Option<String>,
     pub(super) escaped: String,
 }
 
 impl Paths {
-    pub(super) fn of(bucket: &str, key: &str) -> Result<Self> {
+    pub(crate) fn of(bucket: &str, key: &str) -> Result<Self> {
         check_key(key)?;
         let (directories, rest) = split(key);
         let name = if rest.is_empty() { MARKER.to_owned() } else { escape(rest) };
@@ -132,7 +132,7 @@ impl Paths {
         Ok(Self { plain, escaped: format!("{bucket}/{directories}{name}") })
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &String> {
         self.plain.iter().chain([&self.escaped])
     }
 }

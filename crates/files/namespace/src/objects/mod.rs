@@ -36,8 +36,8 @@ mod writing;
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
 pub(crate) use attributes::{keep_etag, privacy_of, without_digest};
 pub use buckets::POLICY_SETTING;
-pub(crate) use keys::is_hidden;
 pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_at, key_start};
+pub(crate) use keys::{Paths, is_hidden};
 pub use locks::{DefaultRetention, Lock, LockSettings, Period, Retention, RetentionMode};
 pub use requests::{
     Bucket, Condition, Content, ListedVersion, Listing, ObjectAnswer, ObjectChange, ObjectQuery,

@@ -17,6 +17,7 @@
 //! | `tree`, `page`, `packed` | insertion, removal, splits and merges |
 //! | `pager`, `segments` | one store's dirty pages, and the live bytes of its segments |
 //! | `pool`, `cache`, `volume` | what all stores in a directory share |
+//! | `misses` | reads that do not wait for the disk, and prefetching |
 //! | `checkpoint` | saving and opening |
 //! | `upkeep` | cleaning of sparse segments, and the scrub |
 //!
@@ -25,6 +26,7 @@
 mod cache;
 mod checkpoint;
 mod cursor;
+mod misses;
 mod packed;
 mod page;
 mod pager;
@@ -38,6 +40,7 @@ mod volume;
 
 pub use checkpoint::Checkpoint;
 pub use cursor::{Cursor, Row};
+pub use misses::Miss;
 pub use pool::{Options, Pool, ReadError, Statistics};
 pub use store::Store;
 pub use totals::{Totals, hash};

@@ -39,10 +39,11 @@ impl Pager {
     }
 
     fn load(&self, address: Address) -> Result<Arc<Page>, ReadError> {
-        let page = self.pool().read(address)?;
-        if !self.bypasses_cache {
-            self.pool().cache([(address, page.clone())], self.dirty_bytes);
+        if self.bypasses_cache {
+            return self.pool().read(address);
         }
+        let page = self.pool().fetch(address)?;
+        self.pool().cache([(address, page.clone())], self.dirty_bytes);
         Ok(page)
     }
 
@@ -88,7 +89,7 @@ impl Pager {
 
     fn release(&mut self, address: Address) -> Arc<Page> {
         let pool = self.pool();
-        let page = pool.take_cached(address).unwrap_or_else(|| or_panic(pool.read(address)));
+        let page = pool.take_cached(address).unwrap_or_else(|| or_panic(pool.fetch(address)));
         self.segments.release(address);
         self.released += 1;
         page

@@ -10,11 +10,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
 use crate::pages::cache::Cache;
+use crate::pages::misses::abandon_read;
 use crate::pages::page::{Address, Page};
 use crate::pages::{PageVolume, SegmentId};
 
 /// Dirty pages are written all at once, so this bounds that pause.
 const DIRTY_BYTES_MAX: usize = 32 << 20;
+/// A prefetch repeats the searches of its batch, so only this many follow a wait for the disk.
+const PREFETCHES_PER_WAIT: u64 = 64;
 
 /// Sizes that each replica may choose for itself, and change at a restart.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +74,7 @@ pub struct Pool {
     cache_bytes: AtomicUsize,
     free_bytes: AtomicU64,
     allows_checkpoints: AtomicBool,
+    prefetches_left: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -116,6 +120,7 @@ impl Pool {
             options,
             cache_bytes: options.cache_bytes.into(),
             allows_checkpoints: false.into(),
+            prefetches_left: 0.into(),
             state: Mutex::new(State { files, last_id, ..State::default() }),
         }))
     }
@@ -192,9 +197,41 @@ impl Pool {
     pub(crate) fn read(&self, address: Address) -> Result<Arc<Page>, ReadError> {
         let mut bytes = vec![0; address.length as usize];
         let read = self.volume.read(address.segment, address.offset.into(), &mut bytes);
+        self.verify(address, read, &bytes)
+    }
+
+    /// Like [`Self::read`], for a page that a request needs.
+    pub(crate) fn fetch(&self, address: Address) -> Result<Arc<Page>, ReadError> {
+        let mut bytes = vec![0; address.length as usize];
+        if let Some(read) = self.volume.try_read(address.segment, address.offset.into(), &mut bytes)
+        {
+            return self.verify(address, read, &bytes);
+        }
+        self.prefetches_left.store(PREFETCHES_PER_WAIT, Relaxed);
+        abandon_read(address);
+        self.read(address)
+    }
+
+    /// The page may have become garbage, so an error is left to the read that still needs it.
+    pub(crate) fn has_loaded(&self, address: Address) -> bool {
+        let mut bytes = vec![0; address.length as usize];
+        self.volume.try_read(address.segment, address.offset.into(), &mut bytes).is_some()
+    }
+
+    /// Counts a prefetch, and returns whether it is worth its cost.
+    pub(crate) fn takes_prefetch(&self) -> bool {
+        self.prefetches_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+    }
+
+    fn verify(
+        &self,
+        address: Address,
+        read: io::Result<()>,
+        bytes: &[u8],
+    ) -> Result<Arc<Page>, ReadError> {
         let page = read.and_then(|()| {
-            let is_intact = crc32c::crc32c(&bytes) == address.checksum;
-            let page = is_intact.then(|| Page::decode(&bytes)).flatten();
+            let is_intact = crc32c::crc32c(bytes) == address.checksum;
+            let page = is_intact.then(|| Page::decode(bytes)).flatten();
             page.ok_or_else(|| io::Error::other("it fails its checksum"))
         });
         let mut state = self.state();

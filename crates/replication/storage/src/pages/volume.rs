@@ -16,6 +16,17 @@ pub trait PageVolume: Send + Sync {
     /// Fills the buffer, or fails.
     fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
+    /// Like [`Self::read`], unless that would wait for the disk. It then starts loading the bytes,
+    /// and returns `None`.
+    fn try_read(
+        &self,
+        segment: SegmentId,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> Option<io::Result<()>> {
+        Some(self.read(segment, offset, buffer))
+    }
+
     /// Writes at the end of a segment, without a sync. Offset 0 creates the segment.
     fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()>;
 

@@ -6,10 +6,13 @@
 //! | --- | --- |
 //! | `disks` | the volumes, which the `files` scenarios use too |
 //! | `clients` | the workload and its model |
+//! | `misses` | what waits while pages come from the disk |
 //! | `trials` | what follows the faults: conversion, repairs, a transfer, and full disks |
 
 mod clients;
 pub(crate) mod disks;
+#[cfg(test)]
+mod misses;
 mod trials;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! A simulated directory of segments. A crash loses or tears what was not synced, and undoes removals.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -10,6 +10,8 @@ use quorate_storage::pages::{PageVolume, PendingSync, SegmentId};
 
 /// Older removals are durable even without a sync.
 const UNDOABLE_REMOVALS: usize = 4;
+/// The kernel caches this many pages.
+const LOADED_MAX: usize = 64;
 const CRASH: CrashFaults =
     CrashFaults { torn_ppm: 200_000, whole_tail_ppm: 850_000, lost_name_ppm: 125_000 };
 
@@ -23,6 +25,11 @@ pub(crate) struct State {
     removed: BTreeSet<SegmentId>,
     /// After a failed sync of a segment, later ones succeed without writing anything.
     failed: BTreeSet<SegmentId>,
+    /// The pages that can be read without waiting, newest first.
+    loaded: VecDeque<(SegmentId, u64)>,
+    /// Whether the disk is loading pages, all at once, and how often a read has waited for that.
+    is_loading: bool,
+    pub(crate) waits: u64,
     random: Random,
     pub(crate) faults: Faults,
     /// If set, collects what a crash would leave after each operation that changes anything.
@@ -46,6 +53,17 @@ pub(crate) struct Faults {
 impl State {
     pub(crate) fn used_bytes(&self) -> u64 {
         self.directory.used_bytes()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn forget_loads(&mut self) {
+        self.loaded.clear();
+    }
+
+    fn read(&mut self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let bytes = self.directory.file_mut(&segment)?.read(offset, buffer.len());
+        buffer.copy_from_slice(bytes.get(..buffer.len()).ok_or(ErrorKind::UnexpectedEof)?);
+        Ok(())
     }
 
     /// Leaves this much free space, and a reserve beyond it.
@@ -116,6 +134,9 @@ impl SimVolume {
             directory: Directory::default(),
             removed: BTreeSet::new(),
             failed: BTreeSet::new(),
+            loaded: VecDeque::new(),
+            is_loading: false,
+            waits: 0,
             random: Random::new(seed),
             faults: Faults::default(),
             images: None,
@@ -135,9 +156,26 @@ impl PageVolume for SimVolume {
     }
 
     fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let bytes = self.lock().directory.file_mut(&segment)?.read(offset, buffer.len());
-        buffer.copy_from_slice(bytes.get(..buffer.len()).ok_or(ErrorKind::UnexpectedEof)?);
-        Ok(())
+        let state = &mut *self.lock();
+        state.waits += u64::from(std::mem::take(&mut state.is_loading));
+        state.read(segment, offset, buffer)
+    }
+
+    /// A page is there at the second attempt.
+    fn try_read(
+        &self,
+        segment: SegmentId,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> Option<io::Result<()>> {
+        let state = &mut *self.lock();
+        if state.loaded.contains(&(segment, offset)) {
+            return Some(state.read(segment, offset, buffer));
+        }
+        state.loaded.truncate(LOADED_MAX - 1);
+        state.loaded.push_front((segment, offset));
+        state.is_loading = true;
+        None
     }
 
     fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {
