@@ -364,8 +364,11 @@ where
             }
             Event::TakeSnapshot => Input::Requested(ReplicaRequest::TakeSnapshot),
             Event::DiskSpace(room) => Input::DiskSpace(room),
-            Event::CompactionRequest { through, is_urgent } => {
-                Input::CompactionRequest { through, is_urgent }
+            Event::CompactionRequest { through, urgent_below } => {
+                let machine = self.outage.is_none().then(|| self.replica().machine());
+                let state_bytes =
+                    machine.map_or(0, quorate_contracts::Snapshottable::snapshot_bytes_estimate);
+                Input::CompactionRequest { through, is_urgent: state_bytes < urgent_below }
             }
             Event::DiskFailed(reason) => Input::DiskFailed { reason },
             Event::Transfer(to) => Input::Requested(ReplicaRequest::Transfer(to)),

@@ -45,8 +45,8 @@ pub enum Event {
     CompactionRequest {
         /// The last entry to release.
         through: LogIndex,
-        /// Whether to release them even if a follower is catching up from them.
-        is_urgent: bool,
+        /// A smaller state releases them even if a follower is catching up from them.
+        urgent_below: u64,
     },
     /// The disk failed.
     DiskFailed(String),

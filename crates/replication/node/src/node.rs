@@ -126,8 +126,8 @@ impl<G: ?Sized> Node<G> {
             StorageEvent::Persisted { group, mark } => (group, Event::Persisted(mark)),
             StorageEvent::Read { group, from, entries } => (group, Event::Read { from, entries }),
             StorageEvent::Snapshot { group, result } => (group, Event::Snapshot(result)),
-            StorageEvent::CompactionRequest { group, through, is_urgent } => {
-                (group, Event::CompactionRequest { through, is_urgent })
+            StorageEvent::CompactionRequest { group, through, urgent_below } => {
+                (group, Event::CompactionRequest { through, urgent_below })
             }
             StorageEvent::DiskSpace { room, .. } => {
                 return self.step_all(now, || Event::DiskSpace(room), environment);

@@ -10,7 +10,7 @@
 //! constantly.
 //!
 //! A leader may put off such a request while a follower catches up from its log. The request becomes
-//! *urgent* once the pinned segments exceed what the disk can afford.
+//! *urgent* once the pinned segments exceed what the disk can afford, or four times the group's state.
 //!
 //! Each restart starts a new segment, so frequent crashes leave mostly empty segments. The unused
 //! space at the end of these segments is freed by truncating them. Written data is always kept,
@@ -117,8 +117,8 @@ impl<D: Disk> Storage<D> {
     pub(crate) fn request_releases(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
-                let is_urgent = !self.can_afford(*group, index);
-                out.push(StorageEvent::CompactionRequest { group: *group, through, is_urgent });
+                let urgent_below = self.state_worth_keeping_for(*group, index);
+                out.push(StorageEvent::CompactionRequest { group: *group, through, urgent_below });
             }
         }
     }
@@ -143,15 +143,19 @@ impl<D: Disk> Storage<D> {
         (HELD_SEGMENTS * self.options.segment_bytes).max(snapshot_bytes)
     }
 
-    /// Whether a group may keep what it pins for a follower that catches up. The disk must retain
-    /// room for the group's next snapshot and two segments.
-    fn can_afford(&self, group: GroupId, index: &GroupIndex) -> bool {
+    /// The smallest state for which a group may keep what it pins while a follower catches up. The
+    /// disk must retain room for the group's next snapshot and two segments.
+    fn state_worth_keeping_for(&self, group: GroupId, index: &GroupIndex) -> u64 {
         let options = &self.options;
         let pinned = index.oldest_segment().map_or(0, |oldest| self.held.bytes_from(oldest));
         let worth = self.worth(group);
         let needed = worth + 2 * options.segment_bytes + options.free_bytes_min;
-        pinned <= (CATCH_UP_FACTOR * worth).min(options.catch_up_bytes_max)
-            && self.disk.free_bytes().is_ok_and(|free| free >= needed)
+        let has_room = self.disk.free_bytes().is_ok_and(|free| free >= needed);
+        match pinned.div_ceil(CATCH_UP_FACTOR) {
+            _ if pinned > options.catch_up_bytes_max || !has_room => u64::MAX,
+            state_bytes if state_bytes <= worth => 0,
+            state_bytes => state_bytes,
+        }
     }
 }
 

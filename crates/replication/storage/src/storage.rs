@@ -129,8 +129,9 @@ pub enum StorageEvent {
         group: GroupId,
         /// The last entry to release.
         through: LogIndex,
-        /// Whether the disk cannot afford to keep these entries for a follower that catches up.
-        is_urgent: bool,
+        /// A group with a smaller state must not keep these entries for a follower that catches up.
+        /// Storage cannot tell that size, because a checkpoint's file holds only a manifest.
+        urgent_below: u64,
     },
     /// The disk failed. No further write becomes durable until the node restarts and recovers.
     Failed {

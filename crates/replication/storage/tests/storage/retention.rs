@@ -103,7 +103,7 @@ fn a_compaction_request_becomes_urgent_at_the_disk_budget() {
         let mut bench = Bench::new(StorageOptions { catch_up_bytes_max, ..LARGE });
         bench.disk.free.set(free);
         let is_urgent = |event: &StorageEvent| {
-            matches!(event, StorageEvent::CompactionRequest { is_urgent: true, .. })
+            matches!(event, StorageEvent::CompactionRequest { urgent_below: 1.., .. })
         };
         let mut last = 0;
         while !bench.events.drain(..).any(|event| is_urgent(&event)) {
@@ -111,6 +111,25 @@ fn a_compaction_request_becomes_urgent_at_the_disk_budget() {
             last += 100;
         }
         assert_eq!(segments(&bench.disk.durable_files()).0 - 1, pinned_segments, "{why}");
+    }
+}
+
+#[test]
+fn a_large_state_may_keep_four_times_its_size_while_the_disk_has_room() {
+    let state_bytes = 10 * LARGE.segment_bytes;
+    for (free, pinned_segments) in [(u64::MAX, 41), (5 * LARGE.segment_bytes, 5)] {
+        let mut bench = Bench::new(LARGE);
+        bench.disk.free.set(free);
+        let is_urgent = |event: &StorageEvent| match event {
+            StorageEvent::CompactionRequest { urgent_below, .. } => state_bytes < *urgent_below,
+            _ => false,
+        };
+        let mut last = 0;
+        while !bench.events.drain(..).any(|event| is_urgent(&event)) {
+            bench.write(G1, last + 1, append(last + 1..=last + 100, 1));
+            last += 100;
+        }
+        assert_eq!(segments(&bench.disk.durable_files()).0 - 1, pinned_segments);
     }
 }
 
