@@ -1,7 +1,6 @@
 //! Removes old backups, and the pieces that only they need. `repository/sharing.rs` says why that
 //! is safe in a bucket.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use crate::Fault::{Unreadable, Unwritable};
@@ -42,7 +41,8 @@ pub fn prune(repository: &Repository, rules: Retention, is_dry_run: bool) -> Res
 
 /// Decides which backups stay, and lists all pieces.
 fn choose(repository: &Repository, rules: Retention) -> Result<(Pruned, Pieces), Fault> {
-    let survey = repository.summarize(|it| Manifest { chunks: Vec::new(), ..it });
+    let survey =
+        repository.summarize(|it| Manifest { parts: Vec::new(), chunks: Vec::new(), ..it });
     let survey = survey.map_err(Unreadable)?;
     if let Some(error) = survey.damaged.into_iter().next() {
         return Err(Fault::DamagedManifest(error));
@@ -69,7 +69,6 @@ fn damaged_backups(repository: &Repository, pieces: &Pieces) -> io::Result<Vec<u
 /// The pieces that neither these backups nor an interrupted one need.
 fn unused_pieces(repository: &Repository, mut unused: Pieces, kept: &[u64]) -> io::Result<Pieces> {
     repository.spare_pieces_of(kept, &mut unused)?;
-    let unfinished = repository.journals()?.into_iter().flat_map(|it| it.chunks);
-    BTreeSet::from_iter(unfinished.map(|it| it.piece)).iter().for_each(|id| unused.remove(id));
+    repository.for_each_journal(|it| it.chunks.iter().for_each(|it| unused.remove(&it.piece)))?;
     Ok(unused)
 }

@@ -4,6 +4,7 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use quorate_namespace::Namespace;
+use quorate_storage::pages::Store;
 
 use crate::Fault;
 
@@ -51,6 +52,9 @@ pub trait Shell: Send + Sync {
 
     /// Loads a snapshot of the files service, which may not fit in memory.
     fn load_namespace(&self, snapshot: &mut dyn Read) -> Result<Namespace, Fault>;
+
+    /// Creates one empty table, which may outgrow the memory.
+    fn temporary_table(&self) -> io::Result<Store>;
 }
 
 pub(crate) fn random<const N: usize>(shell: &dyn Shell) -> io::Result<[u8; N]> {

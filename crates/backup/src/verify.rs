@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use crate::Fault::{Unreadable, Unwritable};
 use crate::repository::Pieces;
 use crate::store::reached;
-use crate::{FILES, Fault, Manifest, PieceId, Repository, files_lacking, lock};
+use crate::{FILES, Fault, Manifest, Part, PieceId, Repository, files_lacking, lock};
 
 /// A series of partial verifications reads each old piece once in this time.
 const CYCLE_MS: u64 = 30 * 86_400_000;
@@ -164,13 +164,14 @@ fn inspect(repository: &Repository, id: u64, bad: &BadPieces) -> Result<Damage, 
 
 /// The parts and paths of a backup that need a bad piece.
 fn losses(repository: &Repository, manifest: &Manifest, bad: &BadPieces) -> Vec<String> {
-    let parts =
-        manifest.parts.iter().filter(|part| part.pieces.iter().any(|it| bad.contains_key(it)));
-    let mut lost = Vec::from_iter(parts.map(|part| part.name.clone()));
-    let whole = manifest.chunks.iter().filter(|it| !bad.contains_key(&it.piece));
-    if whole.clone().count() < manifest.chunks.len() && !lost.iter().any(|part| part == FILES) {
-        match repository.namespace_of(manifest) {
-            Ok(names) => lost.extend(files_lacking(&names, &whole.collect())),
+    let is_bad = |part: &&Part| part.pieces.iter().any(|it| bad.contains_key(it));
+    let mut lost = Vec::from_iter(manifest.saved_parts().filter(is_bad).map(|it| it.name.clone()));
+    let lacks_contents = manifest.chunks.iter().any(|it| bad.contains_key(&it.piece))
+        || manifest.parts.iter().filter(is_bad).any(Part::is_of_ranges);
+    if lacks_contents && !lost.iter().any(|part| part == FILES) {
+        let index = repository.index_of(manifest, &|it| !bad.contains_key(it)).map_err(Unreadable);
+        match index.and_then(|index| Ok((repository.namespace_of(manifest)?, index))) {
+            Ok((names, index)) => lost.extend(files_lacking(&names, &index)),
             Err(fault) => lost.push(format!("files that cannot be named: {fault}")),
         }
     }

@@ -1,7 +1,7 @@
 // A cheap S3 client that checks every reply against a computed model: the bucket holds the objects 0 to N-1,
 // and an object's key and content follow from its number. It prints one line of JSON, and exits with 1 at a wrong answer.
 //
-//	object_load -servers HOST:PORT,... -ca FILE -objects N [-from FIRST | -seconds S | -sample COUNT] put|get|list|delete
+//	object_load -servers HOST:PORT,... -ca FILE -objects N [-from FIRST | -seconds S | -sample COUNT] [-rate R] put|get|list|delete
 //
 // The access key comes from the usual AWS variables.
 package main
@@ -49,6 +49,7 @@ var (
 	from     = flag.Int("from", 0, "the first object")
 	seconds  = flag.Float64("seconds", 0, "choose keys at random for this long")
 	sample   = flag.Int("sample", 0, "choose this many keys at random")
+	rate     = flag.Float64("rate", 0, "begin at most this many requests a second")
 	clients  = flag.Int("clients", 16, "the number of connections")
 	patience = flag.Duration("patience", 5*time.Minute, "how long to repeat a request after a lost connection or status 500 or 503")
 	retries  atomic.Int64
@@ -302,6 +303,9 @@ func main() {
 	var turns, done atomic.Int64
 	next := func() (int, bool) {
 		turn := int(turns.Add(1)) - 1
+		if *rate > 0 {
+			time.Sleep(time.Until(began.Add(time.Duration(float64(turn) / *rate * float64(time.Second)))))
+		}
 		if *seconds > 0 || *sample > 0 {
 			return rand.Intn(*objects), turn < *sample || time.Since(began).Seconds() < *seconds
 		}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_namespace::{ChunkId, Extent, Namespace};
 
 use super::{Collected, Collector, FILES, LiveCluster};
-use crate::repository::Journal;
+use crate::repository::{Journal, RangeWriter};
 use crate::store::reached;
 use crate::{Fault, Index, Manifest, NewBackup, PIECE_BYTES, Shell, Stored, lock};
 
@@ -24,7 +24,7 @@ pub(super) struct FileSaver<'a> {
     pub(super) backup: &'a NewBackup<'a>,
 }
 
-/// The ranges that are stored, and how many of them need no journal.
+/// The ranges of one round that are stored, and how many of them need no journal.
 struct Saved {
     all: Vec<Stored>,
     journaled: usize,
@@ -67,7 +67,7 @@ impl FileSaver<'_> {
     }
 
     /// The ranges of the latest backup of this namespace.
-    fn latest_ranges(&self, names: &Namespace) -> io::Result<Vec<Stored>> {
+    fn latest_ranges(&self, names: &Namespace) -> io::Result<Index> {
         let repository = self.backup.repository;
         let manifest = |id| reached(repository.manifest(id)).map(Result::ok);
         // Manifests can be large, so only one is in memory at a time.
@@ -75,69 +75,98 @@ impl FileSaver<'_> {
         for id in repository.backup_ids()?.into_iter().filter(|id| names.descends_from(*id)) {
             latest = latest.max(manifest(id)?.map(|it| (it.begun_ms, id)));
         }
-        let Some((_, id)) = latest else { return Ok(Vec::new()) };
-        Ok(manifest(id)?.unwrap_or_default().chunks)
+        let Some((_, id)) = latest else { return repository.empty_index() };
+        repository.index_of(&manifest(id)?.unwrap_or_default(), &|piece| self.backup.has(piece))
     }
 
     /// What the latest backup of this namespace has stored, and the interrupted ones after it.
-    fn stored_before(&self, names: &Namespace) -> io::Result<Vec<Stored>> {
-        let mut all = self.latest_ranges(names)?;
-        let journals = self.backup.repository.journals()?.into_iter();
-        all.extend(journals.filter(|it| names.descends_from(it.backup)).flat_map(|it| it.chunks));
-        all.retain(|stored| self.backup.has(&stored.piece));
-        Ok(all)
-    }
-
-    /// Adds the live ranges that the repository has to the manifest, and returns the others.
-    fn reuse_ranges(&self, names: &Namespace, manifest: &mut Manifest) -> io::Result<Vec<Extent>> {
-        let stored = self.stored_before(names)?;
-        let before = Index::from_iter(&stored);
-        let live = |(chunk, _)| joined(names.live_extents(chunk, 0));
-        let mut new = Vec::new();
-        for part in names.chunks_from(ChunkId(0)).flat_map(live).flat_map(|it| before.find(it)) {
-            match part {
-                Ok(stored) => manifest.chunks.push(stored),
-                Err(range) => new.push(range),
+    fn stored_before(&self, names: &Namespace) -> io::Result<Index> {
+        let mut index = self.latest_ranges(names)?;
+        self.backup.repository.for_each_journal(|Journal { backup, chunks }| {
+            if names.descends_from(backup) {
+                chunks.iter().filter(|it| self.backup.has(&it.piece)).for_each(|it| index.add(it));
             }
-        }
-        Ok(new)
+        })?;
+        Ok(index)
     }
 
+    /// Stores the ranges that the repository lacks in rounds, so that few are in memory.
     fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Fault> {
         self.backup.look_for_itself(names);
-        let pieces = pack(self.reuse_ranges(names, manifest).map_err(Fault::Unreadable)?);
-        self.save_pieces(&pieces, manifest)?;
-        let index = Index::from_iter(&manifest.chunks);
-        if !pieces.iter().flatten().all(|range| index.covers(*range)) {
+        let before = self.stored_before(names).map_err(Fault::Unreadable)?;
+        let live = |(chunk, _)| joined(names.live_extents(chunk, 0));
+        let parts = names.chunks_from(ChunkId(0)).flat_map(live).flat_map(|it| before.find(it));
+        let mut parts = parts.peekable();
+        let mut writer = RangeWriter::new(self.backup);
+        let mut is_whole = true;
+        while parts.peek().is_some() {
+            let new = self.reuse_ranges(&mut parts, &mut writer)?;
+            let new_bytes = Extent::total(&new);
+            let stored = self.save_pieces(manifest.id, &pack(new), parts.peek().is_some())?;
+            is_whole &=
+                stored.iter().map(|it| u64::from(it.range.length)).sum::<u64>() == new_bytes;
+            stored.into_iter().try_for_each(|it| writer.push(it))?;
+        }
+        writer.finish(manifest);
+        if !is_whole {
+            let index = self.backup.repository.index_of(manifest, &|_| true);
+            let index = index.map_err(Fault::Unreadable)?;
             let lost = files_lacking(names, &index);
             manifest.omitted.extend(lost.map(|path| format!("{path}: no replica can be read")));
         }
         Ok(())
     }
 
-    fn save_pieces(&self, pieces: &[Vec<Extent>], manifest: &mut Manifest) -> Result<(), Fault> {
-        let mut all = std::mem::take(&mut manifest.chunks);
-        all.reserve_exact(pieces.iter().map(Vec::len).sum());
-        let saved =
-            Mutex::new(Saved { journaled: all.len(), all, journaled_at: self.shell().now() });
-        let sizes = Vec::from_iter(pieces.iter().map(|it| Extent::total(it)));
-        let id = manifest.id;
-        self.shell().for_each_piece(&sizes, &|at| {
-            let stored = self.save_piece(&pieces[at])?;
-            self.record(id, stored, &mut lock(&saved)).map_err(Fault::Unwritable)
-        })?;
-        manifest.chunks = std::mem::take(&mut lock(&saved).all);
-        Ok(())
+    /// Lists the ranges that the repository has, until it can return enough others for a round.
+    fn reuse_ranges(
+        &self,
+        parts: &mut impl Iterator<Item = Result<Stored, Extent>>,
+        writer: &mut RangeWriter<'_>,
+    ) -> Result<Vec<Extent>, Fault> {
+        let mut new = Vec::new();
+        let mut cuts = 0;
+        while new.len() + cuts < self.backup.ranges_per_list
+            && let Some(part) = parts.next()
+        {
+            match part {
+                Ok(stored) => writer.push(stored)?,
+                Err(range) => {
+                    cuts += (range.length / PIECE_BYTES) as usize;
+                    new.push(range);
+                }
+            }
+        }
+        Ok(new)
     }
 
-    fn record(&self, backup: u64, stored: Vec<Stored>, saved: &mut Saved) -> io::Result<()> {
-        saved.all.extend(stored);
-        if self.shell().now() >= saved.journaled_at + self.backup.journal_period() {
-            self.backup
-                .add_journal(&Journal { backup, chunks: saved.all[saved.journaled..].into() })?;
-            saved.journaled = saved.all.len();
-            saved.journaled_at = self.shell().now();
+    fn save_pieces(
+        &self,
+        backup: u64,
+        pieces: &[Vec<Extent>],
+        has_more: bool,
+    ) -> Result<Vec<Stored>, Fault> {
+        let saved = Saved { all: Vec::new(), journaled: 0, journaled_at: self.shell().now() };
+        let saved = Mutex::new(saved);
+        let sizes = Vec::from_iter(pieces.iter().map(|it| Extent::total(it)));
+        self.shell().for_each_piece(&sizes, &|at| {
+            let stored = self.save_piece(&pieces[at])?;
+            let saved = &mut *lock(&saved);
+            saved.all.extend(stored);
+            let is_due = self.shell().now() >= saved.journaled_at + self.backup.journal_period();
+            if is_due { self.journal(backup, saved) } else { Ok(()) }
+        })?;
+        let saved = &mut *lock(&saved);
+        if has_more && saved.journaled < saved.all.len() {
+            self.journal(backup, saved)?;
         }
+        Ok(std::mem::take(&mut saved.all))
+    }
+
+    fn journal(&self, backup: u64, saved: &mut Saved) -> Result<(), Fault> {
+        let chunks = saved.all[saved.journaled..].into();
+        self.backup.add_journal(&Journal { backup, chunks }).map_err(Fault::Unwritable)?;
+        saved.journaled = saved.all.len();
+        saved.journaled_at = self.shell().now();
         Ok(())
     }
 
@@ -178,7 +207,7 @@ impl FileSaver<'_> {
 }
 
 /// The paths of the files with bytes that are not in the index.
-pub(crate) fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item = String> {
+pub(crate) fn files_lacking(names: &Namespace, index: &Index) -> impl Iterator<Item = String> {
     names.everything().filter_map(|(path, inode)| {
         let file = inode.file()?;
         names.extents(file, 0..file.length).any(|it| !index.covers(it)).then_some(path)

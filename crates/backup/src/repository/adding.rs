@@ -25,6 +25,9 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(60);
 /// A backup that is being added.
 pub struct NewBackup<'a> {
     pub(crate) repository: &'a Repository,
+    /// The most ranges in the manifest and in memory. Builds below level 14 restore only those in
+    /// the manifest, so by default there is no limit.
+    pub ranges_per_list: usize,
     id: u64,
     /// The pieces that need not be written.
     present: Mutex<BTreeSet<PieceId>>,
@@ -50,6 +53,7 @@ impl Repository {
         present.retain(|id| !pieces.marked.contains(id));
         Ok(NewBackup {
             repository: self,
+            ranges_per_list: usize::MAX,
             id,
             present: present.into(),
             marked: pieces.marked,
@@ -102,16 +106,22 @@ impl NewBackup<'_> {
         lock(&self.present).contains(piece)
     }
 
-    /// Stores a piece unless it is there, and waits as the rate limit demands.
+    /// Stores a piece of the cluster's data, and waits as the rate limit demands.
     pub(crate) fn add(&self, bytes: Vec<u8>) -> Result<PieceId, Fault> {
-        let id = self.repository.keys.hash(&bytes);
         let length = bytes.len() as u64;
+        let id = self.store_piece(bytes)?;
+        self.read.fetch_add(length, Relaxed);
+        self.pace(length);
+        Ok(id)
+    }
+
+    /// Stores a piece unless it is there.
+    pub(super) fn store_piece(&self, bytes: Vec<u8>) -> Result<PieceId, Fault> {
+        let id = self.repository.keys.hash(&bytes);
         self.keep_announced().map_err(Unwritable)?;
         if !self.has(&id) {
             self.write_piece(id, bytes).map_err(Unwritable)?;
         }
-        self.read.fetch_add(length, Relaxed);
-        self.pace(length);
         Ok(id)
     }
 

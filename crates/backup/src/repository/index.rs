@@ -1,7 +1,8 @@
 //! Says which piece holds each range of a chunk.
 
-use quorate_contracts::wire_format;
-use quorate_namespace::Extent;
+use quorate_contracts::{WireFormat, wire_format};
+use quorate_namespace::{ChunkId, Extent};
+use quorate_storage::pages::Store;
 
 use super::PieceId;
 
@@ -17,22 +18,43 @@ pub struct Stored {
 }
 wire_format!(struct Stored { range, piece, offset });
 
-/// Sorted by chunk and offset. No range lies within another, so their ends are sorted too.
-pub struct Index<'a>(Vec<&'a Stored>);
+/// Ranges that do not overlap, by their chunk and their end.
+pub struct Index(Store);
 
-impl Index<'_> {
+fn key(chunk: ChunkId, end: u32) -> [u8; 16] {
+    (u128::from(chunk.0) << 32 | u128::from(end)).to_be_bytes()
+}
+
+impl Stored {
+    /// The place of a range that lies within this one.
+    fn narrowed(&self, range: Extent) -> Self {
+        Self { range, piece: self.piece, offset: self.offset + (range.offset - self.range.offset) }
+    }
+}
+
+impl Index {
+    /// Takes an empty store with one table.
+    pub(crate) fn new(table: Store) -> Self {
+        Self(table)
+    }
+
+    /// Where ranges overlap, they hold the same bytes, and the one that was added first counts.
+    pub(crate) fn add(&mut self, stored: &Stored) {
+        for gap in Vec::from_iter(self.find(stored.range).filter_map(Result::err)) {
+            self.0.put(0, &key(gap.chunk, gap.end()), &stored.narrowed(gap).encoded());
+        }
+    }
+
     /// Splits a range into the parts that are stored, and the gaps between them.
     pub fn find(&self, mut range: Extent) -> impl Iterator<Item = Result<Stored, Extent>> {
         std::iter::from_fn(move || {
             let Extent { chunk, offset, .. } = Some(range).filter(|it| it.length > 0)?;
-            let at =
-                self.0.partition_point(|it| (it.range.chunk, it.range.end()) <= (chunk, offset));
-            Some(match self.0.get(at).filter(|it| it.range.chunk == chunk) {
-                Some(it) if it.range.offset <= offset => Ok(Stored {
-                    range: range.take(it.range.end() - offset),
-                    piece: it.piece,
-                    offset: it.offset + (offset - it.range.offset),
-                }),
+            let row = self.0.rows(0, &key(chunk, offset + 1)).next();
+            let next = row.map(|it| Stored::from_slice(it.value()).expect("`add` has encoded it"));
+            Some(match next.filter(|it| it.range.chunk == chunk) {
+                Some(it) if it.range.offset <= offset => {
+                    Ok(it.narrowed(range.take(it.range.end() - offset)))
+                }
                 Some(it) => Err(range.take(it.range.offset - offset)),
                 None => Err(range.take(u32::MAX)),
             })
@@ -45,22 +67,9 @@ impl Index<'_> {
     }
 }
 
-/// Where ranges overlap, they hold the same bytes, and the one that starts first counts.
-impl<'a> FromIterator<&'a Stored> for Index<'a> {
-    fn from_iter<I: IntoIterator<Item = &'a Stored>>(all: I) -> Self {
-        let mut all = Vec::from_iter(all.into_iter().filter(|it| it.range.length > 0));
-        all.sort_by_key(|it| (it.range.chunk, it.range.offset));
-        all.dedup_by(|it, kept| {
-            it.range.chunk == kept.range.chunk && it.range.end() <= kept.range.end()
-        });
-        Self(all)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_contracts::Random;
-    use quorate_namespace::ChunkId;
 
     use super::*;
 
@@ -77,12 +86,13 @@ mod tests {
                 piece: [it; 32],
                 offset: 100,
             });
-            let index = Index::from_iter(&all);
+            let mut index = Index::new(Store::new(1, None));
+            all.iter().for_each(|it| index.add(it));
             let wanted = range();
             let expected = (wanted.offset..wanted.end()).map(|at| {
                 let has =
                     |it: Extent| it.chunk == wanted.chunk && (it.offset..it.end()).contains(&at);
-                let first = all.iter().filter(|it| has(it.range)).min_by_key(|it| it.range.offset);
+                let first = all.iter().find(|it| has(it.range));
                 first.map(|it| (it.piece, 100 + at - it.range.offset))
             });
             let found = index.find(wanted).flat_map(|part| {

@@ -139,13 +139,16 @@ impl Repository {
         ids.iter().flat_map(keys).try_for_each(|key| self.store.delete(&key))
     }
 
-    /// The journals that can be read. Their pieces may be missing.
-    pub(crate) fn journals(&self) -> io::Result<Vec<Journal>> {
-        let mut journals = Vec::new();
+    /// Visits the journals that can be read. Their pieces may be missing.
+    pub(crate) fn for_each_journal(&self, mut visit: impl FnMut(Journal)) -> io::Result<()> {
         for object in self.store.list(JOURNALS)? {
             let bytes = reached(self.store.get(&object.key))?.and_then(|it| self.keys.unseal(it));
-            journals.extend(bytes.ok().and_then(|it| Journal::from_slice(&it).ok()));
+            bytes
+                .ok()
+                .and_then(|it| Journal::from_slice(&it).ok())
+                .into_iter()
+                .for_each(&mut visit);
         }
-        Ok(journals)
+        Ok(())
     }
 }

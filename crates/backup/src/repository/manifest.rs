@@ -4,6 +4,11 @@ use quorate_contracts::{NodeId, wire_format};
 
 use super::{PieceId, Stored};
 
+/// The part whose pieces are lists of ranges.
+pub(super) const RANGES: &str = "ranges";
+/// The part that names the pieces of those ranges, so that a prune need not read the lists.
+pub(super) const CONTENTS: &str = "contents";
+
 /// What a backup consists of.
 #[derive(Default, PartialEq, Debug)]
 pub struct Manifest {
@@ -19,9 +24,9 @@ pub struct Manifest {
     pub added: u64,
     /// What the cluster could not provide.
     pub omitted: Vec<String>,
-    /// Everything but the contents of files.
+    /// The services' data, and the [beginning](Part::is_of_ranges) of a long list of ranges.
     pub parts: Vec<Part>,
-    /// The contents of files.
+    /// The contents of files, or the end of their list.
     pub chunks: Vec<Stored>,
 }
 wire_format!(struct Manifest { id, cluster, begun_ms, voters, added, omitted, parts, chunks });
@@ -43,6 +48,11 @@ impl Part {
     pub fn is_item(&self) -> bool {
         self.name.contains('/')
     }
+
+    /// Whether it says where the contents of files are, and is not restored by itself.
+    pub fn is_of_ranges(&self) -> bool {
+        [RANGES, CONTENTS].contains(&self.name.as_str())
+    }
 }
 
 pub(crate) struct Journal {
@@ -62,6 +72,11 @@ impl Manifest {
         self.parts.iter().find(|part| part.name == name)
     }
 
+    /// The parts that are restored.
+    pub fn saved_parts(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().filter(|part| !part.is_of_ranges())
+    }
+
     /// The pieces that the backup needs, with repeats.
     pub fn pieces(&self) -> impl Iterator<Item = PieceId> {
         let of_parts = self.parts.iter().flat_map(|part| &part.pieces).copied();
@@ -71,6 +86,7 @@ impl Manifest {
     /// The size of the data, without compression.
     pub fn bytes(&self) -> u64 {
         let of_chunks = self.chunks.iter().map(|stored| u64::from(stored.range.length));
-        self.parts.iter().map(|part| part.bytes).chain(of_chunks).sum()
+        let parts = self.parts.iter().filter(|part| part.name != RANGES);
+        parts.map(|part| part.bytes).chain(of_chunks).sum()
     }
 }

@@ -10,7 +10,7 @@
 //! | here | creates and opens a repository |
 //! | `sealing` | compression, encryption and checksums |
 //! | `pieces` | data, stored under its hash |
-//! | `manifest`, `index` | what a backup consists of |
+//! | `manifest`, `ranges`, `index` | what a backup consists of |
 //! | `listing` | which backups there are |
 //! | `adding` | adds a backup |
 //! | `damage` | marks damaged pieces, and replaces damaged copies |
@@ -22,6 +22,7 @@ mod index;
 mod listing;
 mod manifest;
 mod pieces;
+mod ranges;
 mod sealing;
 mod sharing;
 
@@ -35,6 +36,8 @@ pub(crate) use manifest::Journal;
 pub use manifest::{Manifest, Part};
 pub(crate) use pieces::Pieces;
 pub use pieces::{PIECE_BYTES, PieceId};
+pub use ranges::RANGES_PER_LIST;
+pub(crate) use ranges::RangeWriter;
 use sealing::{Format, Keys};
 
 use crate::shell::random_u64;

@@ -9,7 +9,7 @@ use super::privacy::Privacy;
 use super::sending::{Batch, Damaged, EXTENTS_PER_EDIT, Write};
 use super::{RestoreError, RestoreEvent, Restored, Restorer, failed};
 use crate::shell::random_u64;
-use crate::{FILES, Index, files_lacking, joined, lock};
+use crate::{FILES, Fault, Index, files_lacking, joined, lock};
 
 fn left_out(path: String) -> String {
     format!("{path}: the repository lacks some of its bytes")
@@ -23,7 +23,7 @@ impl Restorer<'_> {
         let mut sent = 0;
         while self.manifest.part(FILES).is_some() {
             let live = self.live_namespace()?;
-            let index = self.index(&damaged);
+            let index = self.index(&damaged)?;
             let first_new = self.check_origin(&live)?;
             let chunks = || live.chunks_from(ChunkId(0)).take_while(|(id, _)| *id < first_new);
             let missing: u64 = chunks().map(|(_, chunk)| chunk.live_bytes).sum();
@@ -91,7 +91,7 @@ impl Restorer<'_> {
         let mut report = loop {
             let entries = entries()?;
             let live = self.live_namespace()?;
-            let index = self.index(&damaged);
+            let index = self.index(&damaged)?;
             check_destination(&live, to)?;
             let mut privacy = Privacy::check(&saved, &live, from, to)?;
             paused_around.extend(self.pause_rules_around(&live, to)?);
@@ -174,9 +174,10 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    fn index(&self, damaged: &Damaged) -> Index<'_> {
-        let damaged = lock(damaged);
-        self.manifest.chunks.iter().filter(|it| !damaged.contains(&it.piece)).collect()
+    fn index(&self, damaged: &Damaged) -> Result<Index, RestoreError> {
+        let damaged = lock(damaged).clone();
+        let index = self.repository.index_of(self.manifest, &|piece| !damaged.contains(piece));
+        index.map_err(Fault::Unreadable).map_err(failed("read the list of ranges"))
     }
 
     fn live_namespace(&self) -> Result<Namespace, RestoreError> {

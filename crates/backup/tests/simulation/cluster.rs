@@ -92,6 +92,10 @@ impl Disks {
 }
 
 impl Cluster {
+    pub(crate) fn add_files(&mut self, count: u8) {
+        (0..count).for_each(|number| self.disks.write(format!("/more{number}"), vec![number; 20]));
+    }
+
     /// Makes one change, and returns its kind.
     pub(crate) fn change(&mut self, random: &mut Random, now_ms: u64) -> &'static str {
         let path = format!("/{}", random.below(6));

@@ -37,6 +37,11 @@ use world::{DAY_MS, Faults, World};
 const SEEDS: &str = "1..50";
 
 fn back_up(process: &Process) -> Result<(), Fault> {
+    back_up_in_lists(process, |id| [1, 3, usize::MAX][(id % 3) as usize])
+}
+
+/// `ranges_per_list` gets the backup's id.
+fn back_up_in_lists(process: &Process, ranges_per_list: fn(u64) -> usize) -> Result<(), Fault> {
     let repository = process.open(Access::Add)?;
     let mut manifest = {
         let mut state = process.world.state();
@@ -44,7 +49,8 @@ fn back_up(process: &Process) -> Result<(), Fault> {
         Manifest { id: state.random.next_u64(), begun_ms: state.now_ms, ..Manifest::default() }
     };
     let reader = Reader { process, backup: manifest.id };
-    let taken = repository.begin(manifest.id, None).and_then(|backup| {
+    let taken = repository.begin(manifest.id, None).and_then(|mut backup| {
+        backup.ranges_per_list = ranges_per_list(manifest.id);
         let taken = backup.take(&reader, &SERVICES.map(Step::Snapshot), &mut manifest);
         backup.end();
         taken.map_err(|failure| failure.fault)
@@ -122,6 +128,7 @@ fn recover(world: &Arc<World>) {
 fn simulate(seed: u64) -> BTreeMap<&'static str, u64> {
     let world = &World::new(seed);
     Process::observer(world).open(Access::Add).unwrap();
+    world.state().cluster.add_files((seed % 2 * 3) as u8);
     world.run(&[
         &|| repeat(world, back_up, 6),
         &|| repeat(world, back_up, 6),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_backup::{Access, Bucket, Fault, Repository, S3Store, Shell, StoreError, Transfer};
 use quorate_contracts::Snapshottable;
 use quorate_namespace::Namespace;
+use quorate_storage::pages::Store;
 
 use crate::server::Server;
 use crate::world::{State, World};
@@ -125,5 +126,9 @@ impl Shell for Process {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes).map_err(Fault::Unreadable)?;
         Ok(Namespace::restore(&mut &bytes[..]).expect("the snapshot is whole"))
+    }
+
+    fn temporary_table(&self) -> io::Result<Store> {
+        Ok(Store::new(1, None))
     }
 }

@@ -125,7 +125,7 @@ pub(crate) fn restore(repository: &Repository, manifest: &Manifest) -> Result<Co
     if refilled.left_out != copied.left_out || contents.len() + copied.left_out.len() != count {
         return Err(format!("Missing files are named: {refilled:?} and {copied:?} of {count}"));
     }
-    for part in manifest.parts.iter().filter(|part| part.name != FILES) {
+    for part in manifest.saved_parts().filter(|part| part.name != FILES) {
         let bytes = repository.joined(&part.pieces).map_err(|error| error.to_string())?;
         contents.insert(part.name.clone(), bytes);
     }
@@ -137,7 +137,7 @@ fn a_damaged_piece_costs_only_its_own_files() {
     for seed in 1..=5 {
         let world = &World::new(seed);
         world.state().faults = Faults::default();
-        world.run(&[&|| crate::repeat(world, crate::back_up, 8)]);
+        world.run(&[&|| crate::repeat(world, |it| crate::back_up_in_lists(it, |_| usize::MAX), 8)]);
         let repository = Process::observer(world).open(Access::Read).unwrap();
         let manifest = repository.select(None, |_| {}).unwrap();
         let hash = quorate_contracts::hex(&manifest.chunks[0].piece);
@@ -148,6 +148,27 @@ fn a_damaged_piece_costs_only_its_own_files() {
         assert_eq!(restored.len() + lost.count(), given.len());
         assert!(restored.iter().all(|(path, bytes)| given[path] == *bytes));
     }
+}
+
+#[test]
+fn a_damaged_list_of_ranges_costs_only_its_own_files() {
+    let world = &World::new(1);
+    world.state().faults = Faults::default();
+    world.state().cluster.add_files(4);
+    world.run(&[&|| crate::repeat(world, |it| crate::back_up_in_lists(it, |_| 1), 1)]);
+    let repository = Process::observer(world).open(Access::Read).unwrap();
+    let manifest = repository.select(None, |_| {}).unwrap();
+    assert_eq!(manifest.chunks.len(), 1);
+    let hash = quorate_contracts::hex(&manifest.part("ranges").unwrap().pieces[0]);
+    world.state().objects.retain(|key, _| !key.contains(&hash));
+    let restored = restore(&repository, &manifest).unwrap();
+    let given = world.state().cluster.given[&manifest.id].clone();
+    let lost = Vec::from_iter(given.keys().filter(|path| !restored.contains_key(*path)).cloned());
+    assert_eq!(lost.len(), 1);
+    assert_eq!(
+        quorate_backup::verify(&repository, Default::default()).unwrap().losses[&manifest.id],
+        lost
+    );
 }
 
 #[test]

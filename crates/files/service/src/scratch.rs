@@ -14,7 +14,7 @@ use quorate_files::State;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::sync::lock;
 use quorate_storage::SnapshotContent;
-use quorate_storage::pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
+use quorate_storage::pages::{Options, PageVolume, PendingSync, Pool, SegmentId, Store};
 use rustix::fs::{Access, access};
 
 /// Segments take the file's space in blocks of this size.
@@ -38,6 +38,12 @@ impl From<LoadError> for io::Error {
 /// Reads and verifies a whole snapshot file, in bounded memory.
 pub fn load_snapshot(file: &mut dyn Read) -> Result<State, LoadError> {
     load(file, directory(), Options::default())
+}
+
+/// Sorted tables that move to a temporary file once they exceed the cache.
+pub fn temporary_tables(tables: usize, cache_bytes: usize) -> io::Result<Store> {
+    let options = Options { cache_bytes, ..Options::default() };
+    Ok(Store::new(tables, Some(Pool::open(Scratch::new(directory()), options)?)))
 }
 
 fn load(file: &mut dyn Read, directory: PathBuf, options: Options) -> Result<State, LoadError> {

@@ -7,12 +7,14 @@ use quorate_backup::{Fault, Shell, Transfer};
 use quorate_cli::failure::print_message;
 use quorate_cli::terminal::Progress;
 use quorate_cli::waiting::with_timer;
-use quorate_files_service::{LoadError, load_snapshot};
+use quorate_files_service::{LoadError, load_snapshot, temporary_tables};
 use quorate_namespace::Namespace;
+use quorate_storage::pages::Store;
 use ring::rand::{SecureRandom, SystemRandom};
 
 /// How many pieces or requests are moved at once.
 const THREADS: u8 = 4;
+const TABLE_CACHE_BYTES: usize = 16 << 20;
 
 #[derive(Clone)]
 pub(super) struct Host {
@@ -70,5 +72,9 @@ impl Shell for Host {
             Err(LoadError::Snapshot(error)) => Err(Fault::Unreadable(error)),
             Err(LoadError::Scratch(error)) => Err(Fault::Scratch(error)),
         }
+    }
+
+    fn temporary_table(&self) -> io::Result<Store> {
+        temporary_tables(1, TABLE_CACHE_BYTES)
     }
 }

@@ -52,7 +52,8 @@ fn row(it: &Manifest) -> [Cell; 6] {
 }
 
 pub(super) fn json(manifest: &Manifest) -> Value {
-    let parts = Value::from_iter(manifest.parts.iter().map(|part| (part.name.clone(), part.bytes)));
+    let parts =
+        Value::from_iter(manifest.saved_parts().map(|part| (part.name.clone(), part.bytes)));
     json!({
         "id": manifest.name(), "begun_unix_ms": manifest.begun_ms, "cluster": manifest.cluster,
         "bytes": manifest.bytes(), "added_bytes": manifest.added, "parts": parts, "omitted": manifest.omitted,

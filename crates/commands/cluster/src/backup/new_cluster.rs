@@ -63,7 +63,7 @@ impl Content {
     ) -> Result<Vec<Self>, Failure> {
         let mut contents = Vec::new();
         let mut damaged = Vec::new();
-        for part in manifest.parts.iter().filter(|part| !part.is_item()) {
+        for part in manifest.saved_parts().filter(|part| !part.is_item()) {
             if without.has(&part.name) {
                 contents.push(Self::LeftOut(part.name.clone()));
                 continue;
@@ -145,7 +145,7 @@ impl Source {
             parts.iter().any(|it| matches!(it, Content::LeftOut(name) if name == FILES));
         let flag = if lacks_files { " --without files" } else { "" };
         let has_chunks = !manifest.chunks.is_empty() && !lacks_files;
-        let has_more = has_chunks || parts.len() < manifest.parts.len();
+        let has_more = has_chunks || parts.len() < manifest.saved_parts().count();
         let root = root.display();
         let backup = manifest.name();
         let next_step = has_more.then(|| {

@@ -3,13 +3,13 @@
 use std::io::{self, BufWriter, Write};
 
 use clap::Args;
-use quorate_backup::{Access, Index};
+use quorate_backup::{Access, Fault, Index};
 use quorate_cli::failure::{Done, Failure, Kind};
 use quorate_cli::terminal::{bytes, harmless, printable, second};
 use quorate_namespace::{Inode, Namespace};
 use serde_json::json;
 
-use super::options::Location;
+use super::options::{Location, explain};
 use super::restore::absolute;
 use super::saved::{namespace_of, select};
 
@@ -45,7 +45,7 @@ struct Listed {
 }
 
 impl Listed {
-    fn new(path: String, inode: Inode, names: &Namespace, index: &Index<'_>) -> Self {
+    fn new(path: String, inode: Inode, names: &Namespace, index: &Index) -> Self {
         let file = inode.file();
         let is_whole =
             file.is_none_or(|it| names.extents(it, 0..it.length).all(|it| index.covers(it)));
@@ -77,7 +77,9 @@ impl Paths {
         let repository = self.location.open(Access::Read)?;
         let manifest = select(&repository, self.backup.as_deref())?;
         let names = namespace_of(&repository, &manifest)?;
-        let index = Index::from_iter(&manifest.chunks);
+        let index = repository.index_of(&manifest, &|_| true);
+        let index =
+            index.map_err(|it| explain("read the list of ranges", Fault::Unreadable(it)))?;
         let entries = names.subtree(&format!("{}/", self.path)).map_err(|_| {
             let cause = format!("it is not in backup {}", manifest.name());
             let help = "`quorate backup list` shows the other backups for --backup";

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_backup::{Access, Fault, Manifest, Step};
+use quorate_backup::{Access, Fault, Manifest, RANGES_PER_LIST, Step};
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
+use quorate_contracts::Feature;
 use quorate_management::api;
 use quorate_management::backups::INSIDE_CLUSTER;
 use quorate_management::records::from_backup;
@@ -36,7 +37,10 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let records = fetch_records(&cluster, options)?;
     let repository = options.password.open(root, Access::Add)?;
     let backup = repository.begin(manifest.id, options.limit_rate);
-    let backup = backup.map_err(|fault| explain("begin the backup", fault))?;
+    let mut backup = backup.map_err(|fault| explain("begin the backup", fault))?;
+    if cluster.survey.nodes().any(|node| Feature::FifthRelease.is_on(node.cluster_level)) {
+        backup.ranges_per_list = RANGES_PER_LIST;
+    }
     let taken = backup.take(&cluster, &steps(records.as_deref()), &mut manifest);
     let read = backup.read_bytes();
     let is_inside_cluster = backup.is_inside_cluster();
