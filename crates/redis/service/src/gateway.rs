@@ -18,11 +18,12 @@ use quorate_runtime::chains::{ChainRoute, GatewayDialler, InstanceState};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::{Detached, Slot};
-use quorate_runtime::threads::event_loop::{Mailbox, RestartableThread};
+use quorate_runtime::threads::event_loop::{
+    self, EventLoop, LoadEstimate, Mailbox, Next, RestartableThread,
+};
 use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
-use tokio::time::sleep_until;
 
 use super::CHAIN;
 use super::connections::Connections;
@@ -31,6 +32,7 @@ use super::limits::ProcessLimits;
 use super::relay::Relay;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
+const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// A gateway also keeps the writes that are on their way through the chain, whatever the instance's size.
 const INPUT_BYTES_MIN: usize = 8 << 20;
 
@@ -91,8 +93,8 @@ impl GatewayThread {
                 let served = served.clone();
                 let own = own.clone();
                 let main = async || {
-                    if let Some(driver) = Driver::new(node, served, own) {
-                        driver.run().await;
+                    if let Some(mut driver) = Driver::new(node, served, own) {
+                        EventLoop::new(driver.handle.waker.clone()).run(&mut driver).await;
                     }
                     Ok(())
                 };
@@ -200,6 +202,30 @@ struct Driver {
     measure_at: Time,
     /// Whether the replicas are told how much output fits. Older builds would close the link.
     reports_room: bool,
+    changes: Changes,
+    load: LoadEstimate,
+}
+
+impl event_loop::Driver for Driver {
+    type End = ();
+
+    fn deadline(&mut self) -> Instant {
+        let due = self.relay.deadline().map(|at| self.started + at.since(Time::ZERO));
+        due.unwrap_or_else(|| Instant::now() + SLEEP_MAX)
+    }
+
+    fn is_busy(&mut self) -> bool {
+        self.load.is_large()
+    }
+
+    fn round(&mut self) -> Next<()> {
+        if self.changes.take() && !self.follow_settings() {
+            return Next::End(());
+        }
+        self.relay_input();
+        let has_ended = *self.node.is_stopping.borrow() && !self.relay.is_busy();
+        if has_ended { Next::End(()) } else { Next::Wait }
+    }
 }
 
 impl Driver {
@@ -219,6 +245,8 @@ impl Driver {
             started: Instant::now(),
             measure_at: Time::ZERO,
             reports_room: false,
+            changes: Changes::follow(node.clone(), handle.waker.clone()),
+            load: LoadEstimate::default(),
             node,
             served,
             handle,
@@ -227,26 +255,6 @@ impl Driver {
 
     fn now(&self) -> Time {
         Time::ZERO + self.started.elapsed()
-    }
-
-    async fn run(mut self) {
-        let changes = Changes::follow(self.node.clone(), self.handle.waker.clone());
-        loop {
-            if changes.take() && !self.follow_settings() {
-                return;
-            }
-            self.round();
-            if *self.node.is_stopping.borrow() && !self.relay.is_busy() {
-                return;
-            }
-            let deadline = self.relay.deadline().map(|at| self.started + at.since(Time::ZERO));
-            tokio::select! {
-                () = self.handle.waker.notified() => {}
-                () = sleep_until(deadline.unwrap_or(self.started).into()), if deadline.is_some() => {}
-            }
-            // The other sockets that are ready add their input to this round.
-            tokio::task::yield_now().await;
-        }
     }
 
     /// Returns false once the instance has been deleted.
@@ -269,7 +277,7 @@ impl Driver {
         true
     }
 
-    fn round(&mut self) {
+    fn relay_input(&mut self) {
         let now = self.now();
         let mut actions = Vec::new();
         let resumed = self.relay.resumed();
@@ -280,6 +288,7 @@ impl Driver {
             .for_each(|(arrival, counted)| self.adopt(arrival, counted));
         self.report_room();
         self.relay.step(now, self.connections.sockets.take_requests(), &mut actions);
+        self.load.count(actions.len());
         actions.into_iter().for_each(|action| self.act(action));
         self.connections.flush();
         self.connections.sockets.limit_reads(self.relay.allowance());
@@ -353,6 +362,7 @@ impl Changes {
     fn follow(mut node: NodeFacts, waker: Arc<Notify>) -> Self {
         let has_changed = Rc::new(Cell::new(true));
         let flag = has_changed.clone();
+        waker.notify_one();
         spawn_essential("redis gateway settings", async move {
             loop {
                 tokio::select! {

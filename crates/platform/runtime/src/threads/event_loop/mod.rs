@@ -35,7 +35,7 @@ pub(crate) const WAKES_MAX: usize = 64;
 
 /// Estimates from the replies of the last rounds whether many clients are active.
 #[derive(Debug, Default)]
-pub(crate) struct LoadEstimate {
+pub struct LoadEstimate {
     /// The moving average of replies per round, multiplied by `ROUNDS`.
     replies: usize,
 }
@@ -46,11 +46,13 @@ impl LoadEstimate {
     /// The average from which a crowd is large.
     const LARGE: usize = 4;
 
-    pub(crate) fn count(&mut self, replies: usize) {
+    /// Adds a round with this many replies.
+    pub fn count(&mut self, replies: usize) {
         self.replies = self.replies - self.replies.div_ceil(Self::ROUNDS) + replies;
     }
 
-    pub(crate) fn is_large(&self) -> bool {
+    /// Whether many clients are active.
+    pub fn is_large(&self) -> bool {
         self.replies >= Self::ROUNDS * Self::LARGE
     }
 }
