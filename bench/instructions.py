@@ -1,5 +1,5 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
-"""Counts user-space instructions per request and per microbenchmark with callgrind. The counts do not depend on machine speed.
+"""Counts user-space instructions and system calls per request, and instructions per microbenchmark, with callgrind. The counts do not depend on machine speed.
 
     bench/instructions                     counts, and compares with the committed baseline (warns from +10 % on)
     bench/instructions --save              saves a new baseline
@@ -39,7 +39,7 @@ PART_TIMES = 20_000
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", default=os.path.join(ROOT, "target/dist/quorate"), help="the binary (cargo build --profile dist)")
+    parser.add_argument("--quorate", default=os.path.join(ROOT, "target/release/quorate"), help="the binary (cargo build --release)")
     parser.add_argument("--loads", default=",".join([*PARTS, *LOADS]), help="which parts and loads, by name")
     parser.add_argument("--seconds", type=int, default=5, help="how long each is counted (default 5)")
     parser.add_argument("--out", help="where the profiles go (default: nowhere)")
@@ -50,17 +50,18 @@ def arguments():
 def under_callgrind(quorate):
     """One node, with counting enabled on demand."""
     cluster = setups.up(quorate, 1)
-    valgrind = ["valgrind", "--tool=callgrind", "--trace-children=yes", "--instr-atstart=no", f"--callgrind-out-file={cluster.dir}/profile.%p"]
+    valgrind = ["valgrind", "--tool=callgrind", "--trace-children=yes", "--instr-atstart=no", "--collect-systime=yes", f"--callgrind-out-file={cluster.dir}/profile.%p"]
     cluster.command = [*valgrind, str(cluster.binary), "up", "--nodes", "1", "--dir", str(cluster.data_dir), "--port-offset", str(cluster.port_offset)]
     return cluster
 
 
 def count_load(node, name, seconds):
-    """Instructions per request, and the profile. Subtracting a short run from a long one cancels out the setup cost."""
+    """Instructions and system calls per request, by their names in the baseline, and the profile. Subtracting a short run from a long one cancels out the setup cost."""
     send(node, name, 1)  # warm up
     few, short, _ = counted(node, name, 1)
     many, long, profile = counted(node, name, 1 + seconds)
-    return (long - short) / (many - few), profile
+    each = ((more - less) / (many - few) for more, less in zip(long, short, strict=True))
+    return dict(zip((name, f"{name}-calls"), each, strict=True)), profile
 
 
 def counted(node, name, seconds):
@@ -68,7 +69,7 @@ def counted(node, name, seconds):
     operations = send(node, name, seconds)
     control(node, f"--dump={name}", "--instr=off")
     newest = max(node.cluster.dir.glob(f"profile.{node.pid}.*"), key=os.path.getmtime)
-    return operations, int(re.search(r"^(?:totals|summary): (\d+)", newest.read_text(), re.MULTILINE).group(1)), newest
+    return operations, list(map(int, re.search(r"^(?:totals|summary): (\d+) (\d+)", newest.read_text(), re.MULTILINE).groups())), newest
 
 
 def send(node, name, seconds):
@@ -118,11 +119,11 @@ def counts(options):
         return
     with under_callgrind(options.quorate) as cluster:
         for name in loads:
-            count, profile = count_load(cluster[1], name, options.seconds)
+            found, profile = count_load(cluster[1], name, options.seconds)
             if options.out:
                 os.makedirs(options.out, exist_ok=True)
                 shutil.move(profile, os.path.join(options.out, name + ".callgrind"))
-            yield name, count
+            yield from found.items()
 
 
 def main():
@@ -132,12 +133,12 @@ def main():
     counted, worse = {}, []
     for name, count in counts(options):
         counted[name], before = count, baseline.get(name)
-        print("%-18s %8.0f instructions each%s" % (
-            name, count, "" if before is None else ", %+.1f %% against the baseline" % (100 * (count / before - 1))), flush=True)
+        print("%-24s %s each%s" % (
+            name, "%8.2f system calls" % count if name.endswith("-calls") else "%8.0f instructions" % count, "" if before is None else ", %+.1f %% against the baseline" % (100 * (count / before - 1))), flush=True)
         if before is not None and count > before * WARN_ABOVE:
             worse.append(name)
     if options.save:
-        baseline.update({name: round(count) for name, count in counted.items()})
+        baseline.update({name: round(count, 2 if name.endswith("-calls") else None) for name, count in counted.items()})
         with open(BASELINE, "w") as file:
             json.dump(baseline, file, indent=1, sort_keys=True)
             file.write("\n")
