@@ -16,6 +16,7 @@ class Credentials:
 
     folder: Path | None = None
     s3_key: dict[str, str] = field(default_factory=dict)
+    redis_user: str = USER
 
     @staticmethod
     def for_rival(folder: Path) -> "Credentials":
@@ -38,7 +39,7 @@ class Credentials:
         if self.folder:
             for ours, etcd, name in (("CA", "CACERT", "ca.pem"), ("CERTIFICATE", "CERT", "user.pem"), ("KEY", "KEY", "user.key")):
                 variables[f"QUORATE_ADMIN_{ours}"] = variables[f"ETCDCTL_{etcd}"] = self.file(name)
-            variables |= {"QUORATE_REDIS_USER": USER, "REDISCLI_AUTH": self.token()}
+            variables |= {"QUORATE_REDIS_USER": self.redis_user, "REDISCLI_AUTH": self.token()}
         return variables | self.s3_key
 
     def quorate_flags(self) -> list[str]:
@@ -55,7 +56,7 @@ class Credentials:
         return [*trust, "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", key, "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
 
     def redis_flags(self) -> list[str]:
-        return ["--tls", "--cacert", self.file("ca.pem"), "--user", USER, "-a", self.token()]
+        return ["--tls", "--cacert", self.file("ca.pem"), "--user", self.redis_user, "-a", self.token()]
 
     def zookeeper_flags(self) -> list[str]:
         stores = [f"ssl.keyStore.location={self.file('keystore.pem')}", f"ssl.trustStore.location={self.file('ca.pem')}"]

@@ -54,7 +54,7 @@ def summary(results: Results) -> str:
             rival += f" ({PARTS[part].caveat})" if PARTS[part].caveat else ""
             pause = "; rival: ".join(f"{median(it['gap_ms'] for it in side) / 1000:.2f} s" for side in zip(*results[part]["pauses"], strict=True))
         else:
-            rival = "the same"
+            rival = row.rival
         if row.is_headline:
             body.append([row.title, rounded(median(rates(rounds, 0))) + row.unit, rival, f"**{ratio:.{1 if ratio >= 2 else 2}f}**", pause])
     return table(["load", "Quorate", "rival", "Quorate / rival", "pause in writes at `kill -9`"], body, "---")

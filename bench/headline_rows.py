@@ -12,6 +12,8 @@ class Row:
     # The service whose snapshot Quorate's turn waits for.
     snapshot: str = ""
     is_headline: bool = True
+    # What the table says of the rival, unless this is a part's first row.
+    rival: str = "the same"
 
 
 @dataclass(frozen=True)
@@ -29,7 +31,11 @@ HEADLINE = {
         Row("get", "etcd linearizable gets"),
         Row("own-put", "etcd puts from `quorate bench`", is_headline=False),
     )),
-    "redis": Part((Row("set", "Redis SET", snapshot="redis"), Row("get", "Redis GET")), "does not wait for replicas"),
+    "redis": Part((
+        Row("set", "Redis SET", snapshot="redis"),
+        Row("get", "Redis GET"),
+        Row("set-synced", "Redis SET, synced on three", snapshot="redis", rival="the same, with `WAITAOF`"),
+    ), "does not wait for replicas"),
     "s3-put": Part((Row("put", "S3 PUT of 1 KiB", snapshot="s3"),), "one copy of metadata"),
     "s3-get": Part((Row("get", "S3 GET of 1 KiB"),), "no TLS"),
     "s3-large": Part((Row("put-large", "S3 PUT of 64 MB", MB_S), Row("get-large", "S3 GET of 64 MB", MB_S)), "one process"),

@@ -88,9 +88,13 @@ def redis(options: Options, binary: str | None) -> Iterator[Side]:
         redis_compare.check_chain(servers)
         return sample
 
-    with redis_compare.quorate(with_binary(options, binary), "always") if binary else redis_compare.redis(options, "always") as servers:
-        load = partial(Target(servers.addresses, servers.pids, servers.credentials).redis_benchmark, *servers.credentials.redis_flags(), *REDIS_LOAD)
-        loads: dict[str, Load] = {"set": partial(checked, load(*SET)), "get": partial(checked, load("GET", REDIS_KEY))}
+    with redis_compare.named_instance(with_binary(options, binary)) if binary else redis_compare.redis(options, "always") as servers:
+        head = Target(servers.addresses[:1], servers.pids, servers.credentials)
+        load = partial(head.redis_benchmark, *servers.credentials.redis_flags(), *REDIS_LOAD)
+        # Quorate replies only when all replicas have synced.
+        wait = "" if binary else "--wait-replicas 2 --wait-synced"
+        synced = head.quorate_bench(options.quorate, f"redis --clients 50 --keys {redis_compare.KEYS} {wait}")
+        loads: dict[str, Load] = {name: partial(checked, it) for name, it in {"set": load(*SET), "get": load("GET", REDIS_KEY), "set-synced": synced}.items()}
         if cluster := servers.cluster:
             yield Side(production.version(cluster), loads, cluster, partial(pauses.without_leader, cluster, "redis", pauses.redis_writer))
         else:

@@ -14,7 +14,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.harness import Cluster
 
 from . import production
-from .credentials import USER, Credentials
+from .credentials import Credentials
 from .generators import Sample
 from .s3_systems import BUCKET
 
@@ -57,7 +57,7 @@ def without_leader(cluster: Cluster, service: str, writer: Callable[[str, Creden
 
 
 def redis_writer(address: str, credentials: Credentials) -> Write:
-    client = redis.Redis.from_url(f"rediss://{address}", ssl_ca_certs=credentials.file("ca.pem"), username=USER, password=credentials.token())
+    client = redis.Redis.from_url(f"rediss://{address}", ssl_ca_certs=credentials.file("ca.pem"), username=credentials.redis_user, password=credentials.token())
     return lambda: client.set("quorate-bench/pause", "x")
 
 

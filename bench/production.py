@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tests.harness import Cluster, Node, Nodes, eventually, run, wait_until
 from tests.harness.node import Config
+from tests.redis.chains import instances, settled
 
 from . import systems
 from .credentials import USER, Credentials, s3_key
@@ -14,6 +15,8 @@ from .credentials import USER, Credentials, s3_key
 # The names are those of `quorate bench`, where it has one.
 PORTS = {"zk": "zookeeper", "kv": "etcd", "redis": "redis", "s3": "s3", "files": "webhdfs", "jobs": "admin"}
 GROUPS = {"zk": "coordination", "kv": "kv", "s3": "files", "files": "files", "jobs": "jobs"}
+# If a cluster has this Redis instance, its user's Redis clients log in there.
+INSTANCE = "bench"
 HOME = f"/user/{USER}"
 # `redis-benchmark -t` uses keys that start with `key:`.
 GRANTS = ("zookeeper:/quorate-bench", "etcd:quorate-bench", "redis:quorate-bench/*", "redis:key:*", "s3:quorate-bench", f"files:{HOME}", "jobs")
@@ -40,7 +43,17 @@ def started(binary: str, config: Config | None = None, grants: tuple[str, ...] =
 
 def credentials(cluster: Nodes) -> Credentials:
     folder = cluster.admin.home / USER
-    return Credentials(folder, s3_key(folder / "s3.env"))
+    return Credentials(folder, s3_key(folder / "s3.env"), f"{USER}.{INSTANCE}" if has_instance(cluster) else USER)
+
+
+def has_instance(cluster: Nodes) -> bool:
+    return any(cluster[1].data_dir.glob(f"redis-{INSTANCE}-*"))
+
+
+def create_instance(cluster: Nodes) -> None:
+    """The user must have a grant for it."""
+    cluster.quorate(f"redis create {INSTANCE} --maxmemory 512M")
+    settled(cluster, INSTANCE)
 
 
 def version(cluster: Nodes) -> str:
@@ -57,7 +70,7 @@ def pids(cluster: Nodes) -> list[int]:
 
 def chain(cluster: Nodes) -> list[Node]:
     """The nodes that serve Redis, from the head on."""
-    view = cluster.admin.json("view show redis")
+    view = instances(cluster)[INSTANCE]["shards"][0] if has_instance(cluster) else cluster.admin.json("view show redis")
     return [cluster[id] for id in view["serving"]] if view else []
 
 
@@ -70,7 +83,7 @@ def leader_first(cluster: Nodes, service: str) -> list[Node]:
 
 def snapshots(cluster: Nodes, service: str) -> set[Path]:
     """The service's finished snapshots on one node. Each has a new name."""
-    pattern = "redis/log/snapshot-*.snap" if service == "redis" else f"log/snapshot-{cluster[1].groups()[GROUPS[service]]['id']}-*.snap"
+    pattern = "redis*/log/snapshot-*.snap" if service == "redis" else f"log/snapshot-{cluster[1].groups()[GROUPS[service]]['id']}-*.snap"
     return set(cluster[1].data_dir.glob(pattern))
 
 

@@ -107,6 +107,13 @@ def client_flags(address: str, credentials: Credentials) -> list[str]:
 
 
 @contextlib.contextmanager
+def named_instance(options: argparse.Namespace) -> Iterator[Servers]:
+    with production.started(options.quorate, grants=(f"redis@{production.INSTANCE}",)) as cluster:
+        production.create_instance(cluster)
+        yield Servers.of(options, cluster, "redis")
+
+
+@contextlib.contextmanager
 def quorate(options: argparse.Namespace, durability: str) -> Iterator[Servers]:
     # Older builds refuse a scoped user the CONFIG GET that redis-benchmark starts with, so two builds are compared without a scope.
     grants = ("redis", "zookeeper") if vars(options).get("old") else production.GRANTS

@@ -64,6 +64,10 @@ pub(crate) struct Redis {
     #[arg(long = "wait-replicas", alias = "wait", value_name = "N")]
     wait: Option<usize>,
 
+    /// Wait with `WAITAOF 1 N 0` instead, until the server and those replicas have synced the writes
+    #[arg(long, requires = "wait")]
+    wait_synced: bool,
+
     /// Populate all keys through the first server before the benchmark starts
     #[arg(long)]
     fill: bool,
@@ -100,10 +104,15 @@ impl Redis {
     }
 
     fn work(&self) -> Work {
+        let wait = |count: &str| match self.wait_synced {
+            true => encode(&["WAITAOF", "1", count, "0"]),
+            false => encode(&["WAIT", count, "0"]),
+        };
         Work {
             get: Template::new(&[b"GET", &key(0)]),
             set: Template::new(&[b"SET", &key(0), &vec![b'x'; self.size]]),
-            wait: self.wait.map(|count| (count, encode(&["WAIT", &count.to_string(), "0"]))),
+            wait: self.wait.map(|count| (count, wait(&count.to_string()))),
+            replies: self.pipeline + self.wait.map_or(0, |_| if self.wait_synced { 3 } else { 1 }),
             reads_ppm: self.load.reads * 10_000,
             keys: self.keys,
             pipeline: self.pipeline,
@@ -149,6 +158,8 @@ struct Work {
     set: Template,
     /// The replica count for `WAIT`, and the encoded command.
     wait: Option<(usize, Vec<u8>)>,
+    /// The tokens that answer a pipeline. `WAITAOF` returns an array of two counts.
+    replies: u32,
     reads_ppm: u32,
     keys: u64,
     pipeline: u32,
@@ -186,7 +197,7 @@ impl Work {
         match (reply, &self.wait) {
             (Token::Error(text), _) => Some(String::from_utf8_lossy(text).into()),
             (Token::Text(count), Some((wanted, _)))
-                if index == self.pipeline && number(count) < Some(*wanted) =>
+                if index + 1 == self.replies && number(count) < Some(*wanted) =>
             {
                 Some(format!("fewer than {wanted} replicas confirmed the writes"))
             }
@@ -238,8 +249,9 @@ impl Client {
         let mut error = None;
         while let Some(reply) = self.connection.take_token()? {
             self.error = self.error.take().or_else(|| work.error(self.replies, &reply));
+            let is_refused = self.replies == work.pipeline && matches!(reply, Token::Error(_));
             self.replies += 1;
-            if self.replies == work.pipeline + u32::from(work.wait.is_some())
+            if (self.replies == work.replies || is_refused)
                 && let Some(due) = self.sent.pop_front()
             {
                 measured.borrow_mut().answered_batch(
