@@ -24,7 +24,7 @@ from .generators import run
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 BASELINE = os.path.join(ROOT, "docs/performance/instructions.json")
-WARN_ABOVE = 1.10
+RATIO_MAX = 1.10
 LOADS = {
     "set": ["zk", "--clients", "8", "--in-flight", "16"],
     "get-data": ["zk", "--clients", "8", "--in-flight", "16", "--reads", "100"],
@@ -135,7 +135,7 @@ def main():
         counted[name], before = count, baseline.get(name)
         print("%-24s %s each%s" % (
             name, "%8.2f system calls" % count if name.endswith("-calls") else "%8.0f instructions" % count, "" if before is None else ", %+.1f %% against the baseline" % (100 * (count / before - 1))), flush=True)
-        if before is not None and count > before * WARN_ABOVE:
+        if before is not None and count > before * RATIO_MAX:
             worse.append(name)
     if options.save:
         baseline.update({name: round(count, 2 if name.endswith("-calls") else None) for name, count in counted.items()})
@@ -143,7 +143,7 @@ def main():
             json.dump(baseline, file, indent=1, sort_keys=True)
             file.write("\n")
     elif worse:
-        print("warning: more than %d %% above the baseline: %s" % (round(100 * (WARN_ABOVE - 1)), ", ".join(worse)))
+        print("warning: more than %d %% above the baseline: %s" % (round(100 * (RATIO_MAX - 1)), ", ".join(worse)))
 
 
 if __name__ == "__main__":

@@ -1,35 +1,43 @@
-"""Counts the instructions for a request with bench/instructions.py, on the node of `quorate up` and the profile that its baseline had."""
+"""Counts the instructions and system calls of a request with bench/instructions.py, and compares them with the recorded ones."""
 
 import json
-import os
 import warnings
 from pathlib import Path
 
 import pytest
 
 from bench import instructions
-from tests.harness import TARGET, isolation, tools
+from tests.harness import QUORATE, isolation, tools
 
-DIST = Path(os.environ.get("CARGO_TARGET_DIR", TARGET), "dist/quorate")
-pytestmark = [pytest.mark.long, pytest.mark.needs(tools.Program("valgrind", "valgrind"), tools.Script("cargo build --profile dist -p quorate", ("cargo",)))]
-
-
-def compare_with_the_baseline(name, count):
-    """A rise only warns, because the counts also depend on the compiler and on batching."""
-    ratio = count / json.loads(Path(instructions.BASELINE).read_text())[name]
-    print(f"{name}: {count:.0f} instructions, {ratio:.2f} times the baseline")
-    assert count > 0
-    if ratio > instructions.WARN_ABOVE:
-        warnings.warn(f"{name} takes {ratio:.2f} times the instructions of the baseline", stacklevel=1)
+BASELINE = json.loads(Path(instructions.BASELINE).read_text())
+pytestmark = pytest.mark.needs(tools.Program("valgrind", "valgrind"))
 
 
+def ratios(counts):
+    found = {name: count / BASELINE[name] for name, count in counts.items()}
+    print(", ".join(f"{name}: {counts[name]:.2f}, {ratio:.2f} times the baseline" for name, ratio in found.items()))
+    assert all(found.values())
+    return found
+
+
+@pytest.mark.long
 def test_the_instructions_of_the_microbenchmarks_are_counted():
+    """A rise only warns, because these counts follow the compiler's inlining."""
     program = isolation.online(instructions.compiled_parts)
-    for name in instructions.PARTS:
-        compare_with_the_baseline(name, instructions.count_part(program, name))
+    for name, ratio in ratios({name: instructions.count_part(program, name) for name in instructions.PARTS}).items():
+        if ratio > instructions.RATIO_MAX:
+            warnings.warn(f"{name} takes {ratio:.2f} times the instructions of the baseline", stacklevel=1)
 
 
-def test_the_instructions_for_a_request_are_counted(scaled):
-    with instructions.under_callgrind(DIST) as cluster:
+@pytest.mark.release
+def test_a_request_costs_at_most_a_tenth_more_than_recorded():
+    """It needs the release build. A stall of the host shrinks the batches, so the lowest of three counts decides."""
+    with instructions.under_callgrind(QUORATE) as cluster:
         for name in instructions.LOADS:
-            compare_with_the_baseline(name, instructions.count_load(cluster[1], name, scaled(5))[0])
+            lowest = {}
+            for _ in range(3):
+                found = ratios(instructions.count_load(cluster[1], name, 5)[0])
+                lowest = {key: min(ratio, lowest.get(key, ratio)) for key, ratio in found.items()}
+                if max(lowest.values()) <= instructions.RATIO_MAX:
+                    break
+            assert max(lowest.values()) <= instructions.RATIO_MAX, lowest
