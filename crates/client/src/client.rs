@@ -63,6 +63,7 @@ pub struct Client {
     state: watch::Receiver<State>,
     watches: Arc<AtomicU64>,
     notifications: Arc<AtomicU64>,
+    last_zxid: Arc<AtomicU64>,
     servers: Arc<Vec<String>>,
 }
 
@@ -84,6 +85,7 @@ impl Client {
             state_sender,
         );
         let notifications = task.notifications.clone();
+        let last_zxid = task.last_zxid.clone();
         let distrust = task.distrust.clone();
         tokio::spawn(task.run(requests));
         let mut client = Self {
@@ -91,6 +93,7 @@ impl Client {
             state,
             watches: Arc::new(AtomicU64::new(0)),
             notifications,
+            last_zxid,
             servers: Arc::new(servers),
         };
         client.wait_for_session(options.patience, &distrust).await?;
@@ -251,6 +254,11 @@ impl Client {
     /// Returns the number of watches that have fired on this client.
     pub fn notifications(&self) -> u64 {
         self.notifications.load(Ordering::Relaxed)
+    }
+
+    /// The highest zxid that a server has sent to this client.
+    pub fn last_zxid(&self) -> quorate_zk::command::Zxid {
+        quorate_zk::command::Zxid(self.last_zxid.load(Ordering::Relaxed).cast_signed())
     }
 
     fn new_watch(&self) -> (WatchId, oneshot::Sender<Event>, Watch) {

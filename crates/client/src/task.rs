@@ -51,6 +51,8 @@ pub(crate) struct Task {
     outputs: Vec<Output>,
     /// The number of watches that have fired.
     pub(crate) notifications: Arc<AtomicU64>,
+    /// The highest zxid that a server has sent.
+    pub(crate) last_zxid: Arc<AtomicU64>,
     /// The first certificate error.
     pub(crate) distrust: Arc<OnceLock<String>>,
     /// Whether all client handles have been dropped.
@@ -94,6 +96,7 @@ impl Task {
             state,
             outputs: Vec::new(),
             notifications: Arc::default(),
+            last_zxid: Arc::default(),
             distrust: Arc::default(),
             abandoned: false,
         }
@@ -222,6 +225,7 @@ impl Task {
             Time::from_nanos(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX));
         let mut outputs = std::mem::take(&mut self.outputs);
         self.session.step(now, input, &mut outputs);
+        self.last_zxid.store(self.session.seen.0.cast_unsigned(), Ordering::Relaxed);
         outputs.drain(..).for_each(|output| self.perform(output));
         self.outputs = outputs;
     }

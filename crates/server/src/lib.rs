@@ -20,7 +20,9 @@ pub use config::ServeConfig;
 pub use keys::{Key, cluster_key, cluster_keys, declared_keys};
 pub use managed::{NewNode, OFFSET_MAX};
 pub use quorate_admin::{all_routes, find_route, serve_router};
-pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
+pub use quorate_etcd_service::{
+    ADVERTISE as ETCD_ADVERTISE, EtcdJwt, PORT as ETCD_PORT, hash_password,
+};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus, api as files_api};
 pub use quorate_guests_service::{
     Config as GuestsConfig, GROUP as GUESTS_GROUP, GuestStatus, routes as guests_api,
@@ -55,7 +57,9 @@ pub use quorate_runtime::status::{
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;
-pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};
+pub use quorate_zookeeper_service::{
+    ADVERTISE as ZOOKEEPER_ADVERTISE, PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT,
+};
 pub use services::{CATALOG, ServicesConfig, ServicesStatus, WEB};
 pub use zoo_cfg::ZooCfg;
 

@@ -28,6 +28,13 @@ pub(crate) fn with_defaults(mut config: ServeConfig, has_one_voter: bool) -> Ser
     config
 }
 
+/// Also fills in the defaults that follow from how the cluster has begun.
+fn with_cluster_defaults(mut config: ServeConfig, facts: &Facts) -> ServeConfig {
+    let compacts = &mut config.services.etcd.compact_when_full;
+    *compacts = compacts.or(facts.began_empty.then_some(true));
+    with_defaults(config, facts.has_one_voter)
+}
+
 /// Removes the values that `init --voters 1` and `join` have written into a file as defaults.
 fn as_meant(file: &ServeConfig, facts: &Facts) -> ServeConfig {
     let mut file = file.clone();
@@ -88,13 +95,13 @@ impl InUse {
             let values = values.filter(|(key, value)| *value != key.default);
             values.map(|(key, value)| (key.name.clone(), value)).collect()
         };
-        let mut from_voters = differences(with_defaults(file.clone(), facts.has_one_voter));
+        let mut from_voters = differences(with_cluster_defaults(file.clone(), facts));
         let from_file = differences(with_defaults(file, false));
         from_voters.retain(|key, _| !from_file.contains_key(key));
         let from_cluster = self.values.clone();
         let status =
             SettingsStatus { from_cluster, from_file, from_voters, is_live: true, refused };
-        (with_defaults(config, facts.has_one_voter), status)
+        (with_cluster_defaults(config, facts), status)
     }
 
     /// The configuration with the values in use, which have been checked.
@@ -233,7 +240,8 @@ mod tests {
             ("generated, grown", &generated, "{}", true, false, (None, 2)),
             ("lowered from a generated 2", &generated, "{}", false, false, (Some(1), 1)),
         ] {
-            let facts = Facts { values: values(stored), began_alone, has_one_voter };
+            let facts =
+                Facts { values: values(stored), began_alone, has_one_voter, began_empty: false };
             let services = node(&format!("{managed}{more}")).take_up(&facts, |_| true).0.services;
             let found = (services.redis.min_replicas, services.files.min_replicas.unwrap());
             assert_eq!(found, expected, "{case}");

@@ -167,7 +167,7 @@ pub(crate) struct Session {
     password: [u8; 16],
     /// The negotiated session timeout.
     timeout: Duration,
-    seen: Zxid,
+    pub(crate) seen: Zxid,
     last_xid: i32,
     queue: VecDeque<Waiting>,
     in_flight: VecDeque<InFlight>,

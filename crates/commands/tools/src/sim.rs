@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, print_result};
 use quorate_scenarios::{
     CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, isolation,
-    jobs, kv, labs, lessons, management, namespace, pages, raft, roster, views, zk,
+    jobs, kv, labs, lessons, loads, management, namespace, pages, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -62,6 +62,8 @@ pub enum Sim {
     /// Test the chain configuration service under faults, checking that no node acts on an expired
     /// view
     Views(ScenarioOptions),
+    /// Test imports into a running ZooKeeper or etcd under faults, checking that each is whole or absent
+    Loads(ScenarioOptions),
     /// Test cluster time under wrong and jumping wall clocks, checking that no file expires early
     Clocks(ScenarioOptions),
     /// Test the file system under faults for consistency, durable replicas and eventual repair
@@ -206,6 +208,7 @@ impl Sim {
             Self::Pages(storm) => storm.run(pages::NAME),
             Self::Namespace(storm) => storm.run(namespace::NAME),
             Self::Views(storm) => storm.run(views::NAME),
+            Self::Loads(storm) => storm.run(loads::NAME),
             Self::Clocks(storm) => storm.run(clocks::NAME),
             Self::Chain(recorded) => recorded.run(chain::NAME),
             Self::ChainViews(recorded) => recorded.run(chain::on_views::NAME),

@@ -13,7 +13,7 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_contracts::{
-    LogIndex, Malformed, NodeId, Proposal, RequestId, Term, WireReader, WireWriter,
+    LogIndex, Malformed, NodeId, Proposal, RequestId, Term, WireReader, WireWriter, load,
 };
 
 use crate::messages::etcdserverpb as pb;
@@ -140,6 +140,10 @@ pub enum Body {
     SkipRevisions(u64),
     /// Register a receiver, and mark a position among its proposals.
     Probe(Probe),
+    /// A step of an import or a restore.
+    Load(load::Step),
+    /// Count the size of these prefixes, and of no others.
+    CountPrefixes(Vec<String>),
 }
 
 /// A change to users or roles.
@@ -202,6 +206,8 @@ pub enum Event {
     ClientUsed(ClientId),
     /// A client has expired.
     ClientEnded(ClientId),
+    /// A step of an import or a restore has this answer.
+    Loaded(Box<load::Reply>),
     /// A probe of this receiver was applied.
     Probed(ReceiverId),
     /// The leader of the given term has become responsible for expiring leases and clients.
@@ -287,6 +293,8 @@ mod kind {
     pub(super) const FINISH_COMPACTION: u8 = 46;
     pub(super) const SKIP_REVISIONS: u8 = 47;
     pub(super) const PROBE: u8 = 48;
+    pub(super) const LOAD: u8 = 49;
+    pub(super) const COUNT_PREFIXES: u8 = 50;
 }
 
 /// The entry that ends the log of a recovered cluster, whose clients may have seen lost revisions.
@@ -409,6 +417,14 @@ impl Body {
                 out.bool(probe.replaces.is_some());
                 probe.replaces.iter().for_each(|id| out.u64(id.0));
             }
+            Self::Load(step) => {
+                out.u8(kind::LOAD);
+                out.put(step);
+            }
+            Self::CountPrefixes(names) => {
+                out.u8(kind::COUNT_PREFIXES);
+                out.put(names);
+            }
             _ => out.u8(kind::COLLECT_GARBAGE),
         }
     }
@@ -440,6 +456,8 @@ impl Body {
             kind::COLLECT_GARBAGE => Self::CollectGarbage,
             kind::FINISH_COMPACTION => Self::FinishCompaction,
             kind::SKIP_REVISIONS => Self::SkipRevisions(input.u64()?),
+            kind::LOAD => Self::Load(input.get()?),
+            kind::COUNT_PREFIXES => Self::CountPrefixes(input.get()?),
             kind::PROBE => Self::Probe(Probe {
                 node: NodeId(input.u64()?),
                 receiver: ReceiverId(input.u64()?),
@@ -525,6 +543,8 @@ mod tests {
             Body::CollectGarbage,
             Body::FinishCompaction,
             Body::SkipRevisions(7),
+            Body::Load(load::Step { after: 3, action: load::Action::Add(vec!["item".into()]) }),
+            Body::CountPrefixes(vec!["/app/".into()]),
             Body::Probe(Probe { node: NodeId(2), receiver: ReceiverId(8), replaces: None }),
             Body::IssueToken { user: "bob".into(), token: "secret".into() },
         ];

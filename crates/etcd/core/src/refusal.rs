@@ -187,4 +187,6 @@ refusals! {
     122 CachedRepliesFull Unavailable "quorate: cached replies fill their quarter of data_memory_bytes; earlier calls must be acknowledged first";
     123 TooManyEvents ResourceExhausted "quorate: one revision has more events than request_keys_max allows; read the keys and watch again";
     124 ReplyLost Unavailable "quorate: the write was done, but its large reply was lost while this member caught up";
+    125 Importing Unavailable "quorate: an import into these keys is unfinished; try again later";
+    126 ShareFull ResourceExhausted "quorate: the store is 90 % full, and the rest is kept for prefixes that hold less; delete keys and compact, or raise quota_bytes and data_memory_bytes";
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use quorate_contracts::{GroupId, Histogram, StateMachine};
+use quorate_contracts::{GroupId, Histogram, StateMachine, load};
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Rights, Server, StreamId};
 use quorate_etcd::store::Store;
@@ -55,6 +55,8 @@ pub(super) struct EtcdAdapter {
     is_open: bool,
     /// Pending calls with their arrival times.
     calls: FxHashMap<CallId, (Instant, Caller)>,
+    /// The steps of loads that have no answer yet.
+    loads: BTreeMap<CallId, oneshot::Sender<load::Reply>>,
     next_call: CallId,
     /// Call latencies.
     answers: Histogram,
@@ -84,6 +86,7 @@ impl EtcdAdapter {
             serving,
             is_open: false,
             calls: FxHashMap::default(),
+            loads: BTreeMap::new(),
             next_call: CallId(1),
             answers: Histogram::default(),
             streams: BTreeMap::new(),
@@ -217,6 +220,9 @@ impl ClientAdapter<Server> for EtcdAdapter {
                     self.answers.add(asked.elapsed());
                 }
             }
+            ClientReply::Loaded { call, reply } => {
+                _ = self.loads.remove(&call).zip(reply).map(|(caller, reply)| caller.send(*reply));
+            }
             ClientReply::Watch { stream, response, bytes, held } => {
                 self.stream_response.push((stream, StreamResponse::Watch(response, bytes, held)));
             }
@@ -255,6 +261,7 @@ impl ClientAdapter<Server> for EtcdAdapter {
         if std::mem::replace(&mut self.outage, outage).is_none() {
             let end = |stream: &StreamId| (*stream, StreamResponse::End(Refusal::Stopped));
             self.stream_response.extend(self.streams.keys().map(end));
+            self.loads.clear();
             for (_, (_, caller)) in self.calls.drain() {
                 caller.answer(Err(Refusal::Stopped), Held::default());
             }
@@ -264,9 +271,11 @@ impl ClientAdapter<Server> for EtcdAdapter {
 
     /// Calls and streams that get here have been ended by [`Self::set_outage`].
     fn turn_away(&mut self, request: ClientRequest, _: Outage) -> Option<ClientRequest> {
-        use ClientRequest::{Call, KeepAlive, Watch, WatchOpened};
-        let is_ended =
-            matches!(request, Call { .. } | WatchOpened { .. } | Watch { .. } | KeepAlive { .. });
+        use ClientRequest::{Call, KeepAlive, Load, Watch, WatchOpened};
+        let is_ended = matches!(
+            request,
+            Call { .. } | WatchOpened { .. } | Watch { .. } | KeepAlive { .. } | Load { .. }
+        );
         (!is_ended).then_some(request)
     }
 
@@ -318,6 +327,8 @@ impl Inspect<Server> for EtcdAdapter {
             answered: self.answers.count(),
             proposals_failed: service.proposals_failed(),
             alarms: store.alarms().map(|(member, alarm)| (member, alarm as i32)).collect(),
+            importing: store.fence().map(str::to_owned),
+            prefixes: Status::largest_prefixes(store),
             digest: format!("{:016x}", store.digest()),
         });
         status.groups.push(GroupStatus::new("kv", &replica.status()));
@@ -331,6 +342,13 @@ impl Inspect<Server> for EtcdAdapter {
         let service = replica.service();
         if let Some((_, caller)) = pending.take::<ListClients>() {
             return self.collect_clients(caller);
+        }
+        if let Some((step, caller)) = pending.take::<load::Step>() {
+            let call = self.next_call;
+            self.next_call = CallId(call.0 + 1);
+            self.loads.insert(call, caller);
+            let request = ClientRequest::Load { call, step: Box::new(step) };
+            return self.parts.from_node.push(GroupMessage::Asked(request));
         }
         pending.answer(|DescribeClients(mut clients)| {
             clients.iter_mut().for_each(|client| self.recognize(&mut client.context));

@@ -55,6 +55,10 @@ pub struct Config {
     /// Revisions older than this are compacted, as with etcd's `--auto-compaction-retention`; 0
     /// disables automatic compaction.
     pub history_ms: u64,
+    /// Whether the oldest history is compacted once the store is 80 % full. It is on by default in
+    /// a cluster that `quorate init` has created empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compact_when_full: Option<bool>,
     /// The most learners that `quorate node add --learner` allows, like etcd's `--max-learners`.
     pub learners_max: usize,
     /// The TLS settings for the members' `etcd` addresses. If client certificates are required, a
@@ -77,6 +81,7 @@ quorate_runtime::settings!(Config {
     // With this minimum, any one key can be deleted.
     request_keys_max: Setting::count(100_000).at_once(),
     history_ms: Setting::ms(1_000).or_zero().at_once(),
+    compact_when_full: Setting::choice().at_once(),
     progress_notify_ms: Setting::ms(10).at_once(),
     client_idle_ms: Setting::ms(1_000).at_once(),
     learners_max: Setting::count(0).at_once(),
@@ -114,6 +119,7 @@ impl Default for Config {
             progress_notify_ms: 600_000,
             client_idle_ms: 3_600_000,
             history_ms: 0,
+            compact_when_full: None,
             learners_max: 1,
             tls: None,
             also_plain: false,
@@ -131,6 +137,7 @@ impl Config {
             progress_notify_ms: self.progress_notify_ms,
             client_idle_ms: self.client_idle_ms,
             history_ms: self.history_ms,
+            compacts_when_full: self.compact_when_full == Some(true),
         }
     }
 

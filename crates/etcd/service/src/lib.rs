@@ -97,7 +97,7 @@ use quorate_runtime::threads::sync::{Mutex, lock};
 pub use config::Config;
 pub use jwt::{EtcdJwt, JwtError};
 pub use passwords::hash_password;
-pub use service::{DESCRIPTOR, PORT, WEB};
+pub use service::{ADVERTISE, DESCRIPTOR, PORT, WEB};
 pub use status::Status;
 
 /// The etcd version that this server reports. Clients use it to decide which features are

@@ -21,7 +21,7 @@ use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
 use quorate_runtime::cluster::level::ClusterLevel;
-use quorate_runtime::cluster::users::Lobby;
+use quorate_runtime::cluster::users::{Lobby, UserWatch};
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress};
 use quorate_runtime::error::ServeError;
@@ -40,6 +40,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::adapter::{EtcdAdapter, Parts};
+use super::admission::GRANT;
 use super::api::{Api, ApiLimits, Control, NodeInfo, Shared};
 use super::archive::FileArchive;
 use super::budget::{Budget, Memory, Meters};
@@ -89,14 +90,14 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 pub const WEB: Web = Web {
     dashboard_routes: dashboard::routes,
     routes: &[dashboard::ROUTES],
-    grants: &[crate::admission::GRANT, crate::admission::READ_GRANT],
+    grants: &[GRANT, crate::admission::READ_GRANT],
     ..Web::new(dashboard::PAGE)
 };
 
 /// In an entry of `members`, the address for etcd's clients.
 pub const PORT: &str = "etcd";
 /// In an entry of `members`, the `host:port` that MemberList reports, if it differs from `etcd`.
-const ADVERTISE: &str = "etcd_advertise";
+pub const ADVERTISE: &str = "etcd_advertise";
 
 /// The member's advertised client address, or empty if it has no etcd port.
 fn published(member: &MemberAddress) -> Option<String> {
@@ -189,7 +190,10 @@ fn start(
         lobby: config.needs_tls().then(|| Lobby::new(budget.connections_max)),
         closed,
     };
-    spawn_essential("etcd's level", follow_level(node.level.clone(), queue.clone()));
+    spawn_essential(
+        "etcd's level",
+        follow_cluster(node.level.clone(), node.users.clone(), queue.clone()),
+    );
     let archive = Arc::new(FileArchive::start(node.data_dir.log())?);
     let create =
         move || (Store::with_archive(archive), server, EtcdAdapter::start(parts, handlers));
@@ -204,13 +208,21 @@ fn start(
     Ok(Box::new(RunningEtcd { apis, group_handle, open, queue, budgets, requests_memory }))
 }
 
-async fn follow_level(level: ClusterLevel, requests: GroupQueue<NodeMessage>) {
+/// Tells the group what the level allows, and which prefixes are granted.
+async fn follow_cluster(level: ClusterLevel, users: UserWatch, requests: GroupQueue<NodeMessage>) {
     level.reached(Feature::BoundedWork).await;
     requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
     level.reached(Feature::Workers).await;
     requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
     level.reached(Feature::Safeguards).await;
     requests.push(GroupMessage::Asked(ClientRequest::Resubmit));
+    level.reached(Feature::FifthRelease).await;
+    loop {
+        let known = users.current();
+        let scopes = known.iter().filter_map(|user| user.scope(GRANT.name)?.into_parts());
+        requests.push(GroupMessage::Asked(ClientRequest::Prefixes(scopes.flatten().collect())));
+        users.wait_for(|current| !Arc::ptr_eq(current, &known)).await;
+    }
 }
 
 fn server_config(

@@ -1,6 +1,7 @@
 //! The etcd section of `/status`.
 
 use quorate_etcd::messages::etcdserverpb::AlarmType;
+use quorate_etcd::store::Store;
 use quorate_runtime::status::{ClientsStatus, Metrics, ServiceStatus, Stats};
 use serde::{Deserialize, Serialize};
 
@@ -33,8 +34,22 @@ pub struct Status {
     pub proposals_failed: u64,
     /// The active alarms, as pairs of member id and etcd alarm type.
     pub alarms: Vec<(u64, i32)>,
+    /// The prefix into which an import is unfinished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub importing: Option<String>,
+    /// The largest of the users' prefixes, with the bytes of their keys and history.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub prefixes: Vec<(String, u64)>,
     /// A hash of the state. Nodes with the same applied index have the same hash.
     pub digest: String,
+}
+
+impl Status {
+    pub(crate) fn largest_prefixes(store: &Store) -> Vec<(String, u64)> {
+        let mut prefixes: Vec<_> = store.prefixes().filter(|(_, bytes)| *bytes > 0).collect();
+        prefixes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        prefixes.into_iter().take(5).map(|(name, bytes)| (name.into(), bytes)).collect()
+    }
 }
 
 impl ServiceStatus for Status {

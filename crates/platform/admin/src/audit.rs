@@ -39,6 +39,11 @@ fn is_recorded(need: Need, request: &Request) -> bool {
     }
 }
 
+/// An import has thousands of steps. Its handler adds a detail to those that are worth an entry.
+fn is_step(request: &Request) -> bool {
+    request.uri().path().starts_with("/load/")
+}
+
 fn entry(user: &str, request: &Request) -> AuditEntry {
     AuditEntry {
         user: user.into(),
@@ -74,7 +79,7 @@ pub(crate) async fn run(
 ) -> Response {
     let Some(users) = users else { return next.run(request).await };
     let mut entry = entry(user, &request);
-    let is_recorded = is_recorded(need, &request);
+    let is_recorded = is_recorded(need, &request) && !is_step(&request);
     // Everybody can send requests that need no grant, so only those count that had an effect.
     let needs_grant = matches!(need, Need::Grant(_));
     let mut unfinished =

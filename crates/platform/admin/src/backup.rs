@@ -58,7 +58,8 @@ pub(super) fn routes(web: &[&Web], may_back_up: bool) -> Router<AdminHandle> {
         .serve(api::SNAPSHOT, give_service)
         .serve(api::RECORDS, read_records)
         .serve(api::BEGIN_BACKUP, give_records)
-        .serve(api::FINISH_BACKUP, finish);
+        .serve(api::FINISH_BACKUP, finish)
+        .serve(api::LOAD, crate::load::take_step);
     let routes = web.iter().map(|web| (web.backup_routes)()).fold(own, Router::merge);
     if may_back_up { routes } else { routes.route_layer(from_fn(|_: Request, _: Next| refuse())) }
 }

@@ -2,7 +2,7 @@
 //!
 //! `quorate_management::api` and the services ([`Web`]) declare the routes, and
 //! `docs/reference/routes.md` lists them. Their handlers are in `health`, `nodes`, `settings`,
-//! `users`, `enrolment`, `backup`, `backup_schedule` and `dashboard`.
+//! `users`, `enrolment`, `backup`, `backup_schedule`, `load` and `dashboard`.
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
@@ -21,6 +21,7 @@ mod connections;
 mod dashboard;
 mod enrolment;
 mod health;
+mod load;
 mod nodes;
 mod owner;
 mod replies;

@@ -11,12 +11,13 @@ use bytes::Bytes;
 use quorate_contracts::{Feature, NodeId};
 use quorate_management::api::GRANTS;
 use quorate_management::api::users::{
-    self as api, AddedKey, Changed, Described, RefusalList, Removed, Renewed, UserRequest, Validity,
+    self as api, AddedKey, Changed, Declared, Described, RefusalList, Removed, Renewed,
+    UserRequest, Validity,
 };
 use quorate_runtime::cluster::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::cluster::users::{
     ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
-    check_name, new_access_key, new_user, put_user, read_users,
+    check_name, listed_user, new_access_key, new_user, put_user, read_users,
 };
 use quorate_runtime::config::Caller;
 use quorate_runtime::os::unix_ms;
@@ -35,6 +36,7 @@ pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
         .serve(api::LIST, list)
         .serve(api::ADD, add)
         .serve(api::REMOVE, remove)
+        .serve(api::DECLARE, declare)
         .serve(api::GRANT, grant)
         .serve(api::REVOKE, revoke)
         .serve(api::ROTATE, rotate)
@@ -335,6 +337,28 @@ async fn remove(call: Call) -> Answer<Removed> {
     call.store(|old, _| old.map(|_| None).ok_or_else(missing)).await?;
     let removed = users.by_name(&call.name).map(|user| describe(user));
     Ok(Json(Removed { removed, warning }))
+}
+
+async fn declare(call: Call) -> Audited<Declared> {
+    let UserRequest { grants, keys, dry_run, .. } = &call.body;
+    check_name(&call.name).map_err(ApiError::invalid)?;
+    call.require_level("a declared user").await?;
+    let users = read_users(&call.admin.records().current());
+    let known = users.by_name(&call.name).map(|user| User::clone(user));
+    let mut trial =
+        known.unwrap_or_else(|| listed_user(&call.name, Vec::new(), Default::default()));
+    let differences =
+        trial.declare(grants, keys, &call.kinds, &users).map_err(ApiError::conflict)?;
+    let mut warning = None;
+    if !dry_run {
+        let stored = call.store(|old, users| {
+            let mut user = old.ok_or_else(|| call.missing())?;
+            user.declare(grants, keys, &call.kinds, users).map(|_| Some(user))
+        });
+        warning = call.prepare(stored.await?).await;
+    }
+    let detail = if *dry_run { "dry run".into() } else { differences.join(", ") };
+    Ok((AuditDetail::of(detail), Json(Declared { differences, warning })))
 }
 
 async fn grant(call: Call) -> Audited<Changed> {

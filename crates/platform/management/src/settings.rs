@@ -57,6 +57,8 @@ pub struct Facts {
     pub values: Values,
     /// Whether `init --voters 1` has created the cluster.
     pub began_alone: bool,
+    /// Whether `init` has created it without data.
+    pub began_empty: bool,
     /// Whether the cluster is known to have only one voter.
     pub has_one_voter: bool,
 }
@@ -71,8 +73,10 @@ pub struct Update {
 
 impl Facts {
     fn new(records: &Records, has_one_voter: bool) -> Result<Self, MalformedRecord> {
-        let began_alone = Shape::read(records)?.is_some_and(|shape| shape.voters == 1);
-        Ok(Self { values: read(records)?, began_alone, has_one_voter })
+        let shape = Shape::read(records)?;
+        let began_alone = shape.as_ref().is_some_and(|shape| shape.voters == 1);
+        let began_empty = shape.is_some_and(|shape| shape.began_empty);
+        Ok(Self { values: read(records)?, began_alone, began_empty, has_one_voter })
     }
 }
 

@@ -23,6 +23,7 @@ mod hex;
 mod histogram;
 mod ids;
 mod items;
+pub mod load;
 mod log;
 mod machine;
 mod memory;

@@ -2,7 +2,7 @@
 //!
 //! | file | what it examines |
 //! | --- | --- |
-//! | here | etcd's alarms, stores that are nearly full, and readiness |
+//! | here | etcd's alarms, unfinished imports, stores that are nearly full, and readiness |
 //! | `chain`, `instances` | the default Redis, and the named ones |
 //! | `files` | chunks, their disks and the scrub |
 //! | `guests` | the guests' replicas |
@@ -48,6 +48,7 @@ pub fn assess(cluster: &Cluster<'_>) -> Health {
         for status in cluster.answers() {
             found.about(["etcd"], |found| examine_alarms(status, found));
             examine_stores(status, found);
+            examine_imports(status, found);
         }
         found.about(["redis"], |found| {
             chain::examine(cluster, found);
@@ -88,6 +89,16 @@ fn examine_alarms(status: &NodeStatus, found: &mut Findings) {
                 "`etcdctl endpoint hashkv` compares them",
             ),
         }
+    }
+}
+
+fn examine_imports(status: &NodeStatus, found: &mut Findings) {
+    let ServicesStatus { zookeeper, etcd, .. } = &status.services;
+    for (service, top) in [("zookeeper", &zookeeper.importing), ("etcd", &etcd.importing)] {
+        let Some(top) = top else { continue };
+        let cause = format!("an import into {top:?} is unfinished, so clients cannot use that");
+        let next = format!("if `quorate import {service}` has ended, repeat it, or add --abort");
+        found.about([service], |found| found.add(Name::ImportUnfinished, &cause, &next));
     }
 }
 

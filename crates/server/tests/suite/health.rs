@@ -131,6 +131,7 @@ fn faults_of_services() -> Vec<Fault> {
         (&[2, 3], json!({ "redis": { "digests": { "differing": [1] } } }), 1, "replicas_differ: the replicas of redis differ (n1 from n2, n1 from n3)"),
         (&[1, 3], json!({ "writes": [{ "service": "redis", "refused": "no room; delete keys" }] }), 1, "writes_refused: writes to redis fail on n1, n3: no room"),
         (ALL, json!({ "kv": { "alarms": [[1, 1], [2, 1]] } }), 1, "writes_refused: the key/value store refuses puts (alarm NOSPACE)"),
+        (ALL, json!({ "importing": "/app" }), 1, "import_unfinished: an import into \"/app\" is unfinished, so clients cannot use that"),
         (&[2], json!({ "budgets": [meter] }), 1, "nearly_full: etcd's data has reached 80% of its limit on n2"),
         (&[2], json!({ "redis": { "state": "failed" } }), 1, "component_down: n2 has stopped serving Redis"),
         (&[2], json!({ "redis": { "state": "unused" } }), 1, "redundancy_low: the Redis replica on n2 does not serve"),

@@ -11,6 +11,7 @@
 //! | [`lessons`] | bugs reported in other Raft implementations |
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
 //! | [`kv::locks`] | its locks and elections, with clients that cancel, repeat and expire |
+//! | [`loads`] | imports into a running ZooKeeper or etcd, which compete, are killed and are aborted |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`chain::on_views`] | a chain whose views and leases come from the `views` Raft group on the same hosts |
@@ -47,6 +48,7 @@ pub mod kv;
 pub mod labs;
 pub mod ledger;
 pub mod lessons;
+pub mod loads;
 pub mod management;
 pub mod namespace;
 pub mod pages;
@@ -93,6 +95,7 @@ pub fn by_name(name: &str) -> Option<Scenario> {
         jobs::ON_WORKERS => jobs::run_on_workers,
         kv::NAME => kv::run,
         kv::locks::NAME => kv::locks::run,
+        loads::NAME => loads::run,
         management::NAME => management::run,
         namespace::NAME => namespace::run,
         pages::NAME => pages::run,

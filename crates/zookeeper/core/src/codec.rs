@@ -20,6 +20,7 @@ mod tag {
     pub(super) const EXPIRE: u8 = 4;
     pub(super) const REAP: u8 = 5;
     pub(super) const PUBLISH: u8 = 6;
+    pub(super) const LOAD: u8 = 7;
 
     pub(super) const CREATE: u8 = 1;
     pub(super) const DELETE: u8 = 2;
@@ -72,6 +73,10 @@ impl<'a> Command<'a> {
                 out.u8(tag::PUBLISH);
                 out.bytes(config.as_bytes());
             }
+            Body::Load(step) => {
+                out.u8(tag::LOAD);
+                out.put(step);
+            }
             Body::Reap { path, czxid } => {
                 out.u8(tag::REAP);
                 out.bytes(path.as_bytes());
@@ -117,6 +122,7 @@ impl<'a> Command<'a> {
                 op: decode_op_or_refusal(&mut input)?,
             },
             tag::PUBLISH => Body::Publish { config: input.str()? },
+            tag::LOAD => Body::Load(input.get()?),
             tag::REAP => Body::Reap { path: input.str()?, czxid: Zxid(input.u64()? as i64) },
             tag::EXPIRE => Body::Expire {
                 session: SessionId(input.u64()? as i64),
@@ -152,12 +158,12 @@ pub(crate) fn decode_acl(input: &mut WireReader<'_>) -> Result<Vec<AclEntry>, Ma
     (0..input.count(12)?).map(|_| entry(input)).collect()
 }
 
-fn encode_data(data: Option<&[u8]>, out: &mut WireWriter) {
+pub(crate) fn encode_data(data: Option<&[u8]>, out: &mut WireWriter) {
     out.bool(data.is_some());
     out.bytes(data.unwrap_or_default());
 }
 
-fn decode_data<'a>(input: &mut WireReader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
+pub(crate) fn decode_data<'a>(input: &mut WireReader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
     let is_some = input.bool()?;
     let data = input.bytes()?;
     Ok(is_some.then_some(data))

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use quorate_contracts::{NodeId, RequestId};
+use quorate_contracts::{NodeId, RequestId, load};
 
 use crate::limits::Limit;
 
@@ -147,6 +147,8 @@ pub enum Body<'a> {
         /// The new content.
         config: &'a str,
     },
+    /// A step of an import or a restore.
+    Load(load::Step),
     /// Expires a session that timed out on the leader. The command has no effect if the session has
     /// reattached in the meantime.
     Expire {
@@ -252,6 +254,8 @@ pub enum Outcome {
     Published,
     /// Whether the znode was deleted.
     Reaped(bool),
+    /// The answer to a step of an import or a restore.
+    Loaded(Box<load::Reply>),
 }
 
 /// The reply to a successful write.

@@ -34,6 +34,12 @@ pub(crate) fn parent(path: &str) -> Option<&str> {
     }
 }
 
+/// Whether `path` is `top`, or lies under it.
+pub(crate) fn is_below(path: &str, top: &str) -> bool {
+    let rest = path.strip_prefix(top.trim_end_matches('/'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 /// Returns the last component of a path.
 pub(crate) fn name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)

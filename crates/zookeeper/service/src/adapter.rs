@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{DiskSpace, NodeId, RequestId};
+use quorate_contracts::{DiskSpace, NodeId, RequestId, load};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
@@ -44,6 +44,8 @@ pub(crate) enum NodeMessage {
     Barrier { answer: Answer },
     /// A command of ZooKeeper's AdminServer.
     Command { name: String, answer: Answer },
+    /// A step of an import or a restore.
+    Load { step: load::Step, answer: oneshot::Sender<load::Reply> },
     /// The dashboard's in-process client has connected. Its output goes to `output`.
     LocalConnection { connection: ConnectionId, output: mpsc::UnboundedSender<Bytes> },
 }
@@ -51,6 +53,7 @@ pub(crate) enum NodeMessage {
 /// Receives the output of an in-process connection, which has no socket.
 enum Listener {
     Question(Answer),
+    Load(oneshot::Sender<load::Reply>),
     DashboardClient(mpsc::UnboundedSender<Bytes>),
 }
 
@@ -129,16 +132,20 @@ impl ZooKeeperAdapter {
                 }
                 Some(request)
             }
-            NodeMessage::Barrier { answer } => {
-                Some(ClientRequest::Barrier { connection: self.open_admin_connection(answer) })
-            }
+            NodeMessage::Barrier { answer } => Some(ClientRequest::Barrier {
+                connection: self.open_admin_connection(Listener::Question(answer)),
+            }),
             NodeMessage::Command { name, answer } => {
-                let connection = self.open_admin_connection(answer);
+                let connection = self.open_admin_connection(Listener::Question(answer));
                 Some(ClientRequest::AdminCommand { connection, name })
             }
             NodeMessage::Word { word, answer } => {
-                let connection = self.open_admin_connection(answer);
+                let connection = self.open_admin_connection(Listener::Question(answer));
                 Some(ClientRequest::FourLetterWord { connection, word, by_administrator: true })
+            }
+            NodeMessage::Load { step, answer } => {
+                let connection = self.open_admin_connection(Listener::Load(answer));
+                Some(ClientRequest::Load { connection, step: Box::new(step) })
             }
             NodeMessage::LocalConnection { connection, output } => {
                 self.listeners.insert(connection, Listener::DashboardClient(output));
@@ -147,12 +154,11 @@ impl ZooKeeperAdapter {
         }
     }
 
-    /// Opens an in-process connection to run one admin command. The command's output is passed to
-    /// `answer`.
-    fn open_admin_connection(&mut self, answer: Answer) -> ConnectionId {
+    /// Opens an in-process connection to run one admin command.
+    fn open_admin_connection(&mut self, listener: Listener) -> ConnectionId {
         let connection = ConnectionId(self.next_question);
         self.next_question += 1;
-        self.listeners.insert(connection, Listener::Question(answer));
+        self.listeners.insert(connection, listener);
         connection
     }
 
@@ -166,8 +172,13 @@ impl ZooKeeperAdapter {
                 Some(Listener::DashboardClient(output)) if output.send(bytes).is_ok() => {
                     self.listeners.insert(connection, Listener::DashboardClient(output));
                 }
-                Some(Listener::DashboardClient(_)) | None => {}
+                Some(Listener::DashboardClient(_) | Listener::Load(_)) | None => {}
             },
+            ClientReply::Loaded { reply, .. } => {
+                if let Some(Listener::Load(answer)) = self.listeners.remove(&connection) {
+                    _ = answer.send(*reply);
+                }
+            }
             ClientReply::Close { .. } => drop(self.listeners.remove(&connection)),
             _ => {}
         }
@@ -199,6 +210,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
             | ClientReply::NotifyWhenSent { connection }
             | ClientReply::Close { connection }
             | ClientReply::Refused { connection, .. }
+            | ClientReply::Loaded { connection, .. }
             | ClientReply::Pause { connection }
             | ClientReply::Resume { connection } => connection,
         };
@@ -251,6 +263,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
             | ClientRequest::Packet { connection, .. }
             | ClientRequest::HalfClosed { connection }
             | ClientRequest::AdminCommand { connection, .. }
+            | ClientRequest::Load { connection, .. }
             | ClientRequest::Barrier { connection } => connection,
             ClientRequest::Serving | ClientRequest::Tune(_) | ClientRequest::Ensemble { .. } => {
                 return Some(request);
@@ -298,6 +311,8 @@ impl Inspect<Server> for ZooKeeperAdapter {
     fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
         if let Some((admin::Command(name), answer)) = pending.take::<admin::Command>() {
             self.parts.from_node.push(NodeMessage::Command { name, answer });
+        } else if let Some((step, answer)) = pending.take::<load::Step>() {
+            self.parts.from_node.push(NodeMessage::Load { step, answer });
         } else if self.outage.is_none() {
             dashboard::answer(pending, replica.machine(), replica.service());
         }

@@ -35,5 +35,5 @@ mod status;
 mod users;
 
 pub use config::Config;
-pub use service::{DESCRIPTOR, PORT, TLS_PORT, WEB};
+pub use service::{ADVERTISE, DESCRIPTOR, PORT, TLS_PORT, WEB};
 pub use status::Status;

@@ -54,6 +54,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     member_keys: &[
         MemberKey { name: PORT, is_port: true },
         MemberKey { name: TLS_PORT, is_port: true },
+        MemberKey { name: ADVERTISE, is_port: false },
     ],
     groups: &GROUPS,
     published,
@@ -96,10 +97,13 @@ pub const WEB: Web = Web {
 pub const PORT: &str = "zookeeper";
 /// In an entry of `members`, ZooKeeper's TLS address. It requires `[zookeeper.tls]`.
 pub const TLS_PORT: &str = "zookeeper_tls";
+/// In an entry of `members`, the `host:port` in `/zookeeper/config`, if it differs from `zookeeper`.
+pub const ADVERTISE: &str = "zookeeper_advertise";
 
 fn published(member: &MemberAddress) -> Option<String> {
     let role = if member.observer { "observer" } else { "participant" };
-    let address = member.port(PORT)?;
+    let address = member.port(PORT)?.to_string();
+    let address = member.clients.get(ADVERTISE).unwrap_or(&address);
     let member = &member.member;
     Some(format!("{member}:{}:{role};{address}", election_port(member)))
 }

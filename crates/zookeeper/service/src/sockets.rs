@@ -73,7 +73,7 @@ impl Sockets {
             ClientReply::Refused { what, .. } => {
                 client.visitor.iter().for_each(|visitor| visitor.note_refusal(&what));
             }
-            ClientReply::Reconfigure { .. } => {}
+            ClientReply::Reconfigure { .. } | ClientReply::Loaded { .. } => {}
         }
     }
 

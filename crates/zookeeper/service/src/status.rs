@@ -33,6 +33,9 @@ pub struct Status {
     pub packets_sent: u64,
     /// Whether the znodes have used up their memory.
     pub data_full: bool,
+    /// The subtree into which an import is unfinished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub importing: Option<String>,
 }
 
 impl Status {
@@ -60,6 +63,7 @@ impl Status {
             packets_received: counted.received,
             packets_sent: counted.sent,
             data_full: service.is_full(tree),
+            importing: tree.fence().map(str::to_owned),
         }
     }
 }

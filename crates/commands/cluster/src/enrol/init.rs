@@ -23,6 +23,8 @@ use crate::schedule::read_recovery_secret;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const TOKEN_VALID_S: u64 = 86_400;
+const COMPACTS: &str = "etcd's oldest history is compacted when its store is 80 % full.
+To keep all history: quorate config set etcd.compact_when_full false";
 
 /// Create a cluster on this host, and print the command for the next hosts
 #[derive(Args)]
@@ -169,7 +171,9 @@ impl Init {
             kept.map_or_else(|| Authority::create(input.ca, self.certificate_lifetime), Ok)?;
         let warning = restored::warning(&backup.records, is_kept);
         let records = std::mem::take(&mut backup.records);
-        let shape = Shape { voters: self.voters.into(), services: self.services.clone() };
+        let began_empty = self.from.is_none();
+        let shape =
+            Shape { voters: self.voters.into(), services: self.services.clone(), began_empty };
         let mut cluster = Founding::new(records, &authority, shape, applicant.clone())?;
         let admin = self.host.admin_address(&applicant);
         let folder = directory.path.join(ADMIN);
@@ -203,8 +207,10 @@ impl Init {
         self.host.finish(directory, &applicant, &cluster.welcome, &secrets)?;
         let host = &applicant.hosts[0];
         let folder = folder.display();
-        let rest: String =
-            warning.iter().chain(&backup.next_step).flat_map(|it| ["\n\n", it]).collect();
+        let has_etcd = self.services.as_ref().is_none_or(|all| all.iter().any(|it| it == "etcd"));
+        let compacts = (began_empty && has_etcd).then(|| COMPACTS.to_owned());
+        let notes = [&compacts, &warning, &backup.next_step].into_iter().flatten();
+        let rest: String = notes.flat_map(|it| ["\n\n", it]).collect();
         Ok(format!(
             "{host} is node 1 of a new cluster. {next}\nThe administrator's folder is {folder}{rest}"
         ))

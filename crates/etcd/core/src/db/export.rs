@@ -13,7 +13,7 @@ use crate::messages::etcdserverpb::AlarmMember;
 use crate::messages::leasepb::Lease;
 use crate::messages::mvccpb::KeyValue;
 use crate::store::{Position, Store, Version, VersionReader, decode_version};
-use crate::{LeaseId, Revision};
+use crate::{KeyRange, LeaseId, Revision};
 
 /// Metadata that is not part of the snapshot's content.
 #[derive(Clone, Debug, Default)]
@@ -46,10 +46,15 @@ pub fn export(
     let (store, mut versions) = VersionReader::begin(&mut snapshot)?;
     let mut sorter = Sorter::new(scratch, RUN_BYTES);
     let mut count = 0;
+    let mut newest = Revision(0);
     while let Some((key_bytes, data)) = versions.next(&mut snapshot)? {
         let version = decode_version(&data, key_bytes as usize);
-        let at =
-            version.ok_or(BadSnapshot::Malformed("a version of a key that cannot be read"))?.at;
+        let Version { key, at, .. } =
+            version.ok_or(BadSnapshot::Malformed("a version of a key that cannot be read"))?;
+        if store.is_fenced(KeyRange::of(key, &[])) {
+            continue;
+        }
+        newest = newest.max(at.revision);
         sorter.add(Item { at, key_bytes, data })?;
         count += 1;
     }
@@ -63,7 +68,7 @@ pub fn export(
     writer.small(bucket::LEASE, &leases(&store))?;
     writer.small(bucket::MEMBERS, &members(origin))?;
     writer.small(bucket::REMOVED, &[])?;
-    writer.small(bucket::META, &meta(&store, origin))?;
+    writer.small(bucket::META, &meta(&store, origin, newest))?;
     let first = writer.finish()?;
     out.seek(SeekFrom::Start(0))?;
     out.write_all(&first.bytes)?;
@@ -176,8 +181,8 @@ fn members(origin: &Origin) -> Entries {
 
 /// Builds the `meta` bucket (applied index, voters and so on). If the store has been compacted, the
 /// bucket also records a scheduled compaction, so that etcd frees any leftover versions when it
-/// opens the file.
-fn meta(store: &Store, origin: &Origin) -> Entries {
+/// opens the file. etcd continues after its `newest` version, or after a finished compaction.
+fn meta(store: &Store, origin: &Origin, newest: Revision) -> Entries {
     let EntryId { index, term } = origin.applied;
     let voters: Vec<String> = origin.members.iter().map(|(id, _)| id.to_string()).collect();
     let voters = format!("{{\"voters\":[{}],\"auto_leave\":false}}", voters.join(","));
@@ -189,6 +194,9 @@ fn meta(store: &Store, origin: &Origin) -> Entries {
     if store.compacted() > Revision(0) {
         let at = Position { revision: store.compacted(), sub: 0 };
         entries.push((name::COMPACTING.to_vec(), revision_name(at).to_vec()));
+        if newest < at.revision {
+            entries.push((name::COMPACTED.to_vec(), revision_name(at).to_vec()));
+        }
     }
     sorted(entries)
 }

@@ -32,6 +32,10 @@ impl Server {
                     self.is_compaction_unfinished = false;
                     self.answer_compacted(step);
                 }
+                Event::Loaded(reply) => {
+                    self.end_fenced_watches(step);
+                    self.answer_load(id, Some(reply), step);
+                }
                 Event::Probed(receiver) => {
                     if let Some(probe) = id.filter(|_| *receiver == self.numbering.id) {
                         self.probe_applied(probe, step);
@@ -47,6 +51,7 @@ impl Server {
         }
         if events.contains(&Event::Written) {
             self.deliver_written(step);
+            self.make_room(step);
         }
         let Some(id) = id else { return };
         if matches!(outcome.result, Err(Refusal::ClientUnknown))

@@ -155,6 +155,7 @@ pub struct Tuning {
     pub progress_notify_ms: u64,
     pub client_idle_ms: u64,
     pub history_ms: u64,
+    pub compacts_when_full: bool,
 }
 
 impl ServerConfig {
@@ -166,6 +167,7 @@ impl ServerConfig {
         self.progress_notify_ms = tuning.progress_notify_ms;
         self.client_idle_ms = tuning.client_idle_ms;
         self.history_ms = tuning.history_ms;
+        self.compacts_when_full = tuning.compacts_when_full;
     }
 }
 
@@ -216,6 +218,15 @@ pub enum ClientRequest {
         /// The stream.
         stream: StreamId,
     },
+    /// A step of an import or a restore. All members must be able to apply it.
+    Load {
+        /// The call.
+        call: CallId,
+        /// The step.
+        step: Box<quorate_contracts::load::Step>,
+    },
+    /// The prefixes that users are granted. All members must be able to count them.
+    Prefixes(Vec<String>),
     /// All members can apply entries with [`Limits`].
     LogLimits,
     /// All members know [`Limits::allows_any_deletion`].
@@ -251,6 +262,13 @@ pub enum ClientReply {
         result: Result<Box<Response>, Refusal>,
         /// The reply's memory. The driver keeps this until it has encoded the reply.
         held: Held,
+    },
+    /// Answer [`ClientRequest::Load`].
+    Loaded {
+        /// The call.
+        call: CallId,
+        /// The answer, or `None` if the step must be repeated.
+        reply: Option<Box<quorate_contracts::load::Reply>>,
     },
     /// Send a message on a watch stream.
     Watch {
@@ -325,6 +343,8 @@ pub struct ServerConfig {
     pub client_idle_ms: u64,
     /// How long history is retained, in milliseconds. A value of 0 disables automatic compaction.
     pub history_ms: u64,
+    /// Whether the oldest history is compacted before the store fills.
+    pub compacts_when_full: bool,
     /// How long a call may take, in milliseconds.
     pub call_timeout_ms: u64,
     /// The first request id. Its upper 32 bits are random.
@@ -346,6 +366,7 @@ impl ServerConfig {
             progress_notify_ms: 600_000,
             client_idle_ms: 3_600_000,
             history_ms: 0,
+            compacts_when_full: false,
             call_timeout_ms: 7_000,
             first_request,
         }

@@ -1,5 +1,5 @@
 //! Automatic compaction (KV-1). If `history_ms` is set, the leader compacts the history that is
-//! older than this period.
+//! older than this period. With `compacts_when_full`, it also compacts before the store fills.
 //!
 //! Revisions have no timestamps, so the leader samples the current revision periodically. A new
 //! leader starts without samples, so history can be retained for up to twice the configured period.
@@ -21,6 +21,8 @@ const NOTES: u32 = 10;
 #[derive(Debug, Default)]
 pub(super) struct RevisionSamples {
     notes: VecDeque<(Time, Revision)>,
+    /// The last compaction that was proposed for room, until the next tick.
+    for_room: Option<Revision>,
 }
 
 impl RevisionSamples {
@@ -35,8 +37,23 @@ impl RevisionSamples {
 }
 
 impl Server {
+    /// On the leader, compacts the oldest history if the store is nearly full.
+    pub(super) fn make_room(&mut self, step: &mut Step<'_>) {
+        if self.config.compacts_when_full
+            && self.clock.owns_expiry()
+            && let Some(revision) = step.store.compaction_for_room(&self.config.limits)
+            && self.clock.past.for_room <= Some(step.store.compacted())
+        {
+            self.clock.past.for_room = Some(revision);
+            let request = CompactionRequest { revision: revision.0, physical: false };
+            self.propose_as_root(Body::Compact(request), step);
+        }
+    }
+
     /// Compacts history older than the retention period. The revision that was current at the cutoff stays readable.
     pub(super) fn forget_history(&mut self, step: &mut Step<'_>) {
+        self.clock.past.for_room = None;
+        self.make_room(step);
         let keep = Duration::from_millis(self.config.history_ms);
         if keep.is_zero() {
             return;

@@ -11,6 +11,7 @@ use quorate_contracts::{NodeId, RequestId, ServiceOutput, Time};
 
 use super::barrier::{Waiting, Work};
 use super::call::{CallId, ClientReply, Context, Response, StreamId};
+use super::rights::Confined;
 use super::{Outputs, Server, ServerMessage, Step};
 use crate::messages::etcdserverpb as pb;
 use crate::{LeaseId, Refusal};
@@ -59,7 +60,6 @@ impl Server {
         step: &mut Step<'_>,
     ) {
         let permitted = self.caller(step.now, context, step.store).and_then(|caller| {
-            context.check(|user| user.has_lease(lease.0))?;
             step.store.auth().check_known(caller.as_ref())?;
             step.store.may_write_leased(caller.as_ref(), lease)
         });
@@ -67,9 +67,11 @@ impl Server {
             return step.reply(ClientReply::End { stream, refusal });
         }
         let header = self.header(step.store.revision());
-        if context.check(|user| user.has_leased_keys(lease, step.store)).is_err() {
-            // Report the lease as lost. An error would end the stream, which also renews the
-            // client's other leases.
+        let owns =
+            |user: Confined| user.has_lease(lease.0) && user.has_leased_keys(lease, step.store);
+        if context.check(owns).is_err() {
+            // Report the lease as lost, so that a client that has moved here takes a new one. An
+            // error would end the stream, which also renews the client's other leases.
             let response = pb::LeaseKeepAliveResponse { header: Some(header), id: lease.0, ttl: 0 };
             return step.reply(ClientReply::KeepAlive { stream, response });
         }

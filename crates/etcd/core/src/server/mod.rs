@@ -16,6 +16,7 @@
 //! | `watch` | ordered, atomic, resumable watches |
 //! | `time`, `leases` | expiry and keep-alives |
 //! | `history` | automatic compaction |
+//! | `loads` | imports, restores, and the list of prefixes |
 //! | `passwords` | tokens and pending password checks |
 //!
 //! The driver handles gRPC, sockets, cluster membership and password hashing.
@@ -27,6 +28,7 @@ mod callers;
 mod history;
 mod leaderless;
 mod leases;
+mod loads;
 mod messages;
 mod pacing;
 mod passwords;
@@ -39,7 +41,7 @@ mod time;
 mod ungranted;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{
@@ -56,7 +58,7 @@ pub use rights::Rights;
 pub use ungranted::Ungranted;
 
 use crate::command::Command;
-use crate::store::Store;
+use crate::store::{Store, outermost};
 use crate::{Buffers, Held, LeaseId, Limits, ReceiverId, Refusal};
 use barrier::Barriers;
 use leaderless::Leaderless;
@@ -105,6 +107,10 @@ pub struct Server {
     config: ServerConfig,
     /// Calls whose proposals are in flight.
     pending: BTreeMap<RequestId, Pending>,
+    /// The steps of loads that wait for their entries, oldest first.
+    loads: VecDeque<(RequestId, CallId)>,
+    /// The prefixes that the store should count, once they are known.
+    prefixes: Option<Vec<String>>,
     numbering: Numbering,
     /// The number of proposals that have failed since startup.
     proposals_failed: u64,
@@ -146,6 +152,8 @@ impl Server {
             watch_registry: WatchRegistry::new(Buffers::new(config.event_memory_bytes)),
             config,
             pending: BTreeMap::new(),
+            loads: VecDeque::new(),
+            prefixes: None,
             numbering: Numbering::new(ReceiverId(Random::new(seed).derive("receiver").next_u64())),
             proposals_failed: 0,
             writes_refused: (0, 0),
@@ -332,6 +340,7 @@ impl Service for Server {
             ServiceInput::Restored => {
                 self.clock.stop();
                 self.propose_again(step);
+                self.end_fenced_watches(step);
                 self.catch_up_after_restore(store);
                 self.is_compaction_unfinished = store.mvcc().is_compaction_unfinished();
                 // Revoke all tokens, because the log entries that the snapshot replaced may have
@@ -340,7 +349,10 @@ impl Service for Server {
             }
             ServiceInput::ReadReady { id } => self.barrier_passed(id, step),
             ServiceInput::ReadRefused { id, .. } => self.barriers.refused(id),
-            ServiceInput::Refused { id, reason } => self.refused(id, reason, step),
+            ServiceInput::Refused { id, reason } => {
+                self.answer_load(Some(id), None, step);
+                self.refused(id, reason, step);
+            }
             ServiceInput::Leader { leader, term } => self.leader_changed(leader, term, step),
             ServiceInput::Received { from, message } => self.handle_message(from, message, step),
         }
@@ -354,7 +366,8 @@ impl RaftService for Server {
         let config = ServerConfig { first_request: RequestId::first(seed), ..self.config.clone() };
         let replies = self.replies.clone();
         let watch_registry = WatchRegistry::new(self.events().clone());
-        Some(Self { replies, watch_registry, ..Self::new(config, seed) })
+        let prefixes = self.prefixes.clone();
+        Some(Self { replies, watch_registry, prefixes, ..Self::new(config, seed) })
     }
 
     fn memory(&self, store: &Store) -> Memory {
@@ -385,6 +398,8 @@ impl Server {
                 self.watch_registry.close(stream);
                 self.forget_keep_alives(stream);
             }
+            ClientRequest::Load { call, step: load } => self.propose_load(call, *load, step),
+            ClientRequest::Prefixes(granted) => self.prefixes = Some(outermost(granted)),
             ClientRequest::LogLimits => self.config.logs_limits = true,
             ClientRequest::Tune(tuning) => {
                 self.replies.set_limit(tuning.limits.reply_memory_bytes);

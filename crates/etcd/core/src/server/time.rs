@@ -192,7 +192,8 @@ impl Server {
             self.propose_own(Body::TakeOverExpiry(self.term), step.out);
             return;
         };
-        for lease in self.clock.leases.expired(self.clock.steady) {
+        let expired = self.clock.leases.expired(self.clock.steady).into_iter();
+        for lease in expired.filter(|lease| !step.store.is_lease_fenced(*lease)) {
             self.propose_own(Body::ExpireLease { lease, expiry_term }, step.out);
         }
         for client in self.clock.clients.expired(self.clock.steady) {
@@ -205,6 +206,7 @@ impl Server {
         }
         self.finish_compaction(step);
         self.forget_history(step);
+        self.propose_prefixes(step);
     }
 
     pub(super) fn propose_own(&mut self, body: Body, out: &mut Outputs) {

@@ -87,6 +87,20 @@ impl Store {
         self.mvcc.live.keys * DELETION_BYTES + self.mvcc.live.key_bytes
     }
 
+    /// The revision at which to compact, if the store is nearly full and its history takes a
+    /// noticeable part.
+    pub(crate) fn compaction_for_room(&self, limits: &Limits) -> Option<Revision> {
+        if !self.exceeds(80, limits, 0, 0) || self.mvcc.has_garbage() {
+            return None;
+        }
+        let history = self.mvcc.versions.history(self.mvcc.live.keys);
+        let helps = history.bytes > limits.quota_bytes / 32
+            || history.versions * VERSION_BYTES > limits.data_memory_bytes / 32;
+        let is_urgent = self.exceeds(88, limits, 0, 0);
+        let revision = if is_urgent { self.revision() } else { self.mvcc.first_quarter_end() };
+        Some(revision).filter(|it| helps && *it > self.compacted())
+    }
+
     /// Estimates the memory of the duplicate table.
     pub fn client_memory_bytes(&self) -> u64 {
         self.clients.memory_bytes()
@@ -199,7 +213,18 @@ impl<'a> Cost<'a> {
             }
             _ => {}
         }
-        self.check_room()
+        self.check_share(body).and_then(|()| self.check_room())
+    }
+
+    /// Keeps the last tenth of the store from the largest applications.
+    fn check_share(&self, body: &Body) -> Checked {
+        let Self { store, limits, added_bytes, added_memory_bytes, puts, .. } = self;
+        if !store.has_prefixes() || !store.exceeds(90, limits, *added_bytes, *added_memory_bytes) {
+            return Ok(());
+        }
+        let put = if let Body::Put(put) = body { Some(&put.key[..]) } else { None };
+        let mut keys = puts.iter().map(|(key, _)| *key).chain(put);
+        if keys.any(|key| store.is_in_large_party(key)) { Err(Refusal::ShareFull) } else { Ok(()) }
     }
 
     fn check_room(&self) -> Checked {

@@ -16,6 +16,8 @@
 //! | `clients`, `receivers` | the duplicate tables for writes that clients number, and that servers number |
 //! | `cached_reply`, `reply_summary` | the replies in a duplicate table, and summaries of large ones |
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
+//! | `load` | imports and restores into a running store |
+//! | `prefixes` | the size of each application's keys |
 //! | `builder` | a store built from imported data |
 //!
 //! The store has no clock, so the leader proposes a command whenever a lease or client expires. The
@@ -33,8 +35,10 @@ mod cost;
 mod index;
 mod leaf;
 mod lease;
+mod load;
 mod mvcc;
 mod permits;
+mod prefixes;
 mod range;
 mod receivers;
 mod reply_summary;
@@ -59,7 +63,10 @@ pub(crate) use builder::StoreBuilder;
 pub use clients::WINDOW;
 pub(crate) use cost::{Cost, RESPONSE_BYTES, WRITE_BYTES, key_value_bytes};
 pub use lease::{LEASE_TTL_MAX, LEASE_TTL_MIN};
+pub use load::{ITEM_OVERHEAD_BYTES, encode_item};
 pub(crate) use mvcc::Mvcc;
+use prefixes::Counting;
+pub use prefixes::outermost;
 use range::{Measured, Piece, measure, piece, range, readable_revision};
 pub use range::{has_filters, is_in_order, rest_of};
 pub(crate) use snapshot::VersionReader;
@@ -94,6 +101,7 @@ pub struct Store {
     clients: Clients,
     receivers: Receivers,
     alarms: BTreeSet<(u64, Alarm)>,
+    load: quorate_contracts::load::State,
     /// The term of the leader that is responsible for expiring leases and clients.
     expiry_term: Term,
     /// The snapshot sections that precede the leases and the clients. They are encoded when the snapshot starts.
@@ -305,6 +313,8 @@ impl StateMachine for Store {
             self.auth.digest(),
             self.clients.digest(),
             self.receivers.digest(),
+            self.load.digest(),
+            self.mvcc.prefixes.digest(),
         ];
         let numbers = numbers.into_iter().fold(0, |hash, number| mix(hash ^ number as u64));
         parts.into_iter().chain(alarms).fold(numbers, u64::wrapping_add)
@@ -356,6 +366,14 @@ impl Store {
         let caller = command.caller.as_ref();
         let body = &command.body;
         let digest = if matches!(body, Body::Put(_)) { 0 } else { self.digest() };
+        // This refusal is not cached, so that a retry can succeed.
+        if self.fence().is_some() && self.check_permitted(caller, body) == Err(Refusal::Importing) {
+            return Some(self.with_revision(Err(Refusal::Importing)));
+        }
+        if let Body::Load(step) = body {
+            self.apply_load(step, &limits.unwrap_or_default(), events);
+            return Some(self.with_revision(Ok(Reply::Done)));
+        }
         if let Some(tag) = &command.tag {
             if let Some(outcome) = self.deduplicate(at, tag, body, limits.as_ref()) {
                 return Some(outcome);
@@ -463,7 +481,9 @@ impl Store {
                 end_lease(LeaseId(request.id), self.leases.revoke(LeaseId(request.id))?)
             }
             // The lease may already have been revoked. Commands from deposed leaders are ignored.
-            Body::ExpireLease { lease, expiry_term } if *expiry_term == self.expiry_term => {
+            Body::ExpireLease { lease, expiry_term }
+                if *expiry_term == self.expiry_term && !self.is_lease_fenced(*lease) =>
+            {
                 let Ok(keys) = self.leases.revoke(*lease) else {
                     return Ok(Performed::Done(Reply::Done));
                 };
@@ -472,6 +492,7 @@ impl Store {
             Body::FinishCompaction if !self.mvcc.has_garbage() => {
                 Work::FinishCompaction { visited: 0 }
             }
+            Body::CountPrefixes(names) => Work::Count(Counting::new(names, &self.mvcc.prefixes)),
             body => return self.perform_at_once(at, caller, body, events).map(Performed::Done),
         };
         Ok(self.resume(body, work, events))

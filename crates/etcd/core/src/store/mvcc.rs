@@ -15,8 +15,9 @@ use bytes::Bytes;
 
 use super::bulk_deletions::BulkDeletions;
 use super::index::{Index, Order, Walk};
+use super::prefixes::Prefixes;
 use super::version::{Encoded, Position, Version};
-use super::versions::{VersionId, Versions};
+use super::versions::{Size, VersionId, Versions};
 use crate::messages::mvccpb::{Event, KeyValue, event::EventType};
 use crate::{KeyRange, LeaseId, Refusal, Revision};
 
@@ -35,6 +36,7 @@ pub(crate) struct Mvcc {
     /// The oldest readable revision, or -1 before the first compaction.
     pub(super) compacted: Revision,
     pub(super) live: Live,
+    pub(super) prefixes: Prefixes,
 }
 
 /// Totals for the keys that exist at the newest revision.
@@ -55,6 +57,7 @@ impl Default for Mvcc {
             current: Revision::FIRST,
             compacted: Revision(-1),
             live: Live::default(),
+            prefixes: Prefixes::default(),
         }
     }
 }
@@ -74,7 +77,9 @@ impl Mvcc {
             return LeaseId::NONE;
         };
         let Version { created, version, lease: old_lease, .. } = self.versions.get(*newest);
+        let before = self.versions.total();
         let id = self.versions.add(&Version { created, version: version + 1, ..first });
+        self.prefixes.count(key, before, self.versions.total());
         self.versions.supersede(std::mem::replace(newest, id), id);
         self.enter_history(id, at);
         old_lease
@@ -85,8 +90,10 @@ impl Mvcc {
         self.write(&Version::tombstone(key, at));
     }
 
-    fn write(&mut self, version: &Version<'_>) {
+    pub(super) fn write(&mut self, version: &Version<'_>) {
+        let before = self.versions.total();
         let id = self.versions.add(version);
+        self.prefixes.count(version.key, before, self.versions.total());
         self.make_newest(id);
         self.enter_history(id, version.at);
     }
@@ -231,6 +238,12 @@ impl Mvcc {
         }
     }
 
+    /// The revision that follows the oldest quarter of the history.
+    pub(super) fn first_quarter_end(&self) -> Revision {
+        let end = self.history.get(self.history.len() / 4);
+        end.map_or(self.current, |id| self.versions.position(*id).revision.next().min(self.current))
+    }
+
     /// The part of the history that a revision has written.
     pub(super) fn span(&self, revision: Revision) -> Range<usize> {
         self.start_of(revision)..self.start_of(revision.next())
@@ -325,7 +338,9 @@ impl Mvcc {
         let at = Position { revision: self.compacted, sub: 0 };
         for id in &written {
             if let Some(newest) = self.index.get(&self.versions, self.versions.key(*id)) {
+                let before = self.versions.total();
                 self.versions.drop_before(newest, at);
+                self.prefixes.count(self.versions.key(newest), before, self.versions.total());
             }
         }
         written.len()
@@ -339,16 +354,15 @@ impl Mvcc {
         }
         let key = self.versions.key(id).to_vec();
         let Some(newest) = self.index.get(&self.versions, &key) else { return };
+        let before = self.versions.total();
         self.versions.drop_before(newest, at);
-        if id.is_live() {
-            return;
-        }
-        if newest == id {
+        if id.is_tombstone() && newest == id {
             self.index.remove(&self.versions, &key);
             self.versions.drop_version(id);
-        } else {
+        } else if id.is_tombstone() {
             self.versions.drop_before(newest, Position { sub: at.sub + 1, ..at });
         }
+        self.prefixes.count(&key, before, self.versions.total());
     }
 
     /// Hashes the uncompacted data that is readable at a revision (HashKV). All members compute the
@@ -404,6 +418,11 @@ impl Mvcc {
         self.sort_by_key(&mut all);
         let newest = self.versions.rebuild_chains(&all);
         self.index = Index::build(&self.versions, &newest);
+        for id in &newest {
+            let mut size = Size::default();
+            self.versions.add_sizes(*id, &mut size);
+            self.prefixes.count(self.versions.key(*id), Size::default(), size);
+        }
         let live = newest.iter().filter(|id| id.is_live());
         let key_bytes = live.clone().map(|id| self.versions.key_bytes(*id) as u64).sum();
         self.live = Live { keys: live.count() as u64, key_bytes };

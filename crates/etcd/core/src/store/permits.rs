@@ -1,5 +1,5 @@
 //! Checks permissions for every key that a request reads or writes. For a transaction, this
-//! includes both branches and all nested transactions.
+//! includes both branches and all nested transactions. Nobody may use the keys of an unfinished import.
 
 use super::Store;
 use super::auth::Access::{self, Read, Write};
@@ -13,7 +13,7 @@ type Permitted = Result<(), Refusal>;
 impl Store {
     /// Checks that the caller may run a command. Changes to users and roles are checked separately.
     pub(super) fn check_permitted(&self, caller: Option<&Caller>, body: &Body) -> Permitted {
-        if !self.auth.is_enabled() {
+        if !self.auth.is_enabled() && self.fence().is_none() {
             return Ok(());
         }
         match body {
@@ -26,19 +26,25 @@ impl Store {
         }
     }
 
+    #[inline]
+    fn may_use(&self, caller: Option<&Caller>, keys: KeyRange<'_>, access: Access) -> Permitted {
+        self.auth.check(caller, keys, access)?;
+        if self.is_fenced(keys) { Err(Refusal::Importing) } else { Ok(()) }
+    }
+
     /// Whether a caller may read a range.
     pub(crate) fn may_range(
         &self,
         caller: Option<&Caller>,
         request: &pb::RangeRequest,
     ) -> Permitted {
-        self.auth.check(caller, KeyRange::of(&request.key, &request.range_end), Read)
+        self.may_use(caller, KeyRange::of(&request.key, &request.range_end), Read)
     }
 
     /// Checks that the caller may run a transaction.
     pub(crate) fn may_txn(&self, caller: Option<&Caller>, txn: &pb::TxnRequest) -> Permitted {
         for compare in &txn.compare {
-            self.auth.check(caller, KeyRange::of(&compare.key, &compare.range_end), Read)?;
+            self.may_use(caller, KeyRange::of(&compare.key, &compare.range_end), Read)?;
         }
         txn.success.iter().chain(&txn.failure).try_for_each(|op| match &op.request {
             Some(Request::RequestRange(request)) => self.may_range(caller, request),
@@ -51,9 +57,9 @@ impl Store {
 
     fn may_put(&self, caller: Option<&Caller>, put: &pb::PutRequest) -> Permitted {
         let key = KeyRange::of(&put.key, &[]);
-        self.auth.check(caller, key, Write)?;
+        self.may_use(caller, key, Write)?;
         if put.prev_kv {
-            self.auth.check(caller, key, Read)?;
+            self.may_use(caller, key, Read)?;
         }
         // Attaching a key to a lease requires write access to all keys that are already attached to
         // that lease.
@@ -62,8 +68,8 @@ impl Store {
 
     fn may_delete(&self, caller: Option<&Caller>, request: &pb::DeleteRangeRequest) -> Permitted {
         let keys = KeyRange::of(&request.key, &request.range_end);
-        self.auth.check(caller, keys, Write)?;
-        if request.prev_kv { self.auth.check(caller, keys, Read) } else { Ok(()) }
+        self.may_use(caller, keys, Write)?;
+        if request.prev_kv { self.may_use(caller, keys, Read) } else { Ok(()) }
     }
 
     /// Checks that the caller may renew or revoke a lease.
@@ -77,10 +83,13 @@ impl Store {
     }
 
     fn may_leased(&self, caller: Option<&Caller>, lease: LeaseId, access: Access) -> Permitted {
+        if self.is_lease_fenced(lease) {
+            return Err(Refusal::Importing);
+        }
         if self.auth.check_admin(caller).is_ok() {
             return Ok(()); // skip checking each key, because there may be many
         }
         let keys = self.leases.get(lease).into_iter().flat_map(|lease| &lease.keys);
-        keys.into_iter().try_for_each(|key| self.auth.check(caller, KeyRange::of(key, &[]), access))
+        keys.into_iter().try_for_each(|key| self.may_use(caller, KeyRange::of(key, &[]), access))
     }
 }

@@ -4,11 +4,12 @@
 //!
 //! ```text
 //! version 4 | head length 4
-//! head:  revision 8 | compacted 8 | floor 8 + 4 | expiry term 8 | alarms | leases | receivers | users and roles | clients
+//! head:  revision 8 | compacted 8 | floor 8 + 4 | expiry term 8 | alarms | leases | receivers | load | prefixes | users and roles | clients
 //! versions: (key length 4 | data length 4 | data) ... | 0 (4)
 //! ```
 //!
-//! Only version 2 has receivers. A store without any writes version 1.
+//! Receivers begin with version 2, the load and the prefixes with version 3. A store writes the
+//! lowest version that holds its state.
 //!
 //! The index, the history and each lease's keys are rebuilt from the versions.
 
@@ -21,13 +22,15 @@ use super::auth::Auth;
 use super::clients::Clients;
 use super::lease::LEASE_BYTES;
 use super::mvcc::Mvcc;
+use super::prefixes::Prefixes;
 use super::receivers::Receivers;
 use super::version::Position;
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 
 const VERSION_WITHOUT_RECEIVERS: u32 = 1;
-const VERSION: u32 = 2;
+const VERSION_WITHOUT_LOADS: u32 = 2;
+const VERSION: u32 = 3;
 
 impl Store {
     /// Rebuilds the state that is derived from the versions.
@@ -41,9 +44,16 @@ impl Store {
         let mut before_leases = encode_numbers(self);
         let lease_bytes = self.leases.begin_snapshot(&mut before_leases);
         let mut before_clients = WireWriter::default();
-        let version = if self.receivers.is_empty() { VERSION_WITHOUT_RECEIVERS } else { VERSION };
-        if version == VERSION {
+        let mut version = VERSION_WITHOUT_RECEIVERS;
+        let has_loads = self.load.is_used() || self.has_prefixes();
+        if has_loads || !self.receivers.is_empty() {
+            version = VERSION_WITHOUT_LOADS;
             self.receivers.encode(&mut before_clients);
+        }
+        if has_loads {
+            version = VERSION;
+            before_clients.put(&self.load);
+            before_clients.put(&self.mvcc.prefixes.names().cloned().collect::<Vec<_>>());
         }
         self.auth.encode(&mut before_clients);
         let client_bytes = self.clients.begin_snapshot(&mut before_clients);
@@ -192,8 +202,12 @@ fn decode_head(version: u32, input: &mut WireReader<'_>) -> Result<Store, Malfor
     for _ in 0..input.count(LEASE_BYTES)? {
         store.leases.restore(LeaseId(input.u64()? as i64), input.u64()? as i64);
     }
-    if version == VERSION {
+    if version >= VERSION_WITHOUT_LOADS {
         store.receivers = Receivers::decode(input)?;
+    }
+    if version == VERSION {
+        store.load = input.get()?;
+        store.mvcc.prefixes = Prefixes::new(input.get()?);
     }
     store.auth = Auth::decode(input)?;
     store.clients = Clients::decode(input)?;

@@ -1,4 +1,4 @@
-//! Commands that delete or free many keys. They run in slices, so that the node's other work
+//! Commands that delete, free or count many keys. They run in slices, so that the node's other work
 //! continues meanwhile. The size of a slice has no effect on the result.
 
 use std::collections::BTreeSet;
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_contracts::Progress;
 
+use super::prefixes::Counting;
 use super::txn::{Path, Transaction};
 use super::{Store, cost};
 use crate::LeaseId;
@@ -30,6 +31,8 @@ pub(super) enum Work {
     EndLease { lease: LeaseId, keys: BTreeSet<Bytes>, written: u32 },
     /// The end of a compaction, with the number of keys that it has visited.
     FinishCompaction { visited: usize },
+    /// The counting of new prefixes.
+    Count(Counting),
 }
 
 /// The state of a command that was admitted.
@@ -71,6 +74,10 @@ impl Store {
                 events.push(Event::LeaseEnded(lease));
                 Performed::Done(Reply::Done)
             }
+            Work::Count(counting) => match counting.resume(&mut self.mvcc, slice_keys) {
+                Some(rest) => Performed::Partly(Work::Count(rest)),
+                None => Performed::Done(Reply::Done),
+            },
             Work::FinishCompaction { visited } => {
                 let keys = self.mvcc.finish_compaction(visited, slice_keys);
                 self.last_work = keys as u64 * cost::WRITE_WORK;

@@ -53,6 +53,13 @@ struct Chain {
 /// What each version counts against the quota besides its data. It decides the results of log
 /// entries, so it must never change.
 const OVERHEAD_BYTES: u64 = 40;
+
+/// A number of versions, and their size with overhead.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Size {
+    pub(super) bytes: u64,
+    pub(super) versions: u64,
+}
 const NO_CHAIN: u32 = u32::MAX;
 /// The number of slots per chunk. Allocating slots in chunks lets the storage grow without moving
 /// existing slots.
@@ -324,6 +331,24 @@ impl Versions {
     /// The size of all versions in bytes, including overhead.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes + self.count * OVERHEAD_BYTES
+    }
+
+    pub(super) fn total(&self) -> Size {
+        Size { bytes: self.bytes(), versions: self.count }
+    }
+
+    /// Adds all versions of a key to `size`.
+    pub(super) fn add_sizes(&self, newest: VersionId, size: &mut Size) {
+        for id in self.older(newest).into_iter().flatten().chain([&newest]) {
+            size.bytes += self.size(*id) as u64 + OVERHEAD_BYTES;
+            size.versions += 1;
+        }
+    }
+
+    /// The size of the versions that a compaction of the whole history would free.
+    pub(super) fn history(&self, live_keys: u64) -> Size {
+        let versions = self.count - live_keys;
+        Size { bytes: self.superseded_bytes + versions * OVERHEAD_BYTES, versions }
     }
 
     /// The encoded size of all keys' latest versions.

@@ -86,6 +86,8 @@ admin_routes! {
     BEGIN_BACKUP = POST "/backup/records", Grant(BACKUP), Change;
     /// Records that a backup is complete.
     FINISH_BACKUP = POST "/backup/finished", Grant(BACKUP), Change;
+    /// A step of an import or a restore into `zookeeper` or `etcd`, in a binary format.
+    LOAD = POST "/load/{service}", Grant(ADMIN), Change;
     /// The schedule of backups with its last runs, or null.
     SCHEDULE = GET "/backup/schedule", Grant(STATUS), Status, () => Option<Scheduled>;
     /// Takes `repository`, `every_s`, `keep`, `password`, and optionally `at_s`, `limit_rate` and `s3`.

@@ -1,5 +1,7 @@
 //! The routes that manage users. Those that need no grant are for admins, and for the named user.
 
+use std::collections::BTreeMap;
+
 use quorate_contracts::{NodeId, admin_routes};
 use quorate_runtime::cluster::records::Issued;
 use quorate_runtime::cluster::users::{ADMIN, Grant, Refusal, Secrets};
@@ -13,6 +15,9 @@ admin_routes! {
     ADD = POST "/users/{name}", Grant(ADMIN), Change, UserRequest => Changed;
     /// Removes a user, and answers with what the user had.
     REMOVE = DELETE "/users/{name}", Grant(ADMIN), Change, () => Removed;
+    /// Gives a user exactly these `grants` and further access `keys`, and lists the differences. With
+    /// `dry_run`, it changes nothing, and the user need not exist.
+    DECLARE = PUT "/users/{name}", Grant(ADMIN), Change, UserRequest => Declared;
     /// Adds `grants`.
     GRANT = POST "/users/{name}/grant", Grant(ADMIN), Change, UserRequest => Changed;
     /// Takes `grants` away.
@@ -47,6 +52,18 @@ pub struct UserRequest {
     pub token_sha256: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub certificate_sha256: String,
+    /// Each key's secret, by its id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub keys: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Declared {
+    /// They name no secret.
+    pub differences: Vec<String>,
+    pub warning: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -31,7 +31,7 @@ fn request(token: &Token, key: &NodeKey, host: &str, replaces: Replaces) -> Join
 
 fn new_cluster() -> Founding {
     let authority = Authority::create(None, Duration::from_secs(60)).unwrap();
-    let shape = Shape { voters: 3, services: None };
+    let shape = Shape { voters: 3, services: None, began_empty: false };
     Founding::new(Records::default(), &authority, shape, applicant(&key(), "host1")).unwrap()
 }
 

@@ -83,6 +83,7 @@ names! {
     Warning ExpiryPaused "expiry_paused",
     Warning CertificateRefused "certificate_refused",
     Warning BackupFailing "backup_failing",
+    Warning ImportUnfinished "import_unfinished",
     Advice NearlyFull "nearly_full",
     Advice CertificateExpires "certificate_expires",
     Advice BackupOld "backup_old",

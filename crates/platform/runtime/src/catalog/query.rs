@@ -4,7 +4,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{GroupId, Malformed, WireFormat, WireReader, WireWriter, load};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -46,6 +46,11 @@ impl PendingQuery {
             _ = caller.send(answer); // the caller may have gone
         }
     }
+}
+
+/// Proposes a step of an import or a restore. Without an answer, the step must be repeated.
+impl Query for load::Step {
+    type Answer = load::Reply;
 }
 
 /// Asks for the clients that are connected to this node.

@@ -207,7 +207,7 @@ pub struct SettingsStatus {
     /// The values in the node's file. Those of the cluster override them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub from_file: BTreeMap<String, serde_json::Value>,
-    /// The defaults that differ because of the number of voters.
+    /// The defaults that differ because of the number of voters, or of how the cluster has begun.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub from_voters: BTreeMap<String, serde_json::Value>,
     /// Whether the node takes up values while it runs. Older builds need a restart for all.

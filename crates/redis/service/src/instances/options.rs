@@ -123,7 +123,7 @@ impl Options {
     }
 
     /// Refuses what no cluster could do.
-    pub(super) fn check(&self, name: &str) -> Result<(), String> {
+    pub fn check(&self, name: &str) -> Result<(), String> {
         check_name(name)?;
         let is_plain =
             |text: &str| text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it));

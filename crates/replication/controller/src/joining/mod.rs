@@ -32,6 +32,9 @@ pub struct Shape {
     pub voters: usize,
     /// The services that are on, or `None` for all.
     pub services: Option<Vec<String>>,
+    /// Whether the cluster has begun without data. Older builds leave it out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub began_empty: bool,
 }
 
 impl Shape {

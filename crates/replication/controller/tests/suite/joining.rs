@@ -41,7 +41,9 @@ fn invited(terms: Terms, inviter: Option<u32>) -> Cluster {
     (1..=6).for_each(|id| enrol(&mut cluster, id, None));
     let unix_s = cluster.unix_s;
     cluster.store(|records| Invitation::create(records, &token(), terms, inviter, unix_s));
-    cluster.store(|records| vec![Shape { voters: 3, services: None }.store(records)]);
+    cluster.store(|records| {
+        vec![Shape { voters: 3, services: None, began_empty: false }.store(records)]
+    });
     cluster
 }
 
@@ -185,7 +187,9 @@ fn a_new_node_gets_its_role_and_a_missing_one_is_revoked() {
     ];
     for (id, pending, setup, expected) in cases {
         let mut cluster = Cluster::new();
-        cluster.store(|records| vec![Shape { voters: 3, services: None }.store(records)]);
+        cluster.store(|records| {
+            vec![Shape { voters: 3, services: None, began_empty: false }.store(records)]
+        });
         enrol(&mut cluster, id, pending);
         setup(&mut cluster);
         assert_eq!(cluster.lead(0), expected, "n{id}, {pending:?}");
@@ -294,4 +298,15 @@ fn a_voter_keeps_an_administrator_for_its_host() {
     cluster.lead(1);
     assert_eq!(users(cluster.records()).count(), 0);
     assert!(!needs(&cluster, None, "new"));
+}
+
+#[test]
+fn only_a_shape_that_says_so_has_begun_empty() {
+    for (stored, began_empty) in [
+        (r#"{"voters":3,"services":null}"#, false),
+        (r#"{"voters":3,"services":null,"began_empty":true}"#, true),
+    ] {
+        let shape: Shape = serde_json::from_str(stored).unwrap();
+        assert_eq!(shape, Shape { voters: 3, services: None, began_empty });
+    }
 }

@@ -5,17 +5,20 @@
 //! | --- | --- |
 //! | `grant` | grants, scopes, and the kinds of grant that exist |
 //! | `user` | a user's record, and the changes to it |
+//! | `declared` | the grants and keys that a file declares |
 //! | `table` | all users, indexed by their credentials |
 //!
 //! A credential is valid only while a record lists it. Removing a user and adding the name again
 //! therefore revives no certificate and no token.
 
+mod declared;
 mod grant;
 mod table;
 #[cfg(test)]
 mod tests;
 mod user;
 
+pub use declared::check_access_key;
 pub use grant::{
     ADMIN, BACKUP, Grant, GrantKind, MEMBERS, Mode, NO_GRANT, STATUS, Scope, is_below,
 };

@@ -66,7 +66,7 @@ fn application_user(trust: Trust, from: &Records) -> RecordEdit {
 /// The records with which `init` and two joins would have left the cluster.
 pub(super) fn first_records(unix_s: u64) -> Change {
     let none = Records::default();
-    let shape = Shape { voters: FOUNDERS as usize, services: None };
+    let shape = Shape { voters: FOUNDERS as usize, services: None, began_empty: false };
     let founder = |id| {
         let enrolled = Enrolled {
             applicant: applicant(id),

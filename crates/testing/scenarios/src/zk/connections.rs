@@ -172,6 +172,7 @@ impl Connections {
             ClientReply::Pause { .. }
             | ClientReply::Resume { .. }
             | ClientReply::Refused { .. }
+            | ClientReply::Loaded { .. }
             | ClientReply::Reconfigure { .. } => {}
         }
     }

@@ -8,6 +8,7 @@
 //! | `replay` | replay of a single transaction |
 //! | `choose` | selection of the files to import |
 //! | `compare` | comparison of two trees |
+//! | `part` | one subtree, for a running cluster or for an export |
 //!
 //! All input is untrusted. Lengths are checked before allocation. A damaged file is never partially
 //! imported. It is rejected with an error that gives the offset of the damage.
@@ -22,6 +23,7 @@
 mod choose;
 mod compare;
 mod log;
+mod part;
 mod replay;
 mod snapshot;
 
@@ -32,7 +34,7 @@ use thiserror::Error;
 pub use choose::{Files, choose};
 pub use compare::{Difference, compare};
 pub use log::{LogRead, read_log};
-pub use snapshot::read_snapshot;
+pub use snapshot::{read_snapshot, write_snapshot};
 
 use crate::command::{AclList, SessionId, Stat, Zxid};
 use crate::path;
@@ -62,10 +64,22 @@ pub enum Owner {
     Ttl(i64),
 }
 
+/// The upper 24 bits of a TTL znode's `ephemeralOwner`.
+const TTL_MARK: u64 = 0xff_0000;
+
 impl Owner {
+    /// Encodes `ephemeralOwner`.
+    pub(crate) fn number(self) -> i64 {
+        match self {
+            Self::Nobody => 0,
+            Self::Container => i64::MIN,
+            Self::Ttl(ttl) => (TTL_MARK << 40) as i64 | ttl,
+            Self::Session(session) => session.0,
+        }
+    }
+
     /// Decodes `ephemeralOwner` (ZooKeeper's `EphemeralType`).
     pub(crate) fn from_number(number: i64) -> Self {
-        const TTL_MARK: u64 = 0xff_0000;
         match number {
             0 => Self::Nobody,
             i64::MIN => Self::Container,

@@ -19,7 +19,7 @@ use super::adler;
 use super::{BadFile, ImportedTree, ImportedZnode, Owner};
 use crate::command::{AclList, SessionId, Stat, Zxid};
 use crate::tree::{anyone, perms};
-use crate::wire::{BadPacket, JuteReader};
+use crate::wire::{BadPacket, JuteReader, JuteWriter};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const VERSION: i32 = 2;
@@ -42,6 +42,57 @@ pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> 
     });
     let at = (bytes.len() - input.left()) as u64;
     read.map(|()| tree).map_err(|BadPacket(what)| BadFile { at, what: what.to_owned() })
+}
+
+/// Writes a snapshot without sessions. Its file must be named after `tree.last_zxid`.
+pub fn write_snapshot(tree: &ImportedTree) -> Vec<u8> {
+    let mut file = Vec::new();
+    let mut numbers = hashbrown::HashMap::new();
+    let mut lists = Vec::new();
+    for list in tree.znodes.values().filter_map(|znode| znode.acl.as_ref()) {
+        numbers.entry(list).or_insert_with(|| {
+            lists.push(list);
+            lists.len() as i64
+        });
+    }
+    append(&mut file, |out| {
+        [MAGIC, VERSION].into_iter().for_each(|word| out.int(word));
+        out.long(-1);
+        out.count(0);
+        out.count(lists.len());
+        for list in lists {
+            out.long(numbers[list]);
+            out.acl(list);
+        }
+    });
+    for (path, znode) in &tree.znodes {
+        let list = znode.acl.as_ref().map_or(OPEN, |list| numbers[list]);
+        append(&mut file, |out| write_znode(path.trim_end_matches('/'), znode, list, out));
+    }
+    append(&mut file, |out| out.str("/"));
+    let seal = adler(&file);
+    append(&mut file, |out| {
+        out.long(seal);
+        out.str("/");
+    });
+    file
+}
+
+/// Appends a record without the length that a packet has.
+fn append(file: &mut Vec<u8>, write: impl FnOnce(&mut JuteWriter)) {
+    let mut out = JuteWriter::with_capacity(128);
+    write(&mut out);
+    file.extend_from_slice(&out.finish()[4..]);
+}
+
+fn write_znode(path: &str, znode: &ImportedZnode, list: i64, out: &mut JuteWriter) {
+    let Stat { czxid, mzxid, ctime, mtime, version, aversion, pzxid, .. } = znode.stat;
+    out.str(path);
+    out.buffer(znode.data.as_deref());
+    [list, czxid.0, mzxid.0, ctime, mtime].into_iter().for_each(|word| out.long(word));
+    [version, znode.created as i32, aversion].into_iter().for_each(|word| out.int(word));
+    out.long(znode.owner.number());
+    out.long(pzxid.0);
 }
 
 fn read_content(input: &mut JuteReader<'_>, tree: &mut ImportedTree) -> Result<(), BadPacket> {

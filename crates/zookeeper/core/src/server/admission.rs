@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_contracts::{Proposal, Term};
+use quorate_contracts::{Proposal, Term, load};
 
 use super::Server;
 use crate::command::{Body, Command, Op, SessionId};
 use crate::limits::{Limit, LimitUse};
-use crate::tree::{Cost, Tree};
+use crate::tree::{Cost, ITEM_OVERHEAD_BYTES, Tree};
 use crate::wire::framing::PACKET_BYTES_MAX;
 
 /// The log's flow control already bounds work of up to this many nanoseconds per byte.
@@ -145,6 +145,16 @@ impl Server {
                 }
                 Ok(Charge { session, new_sessions: 0, cost })
             }
+            Body::Load(ref step) => {
+                let bytes = load::memory_bytes(step.action.items(), ITEM_OVERHEAD_BYTES);
+                let used = tree.occupied_bytes() + in_flight.bytes;
+                let charge =
+                    Charge { cost: Cost { bytes, ..Cost::default() }, ..Charge::default() };
+                step.action
+                    .has_room(bytes, used, limits.data_bytes)
+                    .then_some(charge)
+                    .ok_or(Limit::Data)
+            }
             Body::Attach { .. } | Body::Reap { .. } | Body::Publish { .. } => Ok(Charge::default()),
         }
     }
@@ -192,6 +202,7 @@ fn refusal(body: Body<'_>, limit: Limit) -> Body<'_> {
         Body::CreateSession { server, nonce, password, timeout_ms } => {
             Body::Attach { session: SessionId(0), server, nonce, password, timeout_ms }
         }
+        Body::Load(step) => Body::Load(load::Step { action: load::Action::NoRoom, ..step }),
         body => body,
     }
 }

@@ -77,6 +77,9 @@ impl Server {
             self.track_session(session, step.tree);
         }
         let Some(id) = id else { return };
+        if let Outcome::Loaded(reply) = outcome {
+            return self.answer_load(id, Some(reply), step);
+        }
         if let Outcome::SessionCreated { session } = outcome {
             self.end_orphan(id, session, step);
         }
@@ -97,7 +100,8 @@ impl Server {
             }
             Outcome::Gap => self.fill_gap(connection, step),
             // Ignore a duplicate, because the client gets its reply when the original is applied.
-            Outcome::Duplicate | Outcome::Expired(_) | Outcome::Reaped(_) | Outcome::Published => {}
+            Outcome::Duplicate => {}
+            Outcome::Expired(_) | Outcome::Reaped(_) | Outcome::Published | Outcome::Loaded(_) => {}
         }
     }
 

@@ -18,6 +18,7 @@
 //! | `liveness` | session liveness and expiry |
 //! | `tick` | periodic timeouts and retries |
 //! | `rights` | the subtrees that a user of the cluster may use |
+//! | `loads` | the steps of imports and restores |
 //! | `logins` | connections that log in with a user's token |
 //! | `sasl` | SASL DIGEST-MD5 authentication |
 //! | `statistics` | counters and latencies |
@@ -47,6 +48,7 @@ mod four_letter;
 mod handshake;
 mod json;
 mod liveness;
+mod loads;
 mod logins;
 mod messages;
 mod monitor;
@@ -66,14 +68,14 @@ mod watches;
 
 use std::cell::{Cell, RefCell};
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
     Memory, NodeId, Proposal, RaftService, Refusal, RequestId, Service, ServiceInput,
-    ServiceOutput, Time,
+    ServiceOutput, Time, load,
 };
 
 use crate::codec::time_of;
@@ -168,6 +170,14 @@ pub enum ClientRequest {
         /// The command's name or an alias.
         name: String,
     },
+    /// A step of an import or a restore. The connection is not registered with the service, and is
+    /// closed if the step must be repeated.
+    Load {
+        /// The connection.
+        connection: ConnectionId,
+        /// The step.
+        step: Box<load::Step>,
+    },
     /// The client half-closed the connection, as `nc -N` does. The client can still receive
     /// replies.
     HalfClosed {
@@ -253,6 +263,13 @@ pub enum ClientReply {
         /// What was refused.
         what: Box<Ungranted>,
     },
+    /// The answer to [`ClientRequest::Load`].
+    Loaded {
+        /// The connection.
+        connection: ConnectionId,
+        /// The answer.
+        reply: Box<load::Reply>,
+    },
     /// Change the ensemble. The driver must respond with [`ClientRequest::Reconfigured`].
     Reconfigure {
         /// The request id, which the driver echoes in its response.
@@ -325,6 +342,8 @@ pub struct Server {
     refused_barriers: Vec<RequestId>,
     /// Reconfigs in progress.
     reconfiguring: BTreeMap<RequestId, ConnectionId>,
+    /// The steps of loads that wait for their entries, oldest first.
+    loads: VecDeque<(RequestId, ConnectionId)>,
     /// The number of voting members.
     voters: usize,
     /// The number of non-voting members.
@@ -390,6 +409,7 @@ impl Server {
             barriers: BTreeMap::new(),
             refused_barriers: Vec::new(),
             reconfiguring: BTreeMap::new(),
+            loads: VecDeque::new(),
             voters: 0,
             observers: 0,
             part: Part::Voter,
@@ -491,6 +511,7 @@ impl Server {
     /// Handles a refused proposal. Later proposals are held back to avoid a gap in the sequence
     /// numbers (ZK-6).
     fn handle_refusal(&mut self, id: RequestId, reason: Refusal, step: &mut Step) {
+        self.answer_load(id, None, step);
         let Some(connection) = self.pending.get(&id).copied() else { return };
         if reason == Refusal::NoRoom {
             return self.handle_no_room(connection, id, step);
@@ -697,6 +718,9 @@ impl Server {
             ClientRequest::AdminCommand { connection, name } => {
                 let bytes = self.answer_admin(step.now, &name, step.tree).into();
                 step.reply(ClientReply::Write { connection, bytes });
+            }
+            ClientRequest::Load { connection, step: load } => {
+                self.propose_load(connection, *load, step);
             }
             ClientRequest::HalfClosed { connection } => {
                 self.with(connection, |c| c.half_closed = true);

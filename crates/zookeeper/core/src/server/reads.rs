@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_contracts::Time;
 
+use super::loads::reads_below;
 use super::watches::Table;
 use super::{ConnectionId, Server, Step};
 use crate::command::{ErrorCode, Identity, Stat, Zxid};
@@ -74,6 +75,9 @@ impl Server {
             return self.reconfigure(connection, header, arrived, wanted, step);
         }
         self.account(step.now, connection, header, arrived, step.tree);
+        if step.tree.fence().is_some_and(|top| reads_below(&request, top)) {
+            return self.reply_error(connection, header, ErrorCode::OperationTimeout, step);
+        }
         if let Some(limit) = self.exhausted()
             && self.is_costly(connection, &request, step.tree)
         {

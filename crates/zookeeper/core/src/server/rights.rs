@@ -1,7 +1,7 @@
 //! Confines a connection to what the cluster has granted its user. ACLs apply in addition.
 
 use crate::command::{CreateMode, ErrorCode, Op, SessionId};
-use crate::path::parent;
+use crate::path::{is_below, parent};
 use crate::tree::{CONFIG, Tree};
 use crate::wire::{Request, RequestHeader, SetWatches};
 
@@ -46,11 +46,6 @@ impl Ungranted {
         let subtree = (subtree != "/" && subtree.len() <= SHOWN_BYTES_MAX).then(|| subtree.into());
         Self { subtree, ..Self::whole(&format!("{verb} {shown}")) }
     }
-}
-
-fn is_below(path: &str, top: &str) -> bool {
-    let rest = path.strip_prefix(top.trim_end_matches('/'));
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 impl Rights {

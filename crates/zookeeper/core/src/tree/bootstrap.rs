@@ -8,7 +8,7 @@ use quorate_contracts::LogIndex;
 
 use super::node::{Kind, Node};
 use super::{CONFIG, CommandStamp, Tree};
-use crate::command::{CreateMode, SessionId, Zxid};
+use crate::command::{SessionId, Zxid};
 use crate::import::{ImportedTree, ImportedZnode, Owner};
 use crate::path;
 
@@ -75,22 +75,11 @@ impl Tree {
         self.zxid_offset = start_position.zxid.0 - start_position.index.0 as i64;
     }
 
-    fn add_imported(&mut self, path: &str, znode: &ImportedZnode) {
-        let mode = match znode.owner {
-            Owner::Nobody | Owner::Session(_) => CreateMode::Persistent,
-            Owner::Container => CreateMode::Container,
-            Owner::Ttl(ttl) => CreateMode::Ttl(ttl),
-        };
+    pub(super) fn add_imported(&mut self, path: &str, znode: &ImportedZnode) {
         let list = znode.acl.as_ref().expect("a tree without flaws has all its lists");
         let acl = self.acls.intern(list);
-        let kind = Kind::of(mode, SessionId(0));
-        let stat = &znode.stat;
-        let mut node = Node::new(path, znode.data.as_deref(), acl, kind, stat.czxid, stat.ctime);
-        node.mzxid = stat.mzxid;
-        node.mtime = stat.mtime;
-        node.version = stat.version;
-        node.aversion = stat.aversion;
-        node.set_past(stat.pzxid, znode.created);
+        let mut node = Node::new(path, znode.data.as_deref(), acl, Kind::Persistent, Zxid(0), 0);
+        node.set_history(Kind::of_owner(znode.owner), &znode.stat, znode.created);
         self.add(node);
     }
 }

@@ -9,6 +9,7 @@
 mod acl;
 mod bootstrap;
 mod cost;
+mod load;
 mod node;
 mod perform;
 mod plan;
@@ -36,6 +37,7 @@ use acl::{AclId, AclTable};
 pub use acl::{anyone, permits, perms};
 pub use bootstrap::StartPosition;
 pub(crate) use cost::{Cost, acl_check_ns};
+pub use load::{ITEM_OVERHEAD_BYTES, encode_item};
 use node::{Kind, Node, Nodes, Slot};
 pub use read::Znode;
 use restore::Restoring;
@@ -80,6 +82,7 @@ pub struct Tree {
     unfinished: Option<Unfinished>,
     reapable: reap::Reapable,
     quotas: quota::Quotas,
+    load: quorate_contracts::load::State,
     defragmentation: Defragmentation,
 }
 
@@ -141,6 +144,7 @@ impl Tree {
             unfinished: None,
             reapable: reap::Reapable::default(),
             quotas: quota::Quotas::default(),
+            load: Default::default(),
             defragmentation: Defragmentation::default(),
         }
     }
@@ -213,6 +217,7 @@ impl Tree {
                 }
                 Outcome::Published
             }
+            Body::Load(step) => Outcome::Loaded(Box::new(self.apply_load(at, step, events))),
             Body::Reap { path, czxid } => Outcome::Reaped(self.reap(at, path, *czxid, events)),
             Body::Expire { session, attachment } => {
                 let due = self.sessions.get(session).is_some_and(|s| s.attachment == *attachment);
@@ -346,9 +351,11 @@ impl StateMachine for Tree {
     }
 
     fn digest(&self) -> u64 {
-        self.unfinished
-            .as_ref()
-            .map_or(self.digest.wrapping_add(self.acls.digest()), |it| it.digest)
+        // Only a load changes the offset of a running tree.
+        let offset = if self.load.is_used() { self.zxid_offset as u64 } else { 0 };
+        let parts = [self.acls.digest(), self.load.digest(), offset];
+        let now = || parts.into_iter().fold(self.digest, u64::wrapping_add);
+        self.unfinished.as_ref().map_or_else(now, |it| it.digest)
     }
 }
 

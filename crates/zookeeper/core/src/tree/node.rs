@@ -10,6 +10,7 @@ use quorate_contracts::MOVED_BYTES_MAX;
 
 use super::acl::AclId;
 use crate::command::{CreateMode, SessionId, Stat, Zxid};
+use crate::import::Owner;
 
 /// A node's index in the slab.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -54,6 +55,15 @@ impl Kind {
             i64::MIN => Self::Container,
             1.. => Self::Ephemeral(SessionId(number)),
             _ => Self::Ttl(-number),
+        }
+    }
+
+    /// The kind of an imported znode. Sessions are not imported.
+    pub(crate) fn of_owner(owner: Owner) -> Self {
+        match owner {
+            Owner::Nobody | Owner::Session(_) => Self::Persistent,
+            Owner::Container => Self::Container,
+            Owner::Ttl(ttl) => Self::Ttl(ttl),
         }
     }
 
@@ -220,6 +230,18 @@ impl Node {
             family.pzxid = pzxid;
             family.created = created;
         }
+    }
+
+    /// Takes the kind, the Stat and the counter that the znode had elsewhere.
+    pub(crate) fn set_history(&mut self, kind: Kind, stat: &Stat, created: u64) {
+        self.kind = kind.number();
+        self.czxid = stat.czxid;
+        self.mzxid = stat.mzxid;
+        self.ctime = stat.ctime;
+        self.mtime = stat.mtime;
+        self.version = stat.version;
+        self.aversion = stat.aversion;
+        self.set_past(stat.pzxid, created);
     }
 
     /// The Stat that clients see. `cversion` counts both creations and deletions of children.

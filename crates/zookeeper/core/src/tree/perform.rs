@@ -137,7 +137,7 @@ impl Tree {
         events.push(Event::ChildrenChanged { path: parent.to_string(), acl });
     }
 
-    fn acl_of(&self, path: &str) -> AclList {
+    pub(super) fn acl_of(&self, path: &str) -> AclList {
         self.acls.list(self.nodes.node(self.slot(path)).acl).clone()
     }
 

@@ -54,7 +54,7 @@ fn version_fits(expected: i32, found: i32) -> Result<(), ErrorCode> {
 }
 
 /// The exclusive upper bound of a TTL in milliseconds. ZooKeeper stores a TTL in 40 bits.
-const TTL_END_MS: i64 = 1 << 40;
+pub(super) const TTL_END_MS: i64 = 1 << 40;
 
 fn length(data: Option<&[u8]>) -> i64 {
     data.map_or(0, <[u8]>::len) as i64
@@ -92,6 +92,15 @@ impl<'t> Planner<'t> {
 
     pub(crate) fn plan<'a>(&mut self, op: &Op<'a>) -> Result<Planned<'a>, ErrorCode> {
         match op {
+            Op::Create { path, .. }
+            | Op::Delete { path, .. }
+            | Op::SetData { path, .. }
+            | Op::SetAcl { path, .. }
+            | Op::Check { path, .. }
+                if self.tree.is_fenced(path) =>
+            {
+                Err(ErrorCode::OperationTimeout)
+            }
             Op::Create { path, data, acl, mode } => self.create(path, *data, acl, *mode),
             Op::Delete { path, version } => self.delete(path, *version),
             Op::SetData { path, data, version } => self.set_data(path, *data, *version),

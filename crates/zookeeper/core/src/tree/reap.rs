@@ -66,8 +66,9 @@ impl Tree {
     /// `limit` TTL znodes.
     pub fn reapable(&self, unix_ms: i64, limit: usize) -> Vec<(&str, Zxid)> {
         let due = self.reapable.due.iter().take_while(|(due, _)| *due < unix_ms);
-        let slots =
-            self.reapable.spent.iter().take(limit).chain(due.map(|(_, slot)| slot).take(limit));
+        let is_open = |slot: &&Slot| !self.is_fenced(self.nodes.node(**slot).path());
+        let due = due.map(|(_, slot)| slot).filter(is_open).take(limit);
+        let slots = self.reapable.spent.iter().filter(is_open).take(limit).chain(due);
         slots.map(|slot| self.nodes.node(*slot)).map(|node| (node.path(), node.czxid)).collect()
     }
 
@@ -80,7 +81,7 @@ impl Tree {
         czxid: Zxid,
         events: &mut Vec<Event>,
     ) -> bool {
-        let may_go = self.nodes.get(path).is_some_and(|node| {
+        let may_go = self.nodes.get(path).filter(|_| !self.is_fenced(path)).is_some_and(|node| {
             node.czxid == czxid && (is_spent(node) || due(node).is_some_and(|due| due < at.unix_ms))
         });
         if may_go {

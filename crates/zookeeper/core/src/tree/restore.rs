@@ -8,7 +8,7 @@ use quorate_contracts::{BadSnapshot, Items, Malformed, NodeId, Progress, Request
 
 use super::acl::AclId;
 use super::node::{Kind, Node, Slot};
-use super::snapshot::VERSION;
+use super::snapshot::{VERSION, VERSION_WITHOUT_LOADS};
 use super::{Session, Tree};
 use crate::codec::decode_acl;
 use crate::command::{Attachment, SessionId, Zxid};
@@ -70,12 +70,15 @@ impl Tree {
 fn begin(reader: &mut dyn Read) -> Result<(Tree, Restoring), BadSnapshot> {
     let mut items = Items::default();
     let found = items.next(reader, |input| input.u32())?;
-    if found != VERSION {
+    if !(VERSION_WITHOUT_LOADS..=VERSION).contains(&found) {
         return Err(BadSnapshot::Version { found, known: VERSION });
     }
     let mut tree = Tree::empty();
     tree.last_zxid = Zxid(items.next(reader, |input| input.u64())? as i64);
     tree.zxid_offset = items.next(reader, |input| input.u64())? as i64;
+    if found == VERSION {
+        tree.load = items.next(reader, |input| input.get())?;
+    }
     let part = Part::Lists(items.next(reader, |input| input.u32())?);
     Ok((tree, Restoring { items, part, waiting: BTreeMap::new(), parent: None }))
 }

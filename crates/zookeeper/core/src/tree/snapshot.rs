@@ -8,7 +8,7 @@
 //! ACLs in use when it starts and encodes them later.
 //!
 //! ```text
-//! version 4 | last zxid 8 | zxid offset 8
+//! version 4 | last zxid 8 | zxid offset 8 | the state of loads, only in version 2
 //! lists 4   | (id 4 | list) ...
 //! sessions 4| (id 8 | password 16 | timeout 4 | attachment 8 | next sequence 8 | server 8 | created by 8 + 8
 //!           |  nonces 4 | (server 8 | nonce 8) ...) ...
@@ -27,7 +27,9 @@ use super::{Session, Tree};
 use crate::codec::encode_acl;
 use crate::command::{AclList, SessionId};
 
-pub(super) const VERSION: u32 = 1;
+/// A tree that has never had a load writes this version.
+pub(super) const VERSION_WITHOUT_LOADS: u32 = 1;
+pub(super) const VERSION: u32 = 2;
 /// The memory that a saved znode takes besides its encoding.
 const ORIGINAL_OVERHEAD_BYTES: u64 = 64;
 
@@ -185,9 +187,12 @@ impl SessionsLeft {
 
 fn encode_head(tree: &Tree, lists: usize) -> Vec<u8> {
     let mut out = WireWriter::default();
-    out.u32(VERSION);
+    out.u32(if tree.load.is_used() { VERSION } else { VERSION_WITHOUT_LOADS });
     out.u64(tree.last_zxid.0 as u64);
     out.u64(tree.zxid_offset as u64);
+    if tree.load.is_used() {
+        out.put(&tree.load);
+    }
     out.u32(lists as u32);
     out.finish().to_vec()
 }

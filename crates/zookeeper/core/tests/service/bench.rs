@@ -31,6 +31,7 @@ pub(crate) struct Bench {
     pub(crate) now: Time,
     next_connection: u64,
     replies: BTreeMap<ConnectionId, Vec<u8>>,
+    pub(crate) loaded: Vec<quorate_contracts::load::Reply>,
     closed: Vec<ConnectionId>,
     paused: Vec<ConnectionId>,
     /// Clients that have stopped reading.
@@ -116,6 +117,7 @@ impl Bench {
             now: Time::from_millis(1_000),
             next_connection: 1,
             replies: BTreeMap::new(),
+            loaded: Vec::new(),
             closed: Vec::new(),
             paused: Vec::new(),
             stalled: Vec::new(),
@@ -185,6 +187,7 @@ impl Bench {
                     self.reconfigures.push((at, id, wanted));
                 }
                 ServiceOutput::Reply(ClientReply::Refused { .. }) => {}
+                ServiceOutput::Reply(ClientReply::Loaded { reply, .. }) => self.loaded.push(*reply),
                 ServiceOutput::Propose(proposal) => self.proposed.push(proposal),
                 ServiceOutput::Send { to, message } => {
                     self.messages.push((NodeId(at as u64 + 1), to, message));

@@ -10,6 +10,7 @@ mod fuzz;
 mod half_closed;
 mod limits;
 mod linearizable;
+mod loads;
 mod order;
 mod quota;
 mod read_only;

@@ -64,7 +64,26 @@ impl Server {
         }
     }
 
+    /// Ends the streams that watch an unfinished import. Their clients try again, which they would
+    /// not do with a cancelled watch.
+    pub(in crate::server) fn end_fenced_watches(&mut self, step: &mut Step<'_>) {
+        let streams = self.watch_registry.streams.iter().filter(|_| step.store.fence().is_some());
+        let is_fenced = |watch: &Watch| step.store.is_fenced(watch.keys());
+        let fenced = streams.filter(|(_, stream)| stream.watches.values().any(is_fenced));
+        for stream in fenced.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.end_fenced_stream(stream, step);
+        }
+    }
+
+    fn end_fenced_stream(&mut self, stream: StreamId, step: &mut Step<'_>) {
+        self.watch_registry.close(stream);
+        step.reply(ClientReply::End { stream, refusal: Refusal::Importing });
+    }
+
     fn create(&mut self, to: StreamId, create: pb::WatchCreateRequest, step: &mut Step<'_>) {
+        if step.store.is_fenced(KeyRange::of(&create.key, &create.range_end)) {
+            return self.end_fenced_stream(to, step);
+        }
         let response = match self.set(to, create, step) {
             Ok(watch_id) => pb::WatchResponse { watch_id, created: true, ..Default::default() },
             Err(cancel_reason) => pb::WatchResponse {

@@ -6,5 +6,6 @@ mod fixture;
 mod grants;
 mod leases;
 mod limits;
+mod loads;
 mod resubmission;
 mod watches;

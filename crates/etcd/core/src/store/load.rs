@@ -1,0 +1,269 @@
+//! Loads keys into a running store (`contracts::load`), and reads a prefix for that.
+//!
+//! The history is ordered by revision, so keys are written at new revisions. They keep their
+//! `create_revision` and `version`. An import ends with a compaction, because a watch that resumes
+//! at one of the source's revisions would otherwise miss deletions.
+//!
+//! A lease whose keys are behind the fence is fenced too, and does not expire.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorate_contracts::load::{self, Action, Destination, ITEMS_MAX, Merged, State, Step};
+use quorate_contracts::{Malformed, Progress, WireReader, WireWriter};
+
+use super::index::Order;
+use super::lease::Lease;
+use super::txn::Transaction;
+use super::version::{Position, Version};
+use super::{Store, StoreBuilder, VersionId};
+use crate::command::Event;
+use crate::messages::mvccpb::KeyValue;
+use crate::{KeyRange, LeaseId, Limits, Revision, prefix_end};
+
+/// How much more memory a key takes than its item.
+pub const ITEM_OVERHEAD_BYTES: u64 = 256;
+/// Half of the revisions stay for later writes.
+const REVISION_MAX: u64 = 1 << 62;
+
+/// Encodes a key as an item of a load, under the name `key`. `ttl` is that of its lease, if that exists.
+pub fn encode_item(key: &[u8], found: &KeyValue, ttl: Option<i64>) -> Bytes {
+    let mut out = WireWriter::default();
+    out.bytes(key);
+    out.bytes(&found.value);
+    let lease = ttl.map_or(0, |_| found.lease);
+    for number in [found.create_revision, found.version, lease, ttl.unwrap_or(0)] {
+        out.u64(number as u64);
+    }
+    out.finish_tight()
+}
+
+/// Decodes a key and the TTL of its lease. Its position is not part of the item.
+fn decode_item(item: &[u8]) -> Result<(Version<'_>, i64), Malformed> {
+    let mut input = WireReader::from_slice(item);
+    let version = Version {
+        key: input.bytes()?,
+        value: input.bytes()?,
+        created: Revision(input.u64()? as i64),
+        version: input.u64()?,
+        lease: LeaseId(input.u64()? as i64),
+        at: Position::default(),
+    };
+    let is_sound = !version.key.is_empty()
+        && version.created.0 > 0
+        && (1..REVISION_MAX).contains(&version.version);
+    if is_sound { Ok((version, input.u64()? as i64)) } else { Err(Malformed("out of range")) }
+}
+
+fn read_item(item: &[u8]) -> Result<(Version<'_>, i64), String> {
+    decode_item(item).map_err(|error| format!("a key is {error}"))
+}
+
+fn name(key: &[u8]) -> String {
+    String::from_utf8_lossy(key).into()
+}
+
+fn is_below(lease: &Lease, top: &str) -> bool {
+    lease.keys.first().is_some_and(|key| key.starts_with(top.as_bytes()))
+}
+
+impl Store {
+    /// The prefix that an unfinished import has fenced.
+    #[inline]
+    pub fn fence(&self) -> Option<&str> {
+        self.load.fence()
+    }
+
+    #[inline]
+    pub(crate) fn is_fenced(&self, keys: KeyRange<'_>) -> bool {
+        let meets = |top: &[u8]| keys.meets(&KeyRange::of(top, &prefix_end(top)));
+        self.fence().map(str::as_bytes).is_some_and(meets)
+    }
+
+    #[inline]
+    pub(crate) fn is_lease_fenced(&self, id: LeaseId) -> bool {
+        self.fence().is_some_and(|top| self.lease(id).is_some_and(|lease| is_below(lease, top)))
+    }
+
+    /// The first keys with a prefix.
+    fn first_keys(&self, prefix: &[u8], count: usize) -> Vec<VersionId> {
+        let mut found = Vec::new();
+        self.mvcc.walk(KeyRange::of(prefix, &prefix_end(prefix)), None, Order::Ascending, |id| {
+            found.push(id);
+            if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        found
+    }
+
+    fn all_keys(&self, prefix: &[u8]) -> Result<Vec<VersionId>, String> {
+        match self.is_fenced(KeyRange::of(prefix, &prefix_end(prefix))) {
+            true => Err(format!("the import into {} is unfinished", self.load.top)),
+            false => Ok(self.first_keys(prefix, usize::MAX)),
+        }
+    }
+
+    /// The items for the keys with the prefix `from`, which is replaced by `to`, in the order of their
+    /// creation. Also counts the keys that have a lease.
+    pub fn items(&self, from: &[u8], to: &[u8]) -> Result<(Vec<Bytes>, usize), String> {
+        let mut keys = self.all_keys(from)?;
+        keys.sort_by_cached_key(|id| self.mvcc.get(*id).created);
+        let mut leased = 0;
+        let items = Vec::from_iter(keys.into_iter().map(|id| {
+            let found = self.mvcc.key_value(id);
+            let ttl = self.lease(LeaseId(found.lease)).map(|lease| lease.ttl);
+            leased += usize::from(ttl.is_some());
+            encode_item(&[to, &found.key[from.len()..]].concat(), &found, ttl)
+        }));
+        Ok((items, leased))
+    }
+
+    /// A store at the same revision with only the keys of a prefix and their leases. It has no history.
+    pub fn part(&self, prefix: &[u8]) -> Result<Self, String> {
+        let mut builder = StoreBuilder::default();
+        builder.compacted(self.revision());
+        let mut leases = std::collections::BTreeMap::new();
+        for version in self.all_keys(prefix)?.into_iter().map(|id| self.mvcc.get(id)) {
+            builder.version(&version);
+            leases.extend(self.lease(version.lease).map(|lease| (version.lease, lease.ttl)));
+        }
+        leases.into_iter().for_each(|(id, ttl)| builder.lease(id, ttl));
+        Ok(builder.finish())
+    }
+
+    pub(super) fn apply_load(&mut self, step: &Step, limits: &Limits, events: &mut Vec<Event>) {
+        let items = step.action.items();
+        let fits = |overhead, used, limit| {
+            step.action.has_room(load::memory_bytes(items, overhead), used, limit)
+        };
+        let has_room = fits(ITEM_OVERHEAD_BYTES, self.memory_bytes(), limits.data_memory_bytes)
+            && fits(0, self.bytes(), limits.quota_bytes);
+        let refused = Step { after: step.after, action: Action::NoRoom };
+        let mut state = std::mem::take(&mut self.load);
+        let reply = state
+            .apply(if has_room { step } else { &refused }, &mut Loader { store: self, events });
+        self.load = state;
+        events.push(Event::Loaded(Box::new(reply)));
+    }
+}
+
+struct Loader<'a> {
+    store: &'a mut Store,
+    events: &'a mut Vec<Event>,
+}
+
+impl Loader<'_> {
+    fn raise_revision(&mut self, above: u64) -> Result<(), String> {
+        if above >= REVISION_MAX {
+            return Err(format!("the revision {above} is too high"));
+        }
+        self.store.mvcc.current = self.store.revision().max(Revision(above as i64).next());
+        Ok(())
+    }
+
+    fn compact(&mut self) {
+        self.store.skip_revisions(1);
+        self.events.push(Event::Compacted(self.store.compacted()));
+    }
+
+    fn insert(&mut self, top: &str, item: &[u8], at: Position) -> Result<(), String> {
+        let (version, ttl) = read_item(item)?;
+        let Version { key, lease, created, .. } = version;
+        let Store { mvcc, leases, .. } = &mut *self.store;
+        if !key.starts_with(top.as_bytes()) || mvcc.newest(key).is_some() || created >= at.revision
+        {
+            return Err(format!("{} is outside {top}, repeated, or too new", name(key)));
+        }
+        if lease != LeaseId::NONE && !leases.get(lease).is_some_and(|it| is_below(it, top)) {
+            leases.grant(lease, ttl).map_err(|refusal| format!("the lease {lease}: {refusal}"))?;
+        }
+        leases.move_key(key, LeaseId::NONE, lease);
+        mvcc.write(&Version { at, ..version });
+        mvcc.current = at.revision;
+        Ok(())
+    }
+}
+
+impl Destination for Loader<'_> {
+    fn is_occupied(&self, top: &str) -> bool {
+        !self.store.first_keys(top.as_bytes(), 1).is_empty()
+    }
+
+    fn begin(&mut self, top: &str, above: u64) -> Result<bool, String> {
+        if top.is_empty() {
+            return Err("the prefix is empty".into());
+        }
+        self.raise_revision(above).map(|()| false)
+    }
+
+    fn add(&mut self, top: &str, items: &[Bytes]) -> Result<(), String> {
+        let revision = self.store.revision().next();
+        let mut numbered = items.iter().zip(0..);
+        numbered.try_for_each(|(item, sub)| self.insert(top, item, Position { revision, sub }))
+    }
+
+    fn end(&mut self, top: &str, _: Option<&Bytes>, above: u64) -> Result<(), String> {
+        self.raise_revision(above)?;
+        self.compact();
+        let leases = self.store.leases.iter().filter(|(_, lease)| is_below(lease, top));
+        self.events.extend(leases.map(|(id, _)| Event::LeaseGranted(id)));
+        Ok(())
+    }
+
+    fn clear(&mut self, import: &State) -> Progress {
+        let keys = self.store.first_keys(import.top.as_bytes(), ITEMS_MAX).into_iter();
+        let owned = |version: Version<'_>| (version.key.to_vec(), version.lease);
+        let keys: Vec<_> = keys.map(|id| owned(self.store.mvcc.get(id))).collect();
+        let Store { mvcc, leases, .. } = &mut *self.store;
+        let mut transaction = Transaction::begin(mvcc, leases);
+        keys.iter().for_each(|(key, _)| transaction.delete(key));
+        transaction.commit();
+        for (_, id) in &keys {
+            if leases.get(*id).is_some_and(|lease| lease.keys.is_empty()) {
+                _ = leases.revoke(*id);
+                self.events.push(Event::LeaseEnded(*id));
+            }
+        }
+        if keys.len() == ITEMS_MAX {
+            return Progress::More;
+        }
+        // No watch or read of the past may find a part of the import.
+        if import.count > 0 {
+            self.compact();
+        }
+        Progress::Done
+    }
+
+    fn merge(
+        &mut self,
+        items: &[Bytes],
+        overwrite: bool,
+        fence: Option<&str>,
+    ) -> Result<Merged, String> {
+        let mut merged = Merged::default();
+        let Store { mvcc, leases, .. } = &mut *self.store;
+        for item in items {
+            let (version, _) = read_item(item)?;
+            let Version { key, value, .. } = version;
+            if let Some(top) = fence.filter(|top| key.starts_with(top.as_bytes())) {
+                return Err(format!("an import into {top} is unfinished"));
+            }
+            let at = Position { revision: mvcc.current.next(), sub: 0 };
+            match mvcc.newest(key).map(|id| mvcc.get(id).value == value) {
+                _ if version.lease != LeaseId::NONE => continue,
+                Some(true) => continue,
+                Some(false) if !overwrite => {
+                    merged.differing.push(name(key));
+                    continue;
+                }
+                Some(false) => {
+                    let old = mvcc.put(at, key, value, LeaseId::NONE);
+                    leases.move_key(key, old, LeaseId::NONE);
+                }
+                None => mvcc.write(&Version { at, created: at.revision, ..version }),
+            }
+            mvcc.current = at.revision;
+            merged.written += 1;
+        }
+        Ok(merged)
+    }
+}
