@@ -19,7 +19,7 @@ Cluster      up                            try one on this machine
              status, top, dashboard, view  see how it is doing
              node, address                 change or remove nodes
              config, upgrade               change its settings or its version
-             user, authority               grant access; replace its CA
+             user, apply, authority        grant access, also by file; new CA
              serve, format, certs, token   set one up by hand
 
 Data         zk, kv, redis                 znodes, etcd keys, Redis instances
@@ -51,8 +51,6 @@ const LOCAL: &[&str] = &[
     "completions",
     "doctor",
     "import compare",
-    "import etcd",
-    "import zookeeper",
     "init",
     "join",
     "log entries",

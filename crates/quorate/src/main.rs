@@ -135,6 +135,8 @@ enum Verb {
     Guest(cluster::Guest),
     /// Add users, and grant them access to services
     User(cluster::User),
+    /// Create the users, buckets and Redis instances that a file declares
+    Apply(cluster::Apply),
     /// Generate CA, node and client certificates
     Certs(cluster::Certs),
     /// Generate an access token for the admin port or WebHDFS
@@ -284,6 +286,7 @@ fn main() -> ExitCode {
         Verb::Verify(verify) => verify.run(),
         Verb::Guest(guest) => guest.run(),
         Verb::User(user) => user.run(),
+        Verb::Apply(apply) => apply.run(),
         Verb::Certs(certs) => certs.run(),
         Verb::Token(token) => token.run(),
         Verb::Completions(completions) => completions.run(),

@@ -1,4 +1,6 @@
-//! `quorate export redis`: writes the Redis data of a cluster or a backup as an RDB file.
+//! `quorate export`. This file writes the Redis data of a cluster or a backup as an RDB file.
+
+mod part;
 
 use std::fs::File;
 use std::io;
@@ -20,8 +22,15 @@ use crate::instance::{DEFAULT, instance_name};
 /// Export a cluster's data in another system's format
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
-#[command(after_help = "Example:\n  quorate export redis --to dump.rdb")]
+#[command(after_help = "Examples:
+  quorate export zookeeper --znode /kafka --to zookeeper-data
+  quorate export etcd --prefix /prod/ --to etcd.db
+  quorate export redis --to dump.rdb")]
 pub enum Export {
+    /// Export one subtree as a data directory of ZooKeeper
+    Zookeeper(part::Subtree),
+    /// Export one prefix as a snapshot of etcd
+    Etcd(part::Prefix),
     /// Export Redis data from a running cluster or a backup to an RDB file
     Redis(Redis),
 }
@@ -59,7 +68,17 @@ pub(crate) struct Redis {
 impl Export {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let Self::Redis(Redis { admin, from, instance, to, json }) = self;
+        match self {
+            Self::Zookeeper(it) => it.run(),
+            Self::Etcd(it) => it.run(),
+            Self::Redis(it) => it.run(),
+        }
+    }
+}
+
+impl Redis {
+    fn run(self) -> Result<Done, Failure> {
+        let Self { admin, from, instance, to, json } = self;
         let what = format!("write {}", to.display());
         let temporary = to.with_extension("unfinished");
         if let Some(name) = instance.filter(|name| name != DEFAULT) {

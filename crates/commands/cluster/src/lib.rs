@@ -1,5 +1,6 @@
 //! Commands that set up, run, show, change and back up a cluster.
 
+mod apply;
 mod backup;
 mod certs;
 mod clock;
@@ -30,6 +31,7 @@ mod upgrade;
 mod user;
 mod view;
 
+pub use apply::Apply;
 pub use backup::{Backup, Restore};
 pub use certs::Certs;
 pub use clock::Clock;

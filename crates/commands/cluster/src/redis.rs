@@ -158,7 +158,7 @@ impl Redis {
     }
 }
 
-fn create(cluster: Cluster, name: &str, options: RedisOptions) -> Output {
+pub(crate) fn create(cluster: Cluster, name: &str, options: RedisOptions) -> Output {
     let what = format!("create {name}");
     let answer = ask(&cluster, &what, api::CREATE.at(name).json(&options))?;
     note_grants(&cluster, name, "can already use it");
@@ -299,7 +299,7 @@ fn list(cluster: &Cluster) -> Output {
     Ok((json!(values), text))
 }
 
-fn set(cluster: &Cluster, name: &str, options: RedisOptions) -> Output {
+pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions) -> Output {
     let what = format!("change {name}");
     if options == RedisOptions::default() {
         let help = "pass --maxmemory, --policy or --replicas";

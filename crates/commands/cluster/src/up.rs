@@ -2,6 +2,7 @@
 
 mod announce;
 mod enrolment;
+mod listen;
 mod roles;
 pub(crate) mod s3;
 mod secure;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use NotStarted::{Ended, Late};
 use clap::Args;
+use listen::Listen;
 use quorate_cli::admin;
 use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{
@@ -35,6 +37,7 @@ use quorate_server::{
 use rustix::process::Signal;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use crate::apply::Declaration;
 use crate::local_config::local_config;
 use crate::playground::{ActionRequest, Playground, delay_file};
 use crate::serve::{invalid_config, read_config};
@@ -44,6 +47,7 @@ use crate::serve::{invalid_config, read_config};
 #[command(after_help = "Examples:
   quorate up
   quorate up --secure                        with TLS and users, as `init` and `join` make it
+  quorate up --nodes 1 --listen 0.0.0.0 --apply dev.toml      for the containers of an application
   quorate up --dir /tmp/demo --nodes 5 --port-offset 1000
   quorate up --workers 6 --racks 3           add nodes that store files and run jobs, without Raft state
   quorate up --edit                          allow editing znodes and keys in the dashboard
@@ -90,6 +94,14 @@ pub struct Up {
     /// administrator's folder. It stays secure when it is restarted
     #[arg(long)]
     secure: bool,
+
+    #[command(flatten)]
+    listen: Listen,
+
+    /// Create what this file declares, as `quorate apply` does, before the cluster is announced.
+    /// QUORATE_APPLY can hold the file's text instead
+    #[arg(long, value_name = "FILE")]
+    apply: Option<PathBuf>,
 }
 
 fn nodes(text: &str) -> Result<u16, String> {
@@ -106,16 +118,21 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for every group to have a leader. After that, it is enough that clients are
 /// served, and `quorate status` names the groups without a leader.
 const ELECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
+/// This file exists while `up` runs, once it has announced the cluster.
+const READY: &str = "ready";
 const POLL: Duration = Duration::from_millis(20);
 
 impl Up {
     /// Runs the command.
     pub fn run(self, note: Option<&str>) -> Result<Done, Failure> {
+        let declaration = Declaration::of_up(self.apply.as_deref())?;
+        self.listen.check()?;
         let directory = self.make_directory()?;
         let _lock = lock(&directory)?;
+        _ = std::fs::remove_file(directory.join(READY));
         let stored = ClusterFile::read(&directory).unwrap_or_default();
         if self.secure || is_enrolled(&directory, NodeId(1)) {
-            return secure::run(&self, &directory, &stored, note);
+            return secure::run(&self, &directory, &stored, declaration.as_ref(), note);
         }
         let mut base = match &self.config {
             Some(path) => read_config(path)?,
@@ -128,7 +145,10 @@ impl Up {
         let layout = self.choose_ports(&directory, &base, &stored)?;
         let mut cluster = self.prepare(&directory, &base, &layout, &stored)?;
         if let Some(address) = layout.conflict {
-            let help = "choose another --port-offset, or leave it out to get free ports";
+            let help = match self.listen.ip {
+                Some(_) => "stop what listens there, or choose another --port-offset",
+                None => "choose another --port-offset, or leave it out to get free ports",
+            };
             return Err(Failure::new(
                 Kind::Unreachable,
                 format!("listen on {address}"),
@@ -148,8 +168,9 @@ impl Up {
         cluster.up_pid = Some(std::process::id());
         cluster.write(&directory)?;
         if children.wait_until_serving(&directory, &cluster.nodes, &stop)? {
+            become_ready(&directory, declaration.as_ref())?;
             print_result(&announce::text(&directory, &cluster, &layout));
-            note.into_iter().for_each(print_message);
+            self.listen.warning().as_deref().into_iter().chain(note).for_each(print_message);
             if let Some(playground) = &playground {
                 playground.begin()?;
                 print_result(&format!("Playground: {}", playground.url));
@@ -218,6 +239,7 @@ impl Up {
             zookeeper_tls: base.services.zookeeper.tls.is_some(),
             playground: self.playground,
             member_port: stored_member_port(directory, &stored.nodes),
+            listen: self.listen.ip,
         };
         Layout::choose(&shape).ok_or_else(|| {
             let what = format!("make a cluster in {}", directory.display());
@@ -289,7 +311,8 @@ impl Up {
             if there == 0 {
                 bootstrap_level(&node).map_err(|error| unwritable(&node, error))?;
             }
-            let config = local_config(&base, directory, entry, &entries);
+            let mut config = local_config(&base, directory, entry, &entries);
+            self.listen.open_ports(&mut config);
             config.check().map_err(|error| invalid_config(&what, error))?;
             let text = toml::to_string(&config).unwrap_or_default();
             write_private(&node_config(directory, entry.id), &text).map_err(|error| {
@@ -298,8 +321,17 @@ impl Up {
         }
         // The configurations name the first roles, which the data directories override.
         entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);
-        Ok(ClusterFile { nodes: entries, up_pid: None, workers, admin_folder: None })
+        Ok(ClusterFile { nodes: entries, workers, ..ClusterFile::default() })
     }
+}
+
+fn become_ready(directory: &Path, declaration: Option<&Declaration>) -> Result<(), Failure> {
+    if let Some(declaration) = declaration {
+        quorate_cli::target::select(Some(directory.display().to_string()));
+        declaration.apply(false, false)?;
+    }
+    let marker = directory.join(READY);
+    std::fs::write(&marker, "").map_err(|error| unwritable(&marker, error))
 }
 
 fn handle_signals() -> Result<Stop, Failure> {
@@ -579,6 +611,7 @@ fn watch_over(
 
 /// Stops all nodes, including those that `quorate node start` restarted.
 fn stop_all(directory: &Path, children: Children) -> Result<(), Failure> {
+    _ = std::fs::remove_file(directory.join(READY));
     print_message("stopping");
     let own: Vec<u32> = children.0.iter().map(|(_, child)| child.id()).collect();
     drop(children);

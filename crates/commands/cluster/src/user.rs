@@ -187,6 +187,12 @@ impl User {
     }
 }
 
+/// Adds a user without grants, or replaces the credentials of one that exists, and writes its folder.
+pub(crate) fn issue_folder(name: &str, folder: &Path, exists: bool) -> Result<(), Failure> {
+    let issue = Issue { name: name.into(), to: Some(folder.into()), days: 365 };
+    issue.run(&Connection::open()?, (!exists).then_some(&[]), exists).map(drop)
+}
+
 fn change(cluster: &Connection, what: &str, call: Call<Changed>) -> Result<Changed, Failure> {
     cluster.send(what, call).inspect(|changed| changed.warning.iter().for_each(warn))
 }

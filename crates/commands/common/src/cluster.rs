@@ -42,6 +42,9 @@ pub struct ClusterFile {
     /// The administrator's folder of a cluster from `quorate up --secure`, relative to its directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin_folder: Option<PathBuf>,
+    /// The `--listen` with which that cluster was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen: Option<std::net::IpAddr>,
 }
 
 /// A node's entry in `cluster.json`.

@@ -159,7 +159,7 @@ impl Nodes {
     }
 
     /// Returns the body of the reply, or `None` for status 204.
-    pub(super) fn call(&self, Call { request, .. }: Call) -> Result<Option<Vec<u8>>, Fault> {
+    pub(crate) fn call(&self, Call { request, .. }: Call) -> Result<Option<Vec<u8>>, Fault> {
         self.retry(&request, |node| fetch(node, &request))
     }
 

@@ -1,4 +1,5 @@
-//! Restores znodes or etcd keys as a client would write them, so watchers see each change.
+//! Restores znodes or etcd keys into a running cluster, so that watchers see each change. An
+//! administrator sends a load. Other users write as a client does, which loses versions and counters.
 
 use std::fmt::Display;
 
@@ -9,12 +10,14 @@ use quorate_cli::servers::{Endpoints, credentials};
 use quorate_cli::target::Api;
 use quorate_client::kv::{self, mvccpb::KeyValue, pb, prefix_end};
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Options};
+use quorate_contracts::load::Merged;
 use quorate_etcd::store::Store;
 use quorate_zk::tree::{Tree, Znode};
 
 use super::options::not_in_backup;
 use super::restore::{Report, Restoring};
 use super::saved::state_of;
+use crate::import::{ETCD, ZOOKEEPER};
 
 const IN_FLIGHT: usize = 32;
 
@@ -26,19 +29,25 @@ enum Outcome {
     Differs(String),
 }
 
-fn report(noun: &'static str, outcomes: Vec<Outcome>) -> Report {
-    let written = outcomes.iter().filter(|it| **it == Outcome::Written).count();
-    let left_out = outcomes.into_iter().filter_map(|outcome| match outcome {
-        Outcome::Differs(name) => {
-            Some(format!("{name}: it has another value; --overwrite resets it"))
-        }
+fn merged(outcomes: Vec<Outcome>) -> Merged {
+    let written = outcomes.iter().filter(|it| **it == Outcome::Written).count() as u64;
+    let differing = outcomes.into_iter().filter_map(|outcome| match outcome {
+        Outcome::Differs(name) => Some(name),
         _ => None,
     });
-    Report {
-        restored: vec![(noun, written as u64)],
-        left_out: left_out.collect(),
-        ..Report::default()
-    }
+    Merged { written, differing: differing.collect() }
+}
+
+fn report(noun: &'static str, Merged { written, differing }: Merged) -> Report {
+    let reason = |name| format!("{name}: it has another value; --overwrite resets it");
+    let left_out = differing.iter().map(reason).collect();
+    Report { restored: vec![(noun, written)], left_out, ..Report::default() }
+}
+
+fn warn_about(lost: &str) {
+    print_message(&format!(
+        "warning: {lost} start again; to keep them, run this as an administrator, after all nodes are upgraded"
+    ));
 }
 
 fn failed(name: impl Display, cause: impl Display) -> Failure {
@@ -67,6 +76,12 @@ impl Restoring {
                 leased.len()
             ));
         }
+        let (items, _) =
+            store.items(from.as_bytes(), to.as_bytes()).map_err(|it| failed(from, it))?;
+        if let Some(merged) = ETCD.merge(&self.cluster, &items, self.overwrite)? {
+            return Ok(report("key", merged));
+        }
+        warn_about("the keys' versions");
         let Endpoints { addresses, tls } = self.cluster.survey.endpoints(Api::Etcd)?;
         let options =
             kv::Options { tls, user: credentials(None, "QUORATE_KV_USER")?, ..Default::default() };
@@ -79,7 +94,7 @@ impl Restoring {
                     try_join_all(batch.iter().map(|it| self.put(&client, key(it), it))).await?,
                 );
             }
-            Ok(report("key", outcomes))
+            Ok(report("key", merged(outcomes)))
         })
     }
 
@@ -114,6 +129,13 @@ impl Restoring {
     pub(super) fn restore_znodes(&self, from: &str, to: &str) -> Result<Report, Failure> {
         let tree: Tree = state_of(&self.repository, &self.manifest, "zookeeper")?;
         tree.znode(from.max("/")).ok_or_else(|| not_in_backup(from))?;
+        let mut subtree = tree.subtree(from.max("/")).map_err(|it| failed(from, it))?;
+        subtree.keep_subtree(from);
+        let items = subtree.items(from, to);
+        if let Some(merged) = ZOOKEEPER.merge(&self.cluster, &items, self.overwrite)? {
+            return Ok(report("znode", merged));
+        }
+        warn_about("the znodes' versions and counters");
         let mut znodes = Vec::new();
         let mut pending = vec![from.to_owned()];
         while let Some(path) = pending.pop() {
@@ -169,7 +191,7 @@ impl Restoring {
                     .map_err(|error| failed(path, error))?;
             }
             _ = client.close().await; // otherwise the session expires
-            restored.map(|()| report("znode", outcomes))
+            restored.map(|()| report("znode", merged(outcomes)))
         })
     }
 

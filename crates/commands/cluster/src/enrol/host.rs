@@ -54,7 +54,7 @@ pub(super) struct Host {
     no_start: bool,
 }
 
-pub(super) fn host(text: &str) -> Result<String, String> {
+pub(crate) fn host(text: &str) -> Result<String, String> {
     let host = text.trim_start_matches('[').trim_end_matches(']').to_owned();
     let checked = check_hosts(&with_port(&host, 1), std::slice::from_ref(&host));
     checked.map(|()| host).map_err(|_| "give a host name or an IP address, without a port".into())
@@ -68,7 +68,7 @@ pub(super) fn further_name(text: &str) -> Result<String, String> {
     checked.map(|()| text.into()).map_err(|_| "a wildcard has the form *.example.com".into())
 }
 
-pub(super) fn with_port(host: &str, port: u16) -> String {
+pub(crate) fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
@@ -176,7 +176,7 @@ impl Host {
 }
 
 /// This host's only IPv4 address, or the one in the network of its default route.
-pub(super) fn own_address() -> Option<Ipv4Addr> {
+pub(crate) fn own_address() -> Option<Ipv4Addr> {
     let read = |name| std::fs::read_to_string(Path::new("/proc/net").join(name)).ok();
     choose_address(&read("fib_trie")?, &read("route")?)
 }

@@ -27,6 +27,7 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_management::enrolment::Token;
 
 pub use address::Address;
+pub(crate) use host::{host, own_address, with_port};
 pub use init::Init;
 pub use join::Join;
 pub use manage::{Authority, Invite};

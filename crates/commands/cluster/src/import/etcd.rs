@@ -9,25 +9,32 @@ use quorate_etcd::store::Store;
 use serde_json::{Value, json};
 
 use super::bootstrap_cluster;
-use super::complete::Completeness;
+use super::complete::{Completeness, MissingWrites};
 use super::etcd_files::{self, Found};
+use super::loading::ETCD;
+use super::prefix::Prefix;
 use super::redis::RedisData;
 use super::report::founded_line;
+use crate::backup::Cluster;
 
-/// Import an etcd or Quorate snapshot into a new cluster
+/// Import an etcd snapshot into a new cluster, or one prefix into a running one
 #[derive(Args)]
 #[command(after_help = "Examples:
   etcdctl snapshot save etcd.db
   quorate import etcd --from etcd.db --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
   quorate import etcd --from /var/lib/etcd         read a stopped member's data, including its write-ahead log
+  quorate import etcd --from etcd.db --prefix /registry/ --as /prod/      into the running cluster
 
-Revisions, leases and user passwords are preserved. The list of members is not imported. Without --to nothing is written, and
+Revisions, leases and user passwords are preserved. The list of members is not imported. Without --to or --prefix nothing is written, and
 the report shows what the snapshot contains.")]
 pub(crate) struct Etcd {
     /// File written by `etcdctl snapshot save`, or the data directory of a stopped member
-    #[arg(long, value_name = "FILE")]
-    from: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["live", "abort"])]
+    from: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(super) part: Prefix,
 
     /// WAL directory, if separate from the data directory (etcd's --wal-dir)
     #[arg(long, value_name = "DIR")]
@@ -51,7 +58,11 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        let mut found = etcd_files::read(&self.from, self.wal_from.as_deref())?;
+        if let Some(prefix) = &self.part.prefix {
+            return self.load(prefix);
+        }
+        let from = self.from.as_ref().expect("clap requires a source");
+        let mut found = etcd_files::read(from, self.wal_from.as_deref())?;
         let mut redis = self.redis.as_deref().map(RedisData::read_file).transpose()?;
         found.lines.extend(redis.as_ref().map(RedisData::report_line));
         let complete = self.completeness.check("import all writes", &found.lacks);
@@ -69,6 +80,24 @@ impl Etcd {
             self.text(&found, cluster)
         });
         complete.map(|()| Done::Yes)
+    }
+
+    fn load(&self, prefix: &str) -> Result<Done, Failure> {
+        if self.part.abort {
+            return ETCD.abort(self.part.top(prefix), self.json);
+        }
+        let cluster = Cluster::find(None)?;
+        let mut lacks = MissingWrites::default();
+        let keys = match &self.from {
+            Some(from) => {
+                let found = etcd_files::read(from, self.wal_from.as_deref())?;
+                lacks = found.lacks;
+                self.part.select(&found.store, prefix)?
+            }
+            None => self.part.copy(prefix, &mut lacks)?,
+        };
+        self.completeness.check("import all writes", &lacks)?;
+        self.part.load(&cluster, keys, prefix, self.json)
     }
 
     fn json(&self, found: &Found, cluster: Option<String>) -> Value {

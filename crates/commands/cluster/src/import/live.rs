@@ -14,12 +14,13 @@ use quorate_zk::import::{ImportedTree, ImportedZnode, Owner};
 /// The maximum number of requests in flight.
 const IN_FLIGHT: usize = 500;
 
-/// Reads the whole tree. Credentials are taken from `auth` (`SCHEME:CREDENTIALS`) if given, and
+/// Reads the tree from `top` down. Credentials are taken from `auth` (`SCHEME:CREDENTIALS`) if given, and
 /// from the environment otherwise.
 pub(super) fn read(
     servers: &[String],
     tls: Option<Tls>,
     auth: &[String],
+    top: &str,
 ) -> Result<ImportedTree, Failure> {
     let unnamed = std::env::var("QUORATE_ZK_AUTH").ok().filter(|_| auth.is_empty());
     let what = format!("read the tree of {}", servers.join(","));
@@ -43,8 +44,11 @@ pub(super) fn read(
             let proven = client.authenticate(scheme, credentials.as_bytes()).await;
             proven.map_err(|failure| unread(&what, "/", failure))?;
         }
-        let tree =
-            Walk { client: &client, what: &what, tree: ImportedTree::default() }.run().await?;
+        let mut tree =
+            Walk { client: &client, what: &what, tree: ImportedTree::default() }.run(top).await?;
+        if top != "/" {
+            tree.last_zxid = tree.last_zxid.max(client.last_zxid());
+        }
         let _ = client.close().await; // if this fails, the session expires
         Ok(tree)
     })
@@ -57,10 +61,10 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    async fn run(mut self) -> Result<ImportedTree, Failure> {
-        let synced = self.client.sync("/").await;
-        synced.map_err(|failure| unread(self.what, "/", failure))?;
-        let mut open = vec!["/".to_owned()];
+    async fn run(mut self, top: &str) -> Result<ImportedTree, Failure> {
+        let synced = self.client.sync(top).await;
+        synced.map_err(|failure| unread(self.what, top, failure))?;
+        let mut open = vec![top.to_owned()];
         while !open.is_empty() {
             let batch = open.split_off(open.len().saturating_sub(IN_FLIGHT));
             let parents = self.take(batch).await?;

@@ -1,16 +1,20 @@
-//! `quorate import`: creates a new cluster from ZooKeeper (ZK-19), etcd (KV-8) or Redis data.
+//! `quorate import`: brings ZooKeeper (ZK-19), etcd (KV-8) or Redis data into a new cluster, or one
+//! application's part of it into a running one.
 
 mod complete;
 mod etcd;
 mod etcd_files;
 mod files;
 mod live;
+mod loading;
+mod prefix;
 mod redis;
 mod redis_aof;
 mod redis_follow;
 mod redis_instance;
 mod redis_sync;
 mod report;
+mod subtree;
 
 use std::path::{Path, PathBuf};
 
@@ -29,20 +33,25 @@ use serde_json::json;
 
 use complete::Completeness;
 use report::Report;
+use subtree::Subtree;
 
+use crate::backup::Cluster;
+
+pub(crate) use loading::{ETCD, ZOOKEEPER};
 pub(crate) use redis::{NAMED_KEYS_MAX, RedisData, count_keys, summary};
 pub(crate) use report::NewCluster;
+pub(crate) use subtree::subtree_path;
 
-/// Create a cluster from ZooKeeper, etcd or Redis data
+/// Import ZooKeeper, etcd or Redis data
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 #[command(after_help = "Examples:
   quorate import etcd --from etcd.db --to quorate-data/n1
   quorate import redis --from dump.rdb --instance cache")]
 pub enum Import {
-    /// Import ZooKeeper data files or a running ensemble into a new cluster
+    /// Import ZooKeeper's data into a new cluster, or one subtree into a running one
     Zookeeper(Zookeeper),
-    /// Import an etcd or Quorate snapshot into a new cluster
+    /// Import an etcd snapshot into a new cluster, or one prefix into a running one
     Etcd(etcd::Etcd),
     /// Import Redis' files or a running server into a new cluster or a new instance
     Redis(redis::Redis),
@@ -50,7 +59,7 @@ pub enum Import {
     Compare(Compare),
 }
 
-/// Import ZooKeeper data files or a running ensemble into a new cluster
+/// Import ZooKeeper's data into a new cluster, or one subtree into a running one
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate import zookeeper --from /var/lib/zookeeper --to quorate-data/n1 quorate-data/n2 quorate-data/n3
@@ -59,12 +68,13 @@ pub enum Import {
   quorate import zookeeper --from /var/lib/zookeeper --check 10.0.0.1:2181
   quorate import zookeeper --live 10.0.0.1:2181 --auth digest:super:secret --to quorate-data/n1
   quorate import zookeeper --from /var/lib/zookeeper --etcd etcd.db --to quorate-data/n1      import both into one cluster
+  quorate import zookeeper --live 10.0.0.1:2181 --znode /kafka      into the running cluster
 
-Stop the ensemble before using --from, or later writes will be missed. Without --to nothing is written, and
+Stop the ensemble before using --from, or later writes will be missed. Without --to or --znode nothing is written, and
 the report shows what would be imported.")]
 pub(crate) struct Zookeeper {
     /// ZooKeeper dataDir containing the snapshots and logs
-    #[arg(long, value_name = "DIR", required_unless_present_any = ["live", "zoo_cfg"], conflicts_with = "live")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["live", "zoo_cfg", "abort"], conflicts_with = "live")]
     from: Option<PathBuf>,
 
     /// ZooKeeper dataLogDir, if different from dataDir
@@ -78,6 +88,9 @@ pub(crate) struct Zookeeper {
     /// Import from a running ensemble over the client protocol
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     live: Vec<String>,
+
+    #[command(flatten)]
+    part: Subtree,
 
     #[command(flatten)]
     completeness: Completeness,
@@ -157,7 +170,12 @@ fn zxid(text: &str) -> Result<Zxid, String> {
 impl Import {
     /// Whether the command needs no running cluster.
     pub fn is_local(&self) -> bool {
-        !matches!(self, Self::Redis(redis::Redis { instance: Some(_), .. }))
+        match self {
+            Self::Zookeeper(it) => it.part.znode.is_none(),
+            Self::Etcd(it) => it.part.prefix.is_none(),
+            Self::Redis(it) => it.instance.is_none(),
+            Self::Compare(_) => true,
+        }
     }
 
     /// Runs the command.
@@ -173,6 +191,9 @@ impl Import {
 
 impl Zookeeper {
     fn run(self) -> Result<Done, Failure> {
+        if let Some(from) = &self.part.znode {
+            return self.load(from);
+        }
         let (mut tree, mut report) = self.read()?;
         report.summary = tree.summary();
         let store =
@@ -188,7 +209,7 @@ impl Zookeeper {
             return Err(Failure::new(Kind::BadInput, "import this tree", flaw, help));
         }
         if !self.check.is_empty() {
-            let running = live::read(&self.check, admin::tls(self.tls)?, &self.auth)?;
+            let running = live::read(&self.check, admin::tls(self.tls)?, &self.auth, "/")?;
             report.differences = Some(compare(&running, &tree));
         }
         tree.last_zxid = tree.last_zxid.max(self.zxid_above);
@@ -198,6 +219,17 @@ impl Zookeeper {
         report.print(self.json);
         let same = report.differences.is_none_or(|differences| differences.is_empty());
         Ok(if same { Done::Yes } else { Done::No })
+    }
+
+    fn load(&self, from: &str) -> Result<Done, Failure> {
+        if self.part.abort {
+            return ZOOKEEPER.abort(self.part.top(from), self.json);
+        }
+        let cluster = Cluster::find(None)?;
+        let (mut tree, report) = self.read()?;
+        self.completeness.check("import all writes", &report.lacks)?;
+        tree.last_zxid = tree.last_zxid.max(self.zxid_above);
+        self.part.load(&cluster, tree, from, self.json)
     }
 
     fn read(&self) -> Result<(ImportedTree, Report), Failure> {
@@ -220,8 +252,9 @@ impl Zookeeper {
     /// Copies a running ensemble, then reads it again to detect changes that would make the copy inconsistent.
     fn copy(&self) -> Result<(ImportedTree, Report), Failure> {
         let tls = admin::tls(self.tls)?;
-        let tree = live::read(&self.live, tls.clone(), &self.auth)?;
-        let changed = compare(&live::read(&self.live, tls, &self.auth)?, &tree);
+        let top = self.part.znode.as_deref().unwrap_or("/");
+        let tree = live::read(&self.live, tls.clone(), &self.auth, top)?;
+        let changed = compare(&live::read(&self.live, tls, &self.auth, top)?, &tree);
         let mut report = Report::default();
         report.lines.push(format!("copied    {}", self.live.join(",")));
         if let Some(first) = changed.first() {
@@ -312,8 +345,8 @@ pub(crate) fn create_cluster(
 impl Compare {
     fn run(self) -> Result<Done, Failure> {
         let tls = admin::tls(self.tls)?;
-        let source = live::read(&self.source, tls.clone(), &self.auth)?;
-        let found = live::read(&self.with, tls, &self.auth)?;
+        let source = live::read(&self.source, tls.clone(), &self.auth, "/")?;
+        let found = live::read(&self.with, tls, &self.auth, "/")?;
         let differences = compare(&source, &found);
         let mut lines = Vec::from_iter(differences.iter().map(Difference::to_string));
         let znodes = source.znodes.len();

@@ -11,14 +11,15 @@ use quorate_cli::failure::{Done, Failure, Kind, json_paths, print, print_result}
 use quorate_cli::servers::{Endpoints, address, next_step};
 use quorate_client::is_distrust;
 use quorate_keyspace::rdb::{Problem, ReadError, Reader, Record};
-use quorate_keyspace::{Caller, DATABASES, Reply, lookup};
+use quorate_keyspace::{Caller, DATABASES, Event, Reply, lookup};
 use quorate_redis::Store;
 use quorate_server::{RedisOptions, unix_ms};
 use serde_json::json;
 
+use super::redis_follow::Writes;
 use super::redis_instance::file_input;
 use super::report::founded_line;
-use super::{bootstrap_cluster, redis_aof, redis_follow, redis_sync};
+use super::{bootstrap_cluster, redis_aof, redis_sync};
 use crate::backup::Cluster;
 use crate::instance::{Load, Origin, Size, instance_name};
 
@@ -88,7 +89,14 @@ impl Redis {
             return self.load_instance(name);
         }
         let mut data = match &self.from[..] {
-            [] => self.copy()?,
+            [] => {
+                let (mut data, writes) = self.copy()?;
+                if let Some(writes) = writes {
+                    writes.follow(&mut data, None)?;
+                    data.drop_expired();
+                }
+                data
+            }
             [path] => RedisData::read_file(path)?,
             _ => {
                 let cause = "only an instance takes several files";
@@ -112,7 +120,8 @@ impl Redis {
     }
 
     fn load_instance(&self, name: &str) -> Result<Done, Failure> {
-        let copy = self.live.is_some().then(|| self.copy()).transpose()?;
+        let cluster = Cluster::find(self.admin.as_deref())?;
+        let (mut copy, writes) = self.live.is_some().then(|| self.copy()).transpose()?.unzip();
         let inputs = match &copy {
             Some(copy) => vec![copy.as_input(self.live.clone().unwrap_or_default())],
             None => self.from.iter().map(|path| file_input(path)).collect::<Result<_, _>>()?,
@@ -128,12 +137,21 @@ impl Redis {
             settings: Vec::new(),
             users: Vec::new(),
         };
-        let loaded = load.run(&Cluster::find(self.admin.as_deref())?)?;
+        let mut filled = load.send(&cluster)?;
+        if let Some((copy, writes)) = copy.as_mut().zip(writes.flatten()) {
+            writes.follow(copy, Some(&mut filled))?;
+            copy.drop_expired();
+            filled.check_against(copy.store.keyspace())?;
+        }
+        let loaded = filled.open()?;
+        // Freeing millions of keys would prolong the cut-over.
+        std::mem::forget(copy);
         print(self.json, &loaded.json(), &loaded.text());
         Ok(Done::Yes)
     }
 
-    fn copy(&self) -> Result<RedisData, Failure> {
+    /// Reads the server's data. With --follow, its later writes come too.
+    fn copy(&self) -> Result<(RedisData, Option<Writes>), Failure> {
         let server = Endpoints {
             addresses: self.live.iter().cloned().collect(),
             tls: admin::tls(self.tls)?,
@@ -144,14 +162,13 @@ impl Redis {
             Failure::new(Kind::Unreachable, &what, &error, next_step(is_distrust(&error), help))
         })?;
         if !self.follow {
-            return RedisData::read(source, &what, Kind::Unreachable, unix_ms().cast_signed());
+            let now_ms = unix_ms().cast_signed();
+            return Ok((RedisData::read(source, &what, Kind::Unreachable, now_ms)?, None));
         }
         // The source says when a key expires. Until then, it may still extend the key's life.
         let past_ms = unix_ms().cast_signed() - CLOCK_SKEW_MAX_MS;
-        let mut data = RedisData::read(&mut source, &what, Kind::Unreachable, past_ms)?;
-        redis_follow::follow(&server, source, &mut data)?;
-        data.drop_expired();
-        Ok(data)
+        let data = RedisData::read(&mut source, &what, Kind::Unreachable, past_ms)?;
+        Ok((data, Some(Writes::start(server, source))))
     }
 }
 
@@ -173,6 +190,8 @@ pub(crate) struct RedisData {
     /// The modules that have stored something apart from keys.
     pub(super) modules: BTreeSet<String>,
     pub(super) now_ms: i64,
+    /// The events of the last command.
+    pub(crate) events: Vec<Event>,
 }
 
 impl RedisData {
@@ -250,7 +269,7 @@ impl RedisData {
     }
 
     /// Returns the encoded reply.
-    pub(super) fn call(&mut self, db: usize, args: &[&[u8]]) -> Result<Vec<u8>, String> {
+    pub(crate) fn call(&mut self, db: usize, args: &[&[u8]]) -> Result<Vec<u8>, String> {
         if db >= DATABASES {
             return Err(format!(
                 "it is in database {db}, and Quorate has only 0 to {}",
@@ -259,12 +278,13 @@ impl RedisData {
         }
         let mut caller = Caller { db, user: "default", now_ms: self.now_ms, may_block: false };
         let mut reply = Reply::default();
+        self.events.clear();
         self.store.keyspace_mut().run(
             &mut caller,
             lookup(args)?,
             args,
             &mut reply,
-            &mut Vec::new(),
+            &mut self.events,
         );
         match reply.bytes.trim_ascii_end() {
             [b'-', error @ ..] => Err(String::from_utf8_lossy(error).into()),

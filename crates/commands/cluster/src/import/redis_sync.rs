@@ -4,6 +4,7 @@
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
+use quorate_cli::admin::user_token;
 use quorate_cli::resp::{Connection, encode, number};
 use quorate_cli::servers::Endpoints;
 use tokio::runtime::Runtime;
@@ -50,8 +51,17 @@ pub(super) fn start(server: &Endpoints, follows: bool) -> io::Result<Source> {
     }
 }
 
+/// A user's `env` puts that user's token into the variable for the source's password.
+async fn connect(server: &Endpoints) -> io::Result<Connection> {
+    let is_token = std::env::var("REDISCLI_AUTH").is_ok_and(|it| Some(&*it) == user_token());
+    match is_token && server.tls.is_none() {
+        true => Connection::dial(server, 0).await,
+        false => Connection::open(server, 0).await,
+    }
+}
+
 async fn request(server: &Endpoints, follows: bool) -> io::Result<Connection> {
-    let mut connection = Connection::open(server, 0).await?;
+    let mut connection = connect(server).await?;
     // These options spare the server from writing a file and buffering later writes. Error replies
     // are ignored, because old servers do not support the options.
     _ = connection.call(&["REPLCONF", "capa", "eof"]).await?;
@@ -68,7 +78,7 @@ async fn request(server: &Endpoints, follows: bool) -> io::Result<Connection> {
 
 /// Asks a server for the position at which its stream of writes ends.
 pub(super) fn last_offset(server: &Endpoints) -> io::Result<u64> {
-    let ask = async { Connection::open(server, 0).await?.call(&["INFO", "replication"]).await };
+    let ask = async { connect(server).await?.call(&["INFO", "replication"]).await };
     let reply = wait(&quorate_cli::process::runtime()?, TIMEOUT, ask)?.map_err(io::Error::other)?;
     let mut lines = reply.iter().flatten().flat_map(|text| text.lines());
     let offset = lines.find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok());

@@ -124,7 +124,7 @@ impl Loader {
         if is_full { self.flush() } else { Ok(()) }
     }
 
-    fn flush(&mut self) -> Result<(), Failure> {
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
         let batch = std::mem::take(&mut self.batch);
         let replies = self.exchange(&batch)?;
         let Some((at, Err(error))) = replies.iter().enumerate().find(|(_, it)| it.is_err()) else {
@@ -132,6 +132,35 @@ impl Loader {
         };
         let (key, _) = &batch.keys[batch.keys.partition_point(|(_, end)| *end <= at)];
         Err(self.failure(Kind::Refused, format!("key \"{}\": {error}", key.escape_ascii())))
+    }
+
+    /// Sends commands that cannot be repeated, each in its database. Returns whether each has succeeded.
+    pub(super) fn send_once(
+        &mut self,
+        commands: &[(usize, Vec<Vec<u8>>)],
+    ) -> Result<Vec<bool>, Failure> {
+        let mut batch = Batch::default();
+        for (db, command) in commands {
+            batch.push(&["SELECT", &db.to_string()]);
+            batch.push(command);
+        }
+        // This finds a connection that works.
+        self.call("a probe", &["PING"])?;
+        let mut connection = self.connection.take().expect("it has answered");
+        let replies = self.runtime.block_on(send(&mut connection, &batch));
+        let replies = replies.map_err(|error| self.failure(Kind::Unreachable, error))?;
+        self.connection = Some(connection);
+        Ok(replies.chunks(2).map(|pair| pair.iter().all(Result::is_ok)).collect())
+    }
+
+    /// Replaces the count of the keys that were sent. Each database has a number of keys, of which
+    /// some may expire.
+    pub(super) fn expect_keys(&mut self, databases: &[(usize, usize, usize)]) {
+        self.sent.clear();
+        for (db, keys, expiring) in databases {
+            self.sent.insert((*db, 0), *expiring as u64);
+            self.sent.insert((*db, i64::MAX), (keys - expiring) as u64);
+        }
     }
 
     /// Sends the last keys, and fails unless each database has all that cannot have expired.

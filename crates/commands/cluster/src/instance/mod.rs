@@ -10,8 +10,10 @@
 //! | `census` | the first pass |
 //! | `requests` | the requests to the admin port |
 //! | `loader` | the connection to the Redis port |
+//! | `forward` | the writes that the source makes after its copy was taken |
 
 mod census;
+mod forward;
 mod loader;
 mod requests;
 mod size;
@@ -27,6 +29,7 @@ use serde_json::{Value, json};
 use crate::backup::{Cluster, explain};
 use crate::import::summary;
 use census::Census;
+pub(crate) use forward::Changes;
 use loader::Loader;
 pub(crate) use requests::instance_name;
 pub(crate) use size::Size;
@@ -72,6 +75,15 @@ pub(crate) enum Origin {
     Backup,
 }
 
+/// An instance that has its keys, and is still marked as loading.
+pub(crate) struct Filled<'a> {
+    cluster: &'a Cluster,
+    loader: Loader,
+    loaded: Loaded,
+    policy: Option<String>,
+    may_grow: bool,
+}
+
 /// An instance that has been loaded.
 pub(crate) struct Loaded {
     name: String,
@@ -91,7 +103,12 @@ impl<'a> Input<'a> {
 }
 
 impl Load<'_> {
-    pub(crate) fn run(mut self, cluster: &Cluster) -> Result<Loaded, Failure> {
+    pub(crate) fn run(self, cluster: &Cluster) -> Result<Loaded, Failure> {
+        self.send(cluster)?.open()
+    }
+
+    /// Creates and fills the instance, but admits no application yet.
+    pub(crate) fn send(mut self, cluster: &Cluster) -> Result<Filled<'_>, Failure> {
         let what = self.what();
         let failed = |fault| explain(&what, fault);
         cluster.check_name_is_free(self.name).map_err(failed)?;
@@ -107,18 +124,19 @@ impl Load<'_> {
             loader.wait_until_deleted(unfinished.options.password.as_deref())?;
         }
         let created = cluster.create_instance(self.name, &self.options).map_err(failed)?;
-        let change = |options| cluster.members.ask(redis_api::CHANGE.at(self.name).json(&options));
-        let with_headroom = (needed + needed / 2).next_multiple_of(MIB);
-        if self.options.maxmemory.is_none() && created.instance.maxmemory < with_headroom {
-            let grown =
-                change(RedisOptions { maxmemory: Some(with_headroom), ..Default::default() });
-            grown.map_err(failed).map_err(|it| loader.failure(it.kind(), it.cause()))?;
-        }
-        let password = created.password;
-        let left_out = self.fill(&mut loader, password.as_deref(), &census)?;
-        let opened = RedisOptions { loading: Some(false), policy, ..Default::default() };
-        let instance = change(opened).map_err(failed)?.instance;
-        Ok(Loaded { name: self.name.into(), census, instance, password, left_out })
+        let loaded = Loaded {
+            name: self.name.into(),
+            census,
+            instance: created.instance,
+            password: created.password,
+            left_out: Vec::new(),
+        };
+        let may_grow = self.options.maxmemory.is_none();
+        let mut filled = Filled { cluster, loader, loaded, policy, may_grow };
+        filled.make_room(needed + needed / 2)?;
+        let Filled { loader, loaded, .. } = &mut filled;
+        loaded.left_out = self.fill(loader, loaded.password.as_deref(), &loaded.census)?;
+        Ok(filled)
     }
 
     fn what(&self) -> String {
@@ -215,6 +233,33 @@ impl Load<'_> {
             }
         }
         Ok(left_out)
+    }
+}
+
+impl Filled<'_> {
+    fn change(&mut self, options: &RedisOptions) -> Result<(), Failure> {
+        let name = &self.loaded.name;
+        let changed = self.cluster.members.ask(redis_api::CHANGE.at(name).json(options));
+        let failed = |fault| explain(&format!("load the Redis instance {name}"), fault);
+        self.loaded.instance = changed.map_err(failed)?.instance;
+        Ok(())
+    }
+
+    /// Raises a `maxmemory` that the operator has not chosen.
+    fn make_room(&mut self, bytes: u64) -> Result<(), Failure> {
+        if !self.may_grow || self.loaded.instance.maxmemory >= bytes {
+            return Ok(());
+        }
+        let maxmemory = Some(bytes.next_multiple_of(MIB));
+        let grown = self.change(&RedisOptions { maxmemory, ..Default::default() });
+        grown.map_err(|it| self.loader.failure(it.kind(), it.cause()))
+    }
+
+    /// Admits the applications.
+    pub(crate) fn open(mut self) -> Result<Loaded, Failure> {
+        let policy = self.policy.take();
+        self.change(&RedisOptions { loading: Some(false), policy, ..Default::default() })?;
+        Ok(self.loaded)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The budgets in `quorate status`.
 
-use quorate_cli::terminal::{Cell, Table, Tone, bytes, left, right};
+use quorate_cli::terminal::{Cell, Table, Tone, bytes, left, printable, right};
 use quorate_contracts::NodeId;
 use quorate_server::{MeterStatus, MeterUnit, NodeStatus};
 
@@ -46,6 +46,14 @@ pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
             .remark(vec![format!("and {} more; --budgets lists all", meters.len() - shown).into()]);
     }
     (!meters.is_empty()).then(|| table.text(colours))
+}
+
+/// The applications that hold most of etcd's store.
+pub(super) fn prefixes(rows: &[Row]) -> Option<String> {
+    let newest = members(rows).map(|node| &node.services.etcd).max_by_key(|it| it.revision)?;
+    let part = |(name, size): &(String, u64)| format!("{} {}", printable(name), bytes(*size));
+    let parts = Vec::from_iter(newest.prefixes.iter().map(part));
+    (!parts.is_empty()).then(|| format!("Largest etcd prefixes: {}", parts.join(", ")))
 }
 
 /// How much more data of each service fits, on the member that has the least room.

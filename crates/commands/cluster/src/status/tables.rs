@@ -25,6 +25,7 @@ pub(super) fn text(rows: &[Row], health: &Health, detail: Detail, colours: bool)
         redis::chain(&cluster),
         redis::instances(&cluster),
         files::summary(&cluster),
+        budgets::prefixes(rows),
         budgets::room(rows),
         held_back(rows),
     ];

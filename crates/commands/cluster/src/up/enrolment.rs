@@ -12,19 +12,19 @@ use quorate_runtime::disk::write_atomically;
 use quorate_server::NewNode;
 use serde_json::{Value, json};
 
-use super::{POLL, TIMEOUT, write_private};
+use super::{POLL, TIMEOUT, Up, write_private};
 
 pub(super) struct Enrolment<'a> {
     directory: &'a Path,
     nodes: usize,
-    allows_edits: bool,
+    up: &'a Up,
     /// The token that `init` has printed for the other voters.
     voters_token: Option<String>,
 }
 
 impl<'a> Enrolment<'a> {
-    pub(super) fn new(directory: &'a Path, nodes: usize, allows_edits: bool) -> Self {
-        Self { directory, nodes, allows_edits, voters_token: None }
+    pub(super) fn new(directory: &'a Path, nodes: usize, up: &'a Up) -> Self {
+        Self { directory, nodes, up, voters_token: None }
     }
 
     /// Creates the cluster with its first node.
@@ -75,8 +75,11 @@ impl<'a> Enrolment<'a> {
     /// `init` or `join`, with the options that describe a node.
     fn creating(&self, verb: &str, node: &NodeEntry) -> Command {
         let mut command = quorate(verb);
-        let address = node.admin.ip().to_string();
-        command.args(["--no-start", "--advertise", &address, "--listen", &address]);
+        let host = self.up.listen.host();
+        let local = node.admin.ip();
+        let listen = self.up.listen.ip.unwrap_or(local).to_string();
+        command.args(["--no-start", "--advertise", &host, "--listen", &listen]);
+        command.args((host != local.to_string()).then(|| format!("--also-named={local}")));
         command.arg(format!("--port-offset={}", node.admin.port() - NewNode::ADMIN_PORT));
         command.args(node.rack.iter().map(|rack| format!("--rack={rack}")));
         command.arg("--dir").arg(node_directory(self.directory, node.id));
@@ -119,8 +122,8 @@ impl<'a> Enrolment<'a> {
                 jobs["hidden"] = hidden.into();
             }
         }
-        if self.allows_edits || old.get("dashboard_edits").is_some() {
-            new["dashboard_edits"] = json!(if self.allows_edits { "admins" } else { "off" });
+        if self.up.edit || old.get("dashboard_edits").is_some() {
+            new["dashboard_edits"] = json!(if self.up.edit { "admins" } else { "off" });
         }
         if new == old {
             return Ok(());

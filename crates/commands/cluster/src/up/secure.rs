@@ -18,9 +18,10 @@ use quorate_server::{DataDir, NewNode, NodeStatus, OFFSET_MAX};
 
 use super::enrolment::Enrolment;
 use super::{
-    Children, Late, POLL, TIMEOUT, Up, announce, did_not_start, handle_signals, start, stop_all,
-    watch_over,
+    Children, Late, POLL, TIMEOUT, Up, announce, become_ready, did_not_start, handle_signals,
+    start, stop_all, watch_over,
 };
+use crate::apply::Declaration;
 use crate::serve::read_config;
 
 const ADMIN_FOLDER: &str = "n1/admin";
@@ -32,11 +33,12 @@ pub(super) fn run(
     up: &Up,
     directory: &Path,
     stored: &ClusterFile,
+    declaration: Option<&Declaration>,
     note: Option<&str>,
 ) -> Result<Done, Failure> {
     let mut cluster = plan(up, directory, stored)?;
     let stop = handle_signals()?;
-    let mut enrolment = Enrolment::new(directory, cluster.nodes.len(), up.edit);
+    let mut enrolment = Enrolment::new(directory, cluster.nodes.len(), up);
     if !is_enrolled(directory, NodeId(1)) {
         enrolment.init(&cluster.nodes[0], up.nodes)?;
     }
@@ -69,6 +71,7 @@ pub(super) fn run(
         && wait_until_voting(directory, voters, &stop)?
         && children.wait_until_serving(directory, &cluster.nodes, &stop)?
     {
+        become_ready(directory, declaration)?;
         print_result(&announce::secure_text(directory, &cluster, &directory.join(ADMIN_FOLDER)));
         note.into_iter().for_each(print_message);
         watch_over(directory, &mut children, &mut None, &stop)?;
@@ -115,26 +118,37 @@ fn plan(up: &Up, directory: &Path, stored: &ClusterFile) -> Result<ClusterFile, 
         (Some(fixed), Some(given)) if fixed != given => Some(format!("--port-offset {fixed}")),
         _ if voters != 0 && voters != usize::from(up.nodes) => Some(format!("--nodes {voters}")),
         _ if workers < stored.workers => Some(format!("--workers {}", stored.workers)),
+        (Some(_), _) if stored.listen.is_some() && stored.listen != up.listen.ip => {
+            stored.listen.map(|ip| format!("--listen {ip}"))
+        }
+        (Some(_), _) if stored.listen != up.listen.ip => Some("no --listen".into()),
         _ => None,
     };
     if let Some(option) = differing {
         let help = format!("start it with {option}, or make a new one with another --dir");
         return refuse(&format!("it was made with {option}"), &help);
     }
-    let mut nodes = up.entries(&choose_ports(up.nodes, workers, fixed.or(up.port_offset))?, stored);
+    let mut nodes = up.entries(&choose_ports(up, workers, fixed.or(up.port_offset))?, stored);
     if nodes.iter().zip(&stored.nodes).any(|(node, old)| node.rack != old.rack) {
         return refuse("--racks would move a node to another rack", "leave it out");
     }
     nodes.iter_mut().zip(&stored.nodes).for_each(|(node, old)| node.role = old.role);
     for node in &mut nodes {
         node.zookeeper = node.zookeeper_tls.unwrap_or(node.zookeeper);
+        let others = [node.webhdfs.as_mut(), node.guests.as_mut()].into_iter().flatten();
+        let others = others.chain([&mut node.admin, &mut node.member]);
+        others.for_each(|address| address.set_ip(up.listen.local_ip()));
     }
     let up_pid = Some(std::process::id());
-    Ok(ClusterFile { nodes, up_pid, workers, admin_folder: Some(ADMIN_FOLDER.into()) })
+    let admin_folder = Some(ADMIN_FOLDER.into());
+    Ok(ClusterFile { nodes, up_pid, workers, admin_folder, listen: up.listen.ip })
 }
 
 /// Takes the given offset, or else the first at which all ports are free.
-fn choose_ports(nodes: u16, workers: u16, given: Option<u16>) -> Result<Layout, Failure> {
+fn choose_ports(up: &Up, workers: u16, given: Option<u16>) -> Result<Layout, Failure> {
+    let nodes = up.nodes;
+    let listen = up.listen.ip;
+    let given = given.or(listen.map(|_| 0));
     let highest = OFFSET_MAX - (nodes + workers - 1);
     let offsets = given.map_or(0..=highest, |offset| offset..=offset.min(highest));
     if offsets.is_empty() {
@@ -142,8 +156,14 @@ fn choose_ports(nodes: u16, workers: u16, given: Option<u16>) -> Result<Layout, 
         return Err(Failure::new(Kind::Usage, "choose ports", cause, "choose a smaller offset"));
     }
     let free = offsets.step_by(OFFSET_STEP).find_map(|offset| {
-        let shape =
-            Shape { nodes, workers, offset: Some(offset), zookeeper_tls: true, ..Shape::default() };
+        let shape = Shape {
+            nodes,
+            workers,
+            offset: Some(offset),
+            zookeeper_tls: true,
+            listen,
+            ..Shape::default()
+        };
         let layout = Layout::choose(&shape)?;
         (layout.conflict.is_none() && layout.moves.is_empty()).then_some((offset, layout))
     });

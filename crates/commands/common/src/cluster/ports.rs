@@ -1,7 +1,7 @@
 //! The ports of a local cluster. `PORTS` has one entry for each kind of port.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use quorate_contracts::NodeId;
 
@@ -19,6 +19,8 @@ pub struct Port {
     /// Whether to fall back to a free port after a conflict even if `--port-offset` is given. This
     /// avoids breaking command lines that were written before this port was introduced.
     always_moves: bool,
+    /// Whether `--listen` opens it.
+    is_public: bool,
     /// Records the address in the node's entry of `cluster.json`.
     set: fn(&mut NodeEntry, SocketAddr),
     /// Builds an example command from the cluster's directory and the first node's address. Only
@@ -34,6 +36,7 @@ impl Port {
             is_used: |_| true,
             is_on_workers: true,
             always_moves: false,
+            is_public: false,
             set,
             example: None,
         }
@@ -49,6 +52,10 @@ impl Port {
 
     const fn always_moving(self) -> Self {
         Self { always_moves: true, ..self }
+    }
+
+    const fn public(self) -> Self {
+        Self { is_public: true, ..self }
     }
 
     const fn for_clients(self, example: fn(&str, SocketAddr) -> String) -> Self {
@@ -73,17 +80,22 @@ pub(crate) const STEP: u16 = 10;
 
 const PORTS: &[Port] = &[
     Port::new("ZooKeeper", ZOOKEEPER_PORT, |node, at| node.zookeeper = at)
+        .public()
         .only_on_members()
         .for_clients(|directory, _| format!("quorate zk ls / --cluster {directory}")),
     Port::new("ZooKeeper TLS", 2281, |node, at| node.zookeeper_tls = Some(at))
+        .public()
         .only_if(|shape| shape.zookeeper_tls),
     Port::new("etcd", ETCD_PORT, |node, at| node.etcd = Some(at))
+        .public()
         .only_on_members()
         .for_clients(|directory, _| format!("quorate kv put greeting hello --cluster {directory}")),
     Port::new("Redis", REDIS_PORT, |node, at| node.redis = Some(at))
+        .public()
         .always_moving()
         .for_clients(|_, first| format!("redis-cli -p {} set greeting hello", first.port())),
     Port::new("Sentinel", SENTINEL_PORT, |node, at| node.sentinel = Some(at))
+        .public()
         .always_moving()
         .only_if(|shape| shape.has_room_for(SENTINEL_PORT)),
     Port::new("WebHDFS", WEBHDFS_PORT, |node, at| node.webhdfs = Some(at))
@@ -91,6 +103,7 @@ const PORTS: &[Port] = &[
         .only_if(|shape| shape.has_room_for(WEBHDFS_PORT))
         .for_clients(|directory, _| format!("quorate fs ls / --cluster {directory}")),
     Port::new("S3", S3_PORT, |node, at| node.s3 = Some(at))
+        .public()
         .always_moving()
         .only_if(|shape| shape.has_room_for(S3_PORT)),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
@@ -117,6 +130,8 @@ pub struct Shape {
     pub playground: bool,
     /// The member port of node 1, if it must not change.
     pub member_port: Option<u16>,
+    /// The address on which clients are served, unless it is loopback. Their ports then never move.
+    pub listen: Option<IpAddr>,
 }
 
 impl Shape {
@@ -131,6 +146,7 @@ impl Shape {
 pub struct Layout {
     voters: u16,
     nodes: u16,
+    listen: Option<IpAddr>,
     /// Each kind of port, with its number on node 1.
     ports: Vec<(&'static Port, u16)>,
     /// One message for each kind of port that was reassigned because of a conflict.
@@ -142,9 +158,11 @@ pub struct Layout {
 impl Layout {
     /// Chooses ports that are free on this machine. Returns `None` if they would exceed 65535.
     pub fn choose(shape: &Shape) -> Option<Self> {
+        let is_in_use = |address: SocketAddr| {
+            TcpListener::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        };
         Self::avoiding(shape, |port| {
-            TcpListener::bind(loopback(port))
-                .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+            is_in_use(loopback(port)) || shape.listen.is_some_and(|ip| is_in_use((ip, port).into()))
         })
     }
 
@@ -163,8 +181,9 @@ impl Layout {
         for row in 0..ports.len() {
             let (port, wanted) = ports[row];
             let Some(busy) = taken(wanted).filter(|_| fixed(port).is_none()) else { continue };
-            if shape.offset.is_some() && !port.always_moves {
-                conflict.get_or_insert(loopback(busy));
+            let public = shape.listen.filter(|_| port.is_public);
+            if public.is_some() || (shape.offset.is_some() && !port.always_moves) {
+                conflict.get_or_insert(public.map_or(loopback(busy), |ip| (ip, busy).into()));
                 continue;
             }
             let free = (wanted..=highest).step_by(STEP.into()).find(|first| {
@@ -177,7 +196,13 @@ impl Layout {
                 port.name
             ));
         }
-        Some(Self { voters: shape.nodes, nodes, ports, moves, conflict })
+        Some(Self { voters: shape.nodes, nodes, listen: shape.listen, ports, moves, conflict })
+    }
+
+    /// The address at which this machine reaches a port.
+    fn address(&self, port: &Port, number: u16) -> SocketAddr {
+        let ip = self.listen.filter(|ip| port.is_public && !ip.is_unspecified());
+        ip.map_or(loopback(number), |ip| (ip, number).into())
     }
 
     /// The nodes' entries for `cluster.json`.
@@ -186,7 +211,7 @@ impl Layout {
             let mut node = NodeEntry::without_ports(NodeId(u64::from(index) + 1));
             node.role = if index < self.voters { Role::Voter } else { Role::Worker };
             for (port, first) in &self.ports {
-                (port.set)(&mut node, loopback(first + index));
+                (port.set)(&mut node, self.address(port, first + index));
             }
             node
         };
@@ -197,7 +222,7 @@ impl Layout {
     pub fn client_ports(&self) -> impl Iterator<Item = (&'static Port, Vec<SocketAddr>)> {
         let ports = self.ports.iter().filter(|(port, _)| port.example.is_some());
         ports.map(|(port, first)| {
-            (*port, (0..self.voters).map(|index| loopback(first + index)).collect())
+            (*port, (0..self.voters).map(|index| self.address(port, first + index)).collect())
         })
     }
 

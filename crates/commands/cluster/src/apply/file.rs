@@ -1,0 +1,273 @@
+//! Reads the file of `quorate apply`, and checks all that does not depend on the cluster. No error
+//! quotes a value that could be a secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::units::parse_size;
+use quorate_namespace::objects::is_bucket_name;
+use quorate_runtime::cluster::users::{Grant, GrantKind, check_access_key, check_name};
+use quorate_server::{RedisOptions, WEB};
+use serde::Deserialize;
+use serde_json::json;
+use toml::Spanned;
+
+use crate::instance::DEFAULT;
+
+const VARIABLE: &str = "QUORATE_APPLY";
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+type Table<T> = BTreeMap<Spanned<String>, T>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Text {
+    credentials: Option<PathBuf>,
+    buckets: Table<Bucket>,
+    redis: Table<InstanceText>,
+    users: Table<UserText>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Bucket {
+    pub(super) versioning: Option<bool>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct InstanceText {
+    maxmemory: Option<Spanned<toml::Value>>,
+    policy: Option<Spanned<String>>,
+    durability: Option<Spanned<String>>,
+    replicas: Option<u32>,
+    shards: Option<usize>,
+    password: Option<Secret>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct UserText {
+    grants: Vec<Spanned<String>>,
+    keys: Table<Secret>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "{ file = \"PATH\" } or { env = \"NAME\" }")]
+struct Secret {
+    file: Option<PathBuf>,
+    env: Option<String>,
+}
+
+/// Something that the file declares.
+pub(super) struct Entry<T> {
+    pub(super) name: String,
+    pub(super) line: usize,
+    pub(super) value: T,
+}
+
+pub(super) struct User {
+    pub(super) grants: Vec<Grant>,
+    /// Each key's secret, by its id.
+    pub(super) keys: BTreeMap<String, String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Declaration {
+    source: String,
+    pub(super) credentials: Option<PathBuf>,
+    pub(super) buckets: Vec<Entry<Bucket>>,
+    pub(super) instances: Vec<Entry<RedisOptions>>,
+    pub(super) users: Vec<Entry<User>>,
+}
+
+/// A cause, and the offset in the text that it concerns.
+struct Mistake(usize, String);
+
+fn at<T, E: Display>(place: &Spanned<T>) -> impl Fn(E) -> Mistake {
+    |cause| Mistake(place.span().start, cause.to_string())
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
+    let mut text = String::new();
+    let file = std::fs::File::open(path);
+    match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
+        Ok(bytes) if bytes as u64 > FILE_BYTES_MAX => Err("it is larger than 1 MiB".into()),
+        Ok(_) => Ok(text),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+impl Secret {
+    fn read(&self, directory: &Path) -> Result<String, String> {
+        let text = match (&self.file, &self.env) {
+            (Some(file), None) => read_text(&directory.join(file))
+                .map_err(|cause| format!("{}: {cause}", file.display()))?,
+            (None, Some(name)) => std::env::var(name).map_err(|_| format!("{name} is not set"))?,
+            _ => return Err("a secret needs either `file` or `env`".into()),
+        };
+        Ok(text.trim_start_matches('\u{feff}').trim().into())
+    }
+}
+
+impl InstanceText {
+    fn options(&self, name: &Spanned<String>, directory: &Path) -> Result<RedisOptions, Mistake> {
+        let Self { replicas, shards, .. } = *self;
+        let mut options = RedisOptions { replicas, shards, ..Default::default() };
+        if let Some(size) = &self.maxmemory {
+            let text = size.get_ref().as_str().map_or(size.get_ref().to_string(), String::from);
+            options.maxmemory = Some(parse_size(&text).map_err(at(size))?);
+        }
+        if let Some(text) = &self.durability {
+            let parsed = serde_json::from_value(json!(text.get_ref().to_lowercase()));
+            options.durability = parsed.map_err(at(text))?;
+        }
+        let password = self.password.as_ref().map(|secret| secret.read(directory));
+        options.password = password.transpose().map_err(at(name))?;
+        if name.get_ref() == DEFAULT {
+            return Err(at(name)("`default` always exists; `quorate config set` changes it"));
+        }
+        options.check(name.get_ref()).map_err(at(name))?;
+        if let Some(policy) = &self.policy {
+            options.policy = Some(policy.get_ref().to_lowercase());
+            options.check(name.get_ref()).map_err(at(policy))?;
+        }
+        Ok(options)
+    }
+}
+
+impl UserText {
+    fn user(&self, directory: &Path, ids: &mut BTreeSet<String>) -> Result<User, Mistake> {
+        let of_services = WEB.iter().flat_map(|web| web.grants.iter().copied());
+        let kinds = Vec::from_iter(of_services.chain(GrantKind::ADMINISTRATIVE));
+        let mut user = User { grants: Vec::new(), keys: BTreeMap::new() };
+        for text in &self.grants {
+            let grant = Grant::from(text.get_ref().clone());
+            grant.check(&kinds).map_err(at(text))?;
+            user.grants.push(grant);
+        }
+        for (id, secret) in &self.keys {
+            let secret = secret.read(directory).map_err(at(id))?;
+            check_access_key(id.get_ref(), &secret).map_err(at(id))?;
+            if !ids.insert(id.get_ref().clone()) {
+                return Err(at(id)("another user has a key with this id"));
+            }
+            user.keys.insert(id.get_ref().clone(), secret);
+        }
+        Ok(user)
+    }
+}
+
+impl Declaration {
+    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
+        let text = read_text(path).map_err(|cause| {
+            Failure::new(Kind::Data, format!("read {}", path.display()), cause, "give a TOML file")
+        })?;
+        Self::parse(&path.display().to_string(), &text, path.parent().unwrap_or(Path::new("")))
+    }
+
+    /// Reads the file of `quorate up`, or else the text in its variable.
+    pub(crate) fn of_up(path: Option<&Path>) -> Result<Option<Self>, Failure> {
+        let parse = |text: String| Self::parse(VARIABLE, &text, Path::new(""));
+        path.map(Self::read).or_else(|| std::env::var(VARIABLE).ok().map(parse)).transpose()
+    }
+
+    /// Paths start in `directory`.
+    fn parse(source: &str, text: &str, directory: &Path) -> Result<Self, Failure> {
+        let text = text.trim_start_matches('\u{feff}');
+        let line = |offset| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        let mut declaration = Self { source: source.into(), ..Self::default() };
+        match declaration.fill(text, directory, &line) {
+            Ok(()) => Ok(declaration),
+            Err(Mistake(offset, cause)) => Err(declaration.mistake(line(offset), cause)),
+        }
+    }
+
+    fn fill(
+        &mut self,
+        text: &str,
+        directory: &Path,
+        line_at: &dyn Fn(usize) -> usize,
+    ) -> Result<(), Mistake> {
+        let text: Text = toml::from_str(text).map_err(|error: toml::de::Error| {
+            let quotes_value = error.message().starts_with("invalid");
+            let expected = error.message().rsplit_once(", expected ").filter(|_| quotes_value);
+            let cause = expected.map_or(error.message().into(), |it| format!("expected {}", it.1));
+            Mistake(error.span().map_or(0, |span| span.start), cause)
+        })?;
+        self.credentials = text.credentials.map(|path| directory.join(path));
+        for (name, value) in text.buckets {
+            if !is_bucket_name(name.get_ref()) {
+                return Err(at(&name)("a bucket's name has 3 to 63 of a-z, 0-9, `-` and `.`"));
+            }
+            self.buckets.push(Entry {
+                line: line_at(name.span().start),
+                name: name.into_inner(),
+                value,
+            });
+        }
+        for (name, instance) in text.redis {
+            let value = instance.options(&name, directory)?;
+            self.instances.push(Entry {
+                line: line_at(name.span().start),
+                name: name.into_inner(),
+                value,
+            });
+        }
+        let mut ids = BTreeSet::new();
+        for (name, user) in text.users {
+            check_name(name.get_ref()).map_err(at(&name))?;
+            let value = user.user(directory, &mut ids)?;
+            self.users.push(Entry {
+                line: line_at(name.span().start),
+                name: name.into_inner(),
+                value,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn mistake(&self, line: usize, cause: impl Display) -> Failure {
+        let what = format!("apply {}", self.source);
+        let cause = format!("line {line}: {cause}");
+        Failure::new(Kind::BadInput, what, cause, "correct the file; nothing was changed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_is_named_with_its_line_and_without_a_secret() {
+        for (rest, expected) in [
+            ("[bucket.a]", "line 2: unknown field `bucket`"),
+            ("[buckets.A]", "line 2: a bucket's name"),
+            ("[buckets.abc]\nversioning = 1", "line 3: expected a boolean"),
+            ("[redis.default]", "line 2: `default` always exists"),
+            ("[redis.a]\nreplicas = 3\npolicy = 'lru'", "line 4: there is no policy"),
+            ("[redis.a]\nmaxmemory = 'much'", "line 3: "),
+            ("[redis.a]\npassword = 'hunter2'", "line 3: expected { file"),
+            ("[users.a]\ngrants = [\n'etcd',\n's4']", "line 5: there is no grant"),
+            ("[users.a]\nkeys = 'hunter2'", "line 3: expected a map"),
+            ("[users.a]\nkeys.abc = 'hunter2'", "line 3: expected { file"),
+            ("[users.a]\nkeys.abc = hunter2", "line 3: "),
+            ("[users.a]\nkeys.abc = { env = 'NOT_SET' }", "line 3: NOT_SET is not set"),
+            ("[users.a]\nkeys.abc = {}", "line 3: a secret needs either"),
+            ("[users.a]\n[users.a]", "line 3: duplicate key"),
+        ] {
+            for (start, end) in [("", "\n"), ("\u{feff}", "\r\n")] {
+                let text = format!("{start}# shop\n{rest}\n").replace('\n', end);
+                let failure = Declaration::parse("a.toml", &text, Path::new("")).err().unwrap();
+                let cause = failure.cause();
+                assert!(
+                    cause.starts_with(expected) && !cause.contains("hunter2"),
+                    "{rest}: {cause}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Compares the declared Redis instances with the cluster's.
+
+use quorate_cli::failure::Failure;
+use quorate_cli::target::Survey;
+use quorate_cli::terminal::bytes;
+use quorate_server::RedisOptions;
+use quorate_server::redis_api::{self, InstanceReply};
+
+use super::file::Entry;
+use super::{Change, Declaration};
+use crate::backup::{Cluster, explain};
+use crate::redis;
+
+pub(super) fn compare<'a>(
+    file: &'a Declaration,
+    cluster: &'a Cluster,
+    has_users: bool,
+) -> Result<Vec<Change<'a>>, Failure> {
+    let failed = |fault| explain("list the Redis instances", fault);
+    let existing = if file.instances.is_empty() { Ok(Vec::new()) } else { cluster.instances() };
+    let existing = existing.map_err(failed)?;
+    let survey = || Survey::take(&cluster.survey.admins());
+    let mut changes = Vec::new();
+    for Entry { name, line, value: wanted } in &file.instances {
+        if has_users && wanted.password.is_some() {
+            return Err(file.mistake(*line, "users log in with their tokens; leave out `password`"));
+        }
+        if wanted.replicas > Some(cluster.survey.nodes().count().max(3) as u32) {
+            return Err(file.mistake(*line, "the cluster has fewer nodes than these replicas"));
+        }
+        if existing.iter().all(|it| it.name != *name) {
+            let create = move || redis::create(survey()?, name, wanted.clone()).map(drop);
+            changes.push(Change::new(format!("redis {name}: create"), create));
+            continue;
+        }
+        let found = cluster.members.ask(redis_api::PASSWORD.at(name)).map_err(failed)?;
+        let InstanceReply { instance, password } = found;
+        let shards = instance.cluster.then_some(instance.shards.len());
+        for (key, differs) in [
+            ("durability", wanted.durability.is_some_and(|it| it != instance.durability)),
+            ("shards", wanted.shards.is_some() && wanted.shards != shards),
+            ("password", wanted.password.is_some() && wanted.password != password),
+        ] {
+            if differs {
+                return Err(
+                    file.mistake(*line, format!("`{key}` was fixed when {name} was created"))
+                );
+            }
+        }
+        let options = RedisOptions {
+            maxmemory: wanted.maxmemory.filter(|it| *it != instance.maxmemory),
+            policy: wanted.policy.clone().filter(|it| *it != instance.policy),
+            replicas: wanted.replicas.filter(|it| *it != instance.replicas),
+            ..Default::default()
+        };
+        let parts = [
+            options.maxmemory.map(|it| format!("maxmemory {}", bytes(it))),
+            options.policy.as_ref().map(|it| format!("policy {it}")),
+            options.replicas.map(|it| format!("replicas {it}")),
+        ];
+        let text = Vec::from_iter(parts.into_iter().flatten()).join(", ");
+        if !text.is_empty() {
+            let set = move || redis::set(&survey()?, name, options).map(drop);
+            changes.push(Change::new(format!("redis {name}: set {text}"), set));
+        }
+    }
+    Ok(changes)
+}
