@@ -198,6 +198,14 @@ def redis_cannot_start(cluster: Cluster) -> Iterator[None]:
     run("umount", "--lazy", directory)
 
 
+@raises("import_unfinished")
+def an_import_is_killed(cluster: Cluster) -> Iterator[None]:
+    begin = bytes(8) + b"\x01" + bytes(8) + b"\x00\x00\x00\x05/half" + bytes(8)
+    cluster.admin.request("POST", "/load/zookeeper", begin).ok()
+    yield
+    cluster.quorate("import zookeeper --znode /half --abort")
+
+
 @raises("nearly_full")
 def etcd_is_nearly_full(cluster: Cluster) -> Iterator[None]:
     cluster.admin.shell("quorate config set etcd.quota_bytes 128K; quorate kv put large $(printf %0110000d 0)")

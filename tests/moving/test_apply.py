@@ -1,0 +1,111 @@
+"""`quorate apply`, and the development set-up that uses it."""
+
+import socket
+
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.harness import QUORATE, Cluster, LocalCluster, User, eventually, faults, run, tools
+from tests.harness.network import Host
+from tests.manual.private import private, resolve
+
+SECRET = "a-secret-that-the-application-has"
+FILE = """credentials = "users"
+[buckets.uploads]
+versioning = true
+[redis.cache]
+maxmemory = "20M"
+[users.shop]
+grants = ["s3:uploads", "redis@cache", "etcd:/shop/"]
+keys.shopkey = { file = "shop.secret" }
+"""
+
+
+@pytest.fixture
+def file(tmp_path):
+    """As an editor on Windows saves it."""
+    (tmp_path / "shop.secret").write_bytes(f"{SECRET}\r\n".encode())
+    (tmp_path / "shop.toml").write_text("\ufeff" + FILE, newline="\r\n")
+    return tmp_path / "shop.toml"
+
+
+def upload(user, at=None, secret=SECRET):
+    return user.but(s3_key=("shopkey", secret)).s3(at).put_object(Bucket="uploads", Key="a", Body=b"1")
+
+
+def test_a_file_is_checked_whole_and_can_be_applied_again(cluster, file):
+    for old, new, cause in [("etcd:/shop/", "s4:more", "line 7"), ("shopkey", cluster.admin.s3_key[0], "line 6"), ("users.shop", "users.admin", "line 6")]:
+        file.with_name("bad.toml").write_text(FILE.replace(old, new))
+        cluster.admin.fails(f"quorate apply {file.with_name('bad.toml')}", cause, code=65)
+    planned = cluster.quorate(f"apply {file} --dry-run")
+    assert "5 changes to make" in planned and not cluster.admin.s3().list_buckets()["Buckets"]
+    done = cluster.quorate(f"apply {file}")
+    assert done.splitlines()[:-1] == planned.splitlines()[:-1]
+    assert cluster.quorate(f"apply {file}").strip() == "the cluster matches the file"
+    shop = User(cluster, "shop").with_folder(file.with_name("users") / "shop")
+    assert "VersionId" in eventually(lambda: upload(shop), ClientError)
+    assert shop.redis(instance="cache").set("a", 1)
+    shop.fails(f"quorate apply {file}", "grant")
+
+    file.with_name("shop.secret").write_text("another-secret")
+    file.write_text(FILE.replace(', "etcd:/shop/"', "").replace("20M", "30M").replace("[buckets.uploads]\nversioning = true\n", ""))
+    done += (changed := cluster.quorate(f"apply {file}"))
+    assert "set maxmemory" in changed and "revoke etcd:/shop/, change the secret of shopkey" in changed
+    eventually(lambda: upload(shop, secret="another-secret"), ClientError)
+    with pytest.raises(ClientError):
+        upload(shop)
+    file.write_text(FILE.replace("maxmemory", 'durability = "memory"\nmaxmemory'))
+    cluster.admin.fails(f"quorate apply {file}", "line 4: `durability` was fixed", code=65)
+    logs = "".join(node.log.read() + "".join(it.read_text() for it in node.dir.rglob("audit*") if it.is_file()) for node in cluster)
+    assert "add the key shopkey" in logs and SECRET not in done + logs and "another-secret" not in done + logs
+
+
+def test_an_interrupted_run_is_finished_by_the_next(file):
+    """The command is killed as it begins each change. The last state lacks only the user's folder."""
+    with Cluster() as cluster:
+        for _ in range(3):
+            with cluster.admin.spawn(f"quorate apply {file}") as process:
+                process.stdout.readline()
+                process.stdout.readline()
+                process.kill()
+        with faults.killed(cluster.leader("system")):
+            cluster.quorate(f"apply {file}")
+        folder = file.with_name("users") / "shop"
+        (folder / "token").unlink()
+        folder.with_suffix(".unfinished").touch()
+        cluster.quorate(f"apply {file}")
+        assert cluster.quorate(f"apply {file}").strip() == "the cluster matches the file"
+        eventually(lambda: User(cluster, "shop").with_folder(folder).quorate("kv put /shop/a 1"))
+
+
+@pytest.mark.needs(tools.ETCDCTL)
+@pytest.mark.parametrize("secure", ["", "--secure"])
+def test_clients_on_another_host_use_the_development_set_up_by_name(file, secure):
+    with private():
+        server, client = Host.create("10.0.0.50"), Host.create("10.0.0.51")
+        resolve({"quorate": server.address})
+        cluster = LocalCluster(1, flags=f"{secure} --listen 0.0.0.0 --advertise quorate --apply {file}", port_offset=0, compare_digests=False)
+        with server.enter(), cluster:
+            assert (cluster.data_dir / "ready").exists() and ("warning: whoever reaches" in cluster.log.read()) != bool(secure)
+            shop = User(name="shop").with_folder(file.with_name("users") / "shop") if secure else User()
+            with client.enter():
+                upload(shop, "quorate:9000")
+                assert shop.redis("quorate:6379", "cache" if secure else "").set("a", 1)
+                with shop.etcd("quorate:2379") as etcd:
+                    etcd.put("/shop/a", "1")
+                if secure:
+                    return
+                assert "quorate:2379" in run("etcdctl", "--endpoints", "quorate:2379", "member", "list").stdout
+                assert shop.redis("quorate:26379").execute_command("SENTINEL", "get-master-addr-by-name", "cache")[0] == b"quorate"
+                with shop.zookeeper("quorate:2181") as zk:
+                    zk.create("/a")
+                for port in (8080, 7400, 9870, 7600):
+                    with pytest.raises(ConnectionRefusedError):
+                        socket.create_connection(("quorate", port), 5)
+            second = run(QUORATE, "up", "--dir", file.with_name("second"), "--listen", "0.0.0.0", code=69)
+            assert "the port is in use" in second.stderr
+
+
+def test_up_does_not_start_with_a_mistake(tmp_path):
+    done = run(QUORATE, "up", "--dir", tmp_path / "data", env={"QUORATE_APPLY": "\n[buckets.A]"}, code=65)
+    assert "line 2" in done.stderr and not (tmp_path / "data").exists()
