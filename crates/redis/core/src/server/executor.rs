@@ -257,8 +257,14 @@ impl Turn<'_> {
         Err(Stop::Wait(Wait::Barrier))
     }
 
-    /// Succeeds if the pipeline can accept a write.
+    /// Succeeds if a request can be logged.
     pub(super) fn require_writable(&mut self) -> Result<(), Stop> {
+        self.require_pipeline()?;
+        self.require_resumable()
+    }
+
+    /// Succeeds if the pipeline can accept a write.
+    pub(super) fn require_pipeline(&mut self) -> Result<(), Stop> {
         if self.request_end <= self.connection.writes_refused_until {
             return Err("NOREPLICAS Not enough good replicas to write.".into());
         }
@@ -266,7 +272,7 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         if self.server.accepts_writes() {
-            return self.require_resumable();
+            return Ok(());
         }
         self.server.held_writers.insert(self.connection.id);
         Err(Stop::Wait(Wait::Pipeline))

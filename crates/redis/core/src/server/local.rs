@@ -35,17 +35,24 @@ impl Turn<'_> {
         command: &'static Command,
         args: Args<'_>,
     ) -> Result<(), Stop> {
-        self.require_answered()?;
+        if !(command.name.ends_with("subscribe") && self.may_change_subscriptions()) {
+            self.require_answered()?;
+        }
         match command.name {
             "auth" | "hello" => self.require_fresh_users()?,
             // Clients use `PING` as a health check, so it must fail on a node that cannot serve
             // reads.
             "ping" => self.require_fresh(|| Some(USERS))?,
             "sync" | "save" | "bgsave" => self.require_whole_store()?,
-            "exec" | "watch" | "subscribe" | "psubscribe" | "ssubscribe"
+            "exec" | "watch" if self.connection.peer.port == Port::Data => {
+                self.require_writable()?
+            }
+            // A gateway can repeat these, so they need not wait until it knows the registration.
+            "subscribe" | "psubscribe" | "ssubscribe"
                 if self.connection.peer.port == Port::Data =>
             {
-                self.require_writable()?;
+                self.require_pipeline()?;
+                self.register_relayed();
             }
             _ => {}
         }

@@ -15,6 +15,9 @@ use super::{ConnectionId, Port, Server};
 use crate::Store;
 use crate::entry::{Operation, SUBSCRIPTIONS};
 
+/// Output waits for all confirmations. With this much, further changes wait too, so that it is sent.
+const HELD_BYTES_MAX: usize = 16 << 10;
+
 /// Adds the prefix that a word has for this kind of subscription, as in `psubscribe`.
 fn prefixed(kind: Subscription, word: &str) -> String {
     [["", "p", "s"][kind as usize], word].concat()
@@ -107,6 +110,13 @@ pub(super) fn write_if_subscribed(
 }
 
 impl Turn<'_> {
+    /// Whether subscriptions may change before the earlier changes are confirmed. Clients rely on
+    /// that: they subscribe, and at once read on another connection what they might have missed.
+    pub(super) fn may_change_subscriptions(&self) -> bool {
+        let Connection { in_flight, unconfirmed, held_until, reply, .. } = &*self.connection;
+        in_flight == unconfirmed && held_until.is_none() && reply.bytes.len() < HELD_BYTES_MAX
+    }
+
     pub(super) fn subscribe(&mut self, kind: Subscription, names: Args<'_>) -> Handled {
         self.require_room_for_subscriptions(names)?;
         for name in names {

@@ -97,6 +97,20 @@ fn a_subscriber_misses_no_message_and_gets_none_twice() {
 }
 
 #[test]
+fn a_first_subscription_begins_at_once_and_survives_a_move() {
+    run("3a> PING
+         3a< +PONG
+         1a> PING
+         hold
+         1a> PUBLISH b 1
+         3a> SUBSCRIBE a; UNSUBSCRIBE a; SUBSCRIBE b
+         release
+         cut
+         1a> PUBLISH b 2
+         3a< *3 $9 subscribe $1 a :1 *3 $11 unsubscribe $1 a :0 *3 $9 subscribe $1 b :1 *3 $7 message $1 b $1 1 *3 $7 message $1 b $1 2");
+}
+
+#[test]
 fn a_blocked_client_gets_one_element_after_any_number_of_moves() {
     run("3a> BLPOP l 0
          cut

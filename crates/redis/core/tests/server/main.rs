@@ -107,6 +107,19 @@ fn a_subscription_is_confirmed_once_all_nodes_know_it() {
          2a< :1 :0");
 }
 
+/// Celery subscribes, and reads its result on another connection without waiting for the confirmation.
+#[test]
+fn a_subscription_begins_while_an_earlier_change_is_unconfirmed() {
+    run("1a> SUBSCRIBE a
+         1a< *3 $9 subscribe $1 a :1
+         2a> PING
+         hold
+         2a> PUBLISH b x
+         1a> UNSUBSCRIBE a; SUBSCRIBE b
+         release
+         1a< *3 $11 unsubscribe $1 a :0 *3 $9 subscribe $1 b :1 *3 $7 message $1 b $1 x");
+}
+
 #[test]
 fn a_removed_node_disconnects_subscribed_blocked_and_watching_clients() {
     run("2a> SUBSCRIBE c

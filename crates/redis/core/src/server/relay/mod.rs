@@ -132,18 +132,25 @@ impl Turn<'_> {
         }
     }
 
+    /// Registers a relayed connection in the log. Returns false if there is nothing to do.
+    pub(super) fn register_relayed(&mut self) -> bool {
+        let connection = self.connection.id.0;
+        let Some(relay) = self.connection.relay.as_mut().filter(|it| it.ticket.is_none()) else {
+            return false;
+        };
+        let session = self.server.pipeline.session().unwrap_or_default().0;
+        relay.ticket = Some(Ticket { session, connection });
+        relay.need_receipt();
+        self.propose_step(RelayStep::Register, Pending::Confirmation);
+        true
+    }
+
     /// Succeeds if the gateway could resume the connection after its next request has been logged.
     pub(super) fn require_resumable(&mut self) -> Result<(), Stop> {
-        let id = self.connection.id;
-        let session = self.server.pipeline.session();
-        let Some(relay) = &mut self.connection.relay else { return Ok(()) };
-        if relay.ticket.is_none() {
-            relay.ticket =
-                Some(Ticket { session: session.unwrap_or_default().0, connection: id.0 });
-            relay.need_receipt();
-            self.propose_step(RelayStep::Register, Pending::Confirmation);
+        if self.register_relayed() {
             return Err(Stop::Wait(Wait::Results));
         }
+        let Some(relay) = &mut self.connection.relay else { return Ok(()) };
         if relay.received.outputs == relay.sent && relay.unanswered.is_empty() {
             relay.kept_bytes = 0;
         }
