@@ -116,7 +116,7 @@ def test_three_applications_move_in_and_two_move_back():
             with kafka.serving(source.host):
                 kafka.work()
             with timed("Kafka's import"):
-                cluster.quorate(f"import zookeeper --live {source.host} --znode /kafka")
+                print(cluster.quorate(f"import zookeeper --live {source.host} --znode /kafka"))
         running.enter_context(kafka.serving())
         kafka.work()
         first_session = session()
@@ -126,7 +126,7 @@ def test_three_applications_move_in_and_two_move_back():
                 kubernetes.work()
             with timed("Kubernetes' import"):
                 run("etcdctl", "--endpoints", source, "snapshot", "save", work / "etcd.db")
-                cluster.quorate(f"import etcd --from {work}/etcd.db --prefix /registry/ --as /prod/")
+                print(cluster.quorate(f"import etcd --from {work}/etcd.db --prefix /registry/ --as /prod/"))
         running.enter_context(kubernetes.serving())
         kubernetes.work()
 

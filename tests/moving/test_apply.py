@@ -1,11 +1,14 @@
 """`quorate apply`, and the development set-up that uses it."""
 
+import json
+import re
 import socket
+import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.harness import QUORATE, Cluster, LocalCluster, User, eventually, faults, run, tools
+from tests.harness import QUORATE, ROOT, Cluster, LocalCluster, User, eventually, faults, run, tools
 from tests.harness.network import Host
 from tests.manual.private import private, resolve
 
@@ -109,3 +112,21 @@ def test_clients_on_another_host_use_the_development_set_up_by_name(file, secure
 def test_up_does_not_start_with_a_mistake(tmp_path):
     done = run(QUORATE, "up", "--dir", tmp_path / "data", env={"QUORATE_APPLY": "\n[buckets.A]"}, code=65)
     assert "line 2" in done.stderr and not (tmp_path / "data").exists()
+
+
+def test_the_development_image_starts_with_the_compose_files_variables():
+    """Runs the image's command and its health check, without a container engine."""
+    folder = ROOT / "packaging/development"
+    check, command = map(json.loads, re.findall(r'CMD (\[.*\])$', (folder / "Dockerfile").read_text(), re.MULTILINE))
+    compose = (folder / "compose.yaml").read_text()
+    secret, text = re.search(r"SHOP_SECRET: (\S+)\n +QUORATE_APPLY: \|\n((?: {8}.*\n)+)", compose).groups()
+    variables = {"SHOP_SECRET": secret, "QUORATE_APPLY": text, "PATH": f"{QUORATE.parent}:/usr/bin:/bin"}
+    with private("/var/lib"), subprocess.Popen([QUORATE, *command], env=variables) as container:
+        try:
+            eventually(lambda: run(*check, env=variables))
+            upload(User(), "127.0.0.1:9000", secret)
+            for port in re.findall(r"- 127\.0\.0\.1:\d+:(\d+)", compose):
+                socket.create_connection(("127.0.0.2", int(port)), 5).close()
+        finally:
+            container.terminate()
+        assert container.wait() == 0 and run(*check, env=variables, code=None).returncode
