@@ -321,7 +321,7 @@ mod tests {
             ("[[members]]\nzookeper = 1", "did you mean `zookeeper`?"),
             (
                 "[[members]]\nport = 1",
-                "a member can also have `zookeeper`, `zookeeper_tls`, `etcd`",
+                "a member can also have `zookeeper`, `zookeeper_tls`, `zookeeper_advertise`, `etcd`",
             ),
             ("[[members]]\nid = 1\netcd = 'zk1:7000'", "line 3"),
             ("[[members]]\netcd = 'zk1:7000'", "not a host name"),

@@ -286,7 +286,7 @@ fn a_damaged_snapshot_is_refused() {
     }
     bytes[3] = 9;
     let error = Tree::restore(&mut &bytes[..]).expect_err("of another version");
-    assert_eq!(error.to_string(), "the snapshot has format 9; this build reads up to 1");
+    assert_eq!(error.to_string(), "the snapshot has format 9; this build reads up to 2");
 }
 
 /// RAFT-19: during a snapshot, a write copies only the znodes it touches, including the parent. The cost is the same
