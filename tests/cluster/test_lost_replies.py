@@ -26,6 +26,8 @@ ROWS = [
     ("DELETE /users/{name}", "user remove bob", UNKNOWN),
     ("POST /users/{name}/grant", "user grant ann etcd", UNKNOWN),
     ("POST /users/{name}/revoke", "user revoke ann etcd", UNKNOWN),
+    ("PUT /users/{name}", """apply <(echo 'users.ann.grants = ["status"]')""", "grant status"),
+    ("POST /load/{service}", "import zookeeper --znode /none --abort", "no import"),
     ("POST /users/{name}/renew", "user renew ann", UNKNOWN),
     ("POST /users/{name}/renewed", "user renew ann", UNKNOWN),
     ("POST /users/{name}/rotate", "user rotate ann", UNKNOWN),
