@@ -71,7 +71,7 @@ def test_an_interrupted_run_is_finished_by_the_next(file):
                 process.stdout.readline()
                 process.stdout.readline()
                 process.kill()
-        with faults.killed(cluster.leader("system")):
+        with faults.cut(cluster.leader("system")):
             cluster.quorate(f"apply {file}")
         folder = file.with_name("users") / "shop"
         (folder / "token").unlink()

@@ -1,5 +1,6 @@
 """One application's znodes or keys move into a cluster that serves others, and out again."""
 
+import signal
 import time
 
 import pytest
@@ -77,6 +78,15 @@ def test_a_prefix_moves_in_from_etcd_and_back(shared, tmp_path):
         assert int(old.call("lease/timetolive", ID=lease)["TTL"]) > 0
 
 
+def test_a_subtree_moves_into_a_cluster_without_users(shared):
+    with shared.admin.zookeeper() as zk:
+        zk.create("/open", b"data")
+    with LocalCluster(1) as cluster:
+        shared.quorate(f"export zookeeper --znode /open --to {cluster.dir}/export")
+        cluster.quorate(f"import zookeeper --from {cluster.dir}/export --allow-incomplete --znode /open")
+        assert cluster.quorate("zk get /open").strip() == "data"
+
+
 def test_a_restored_queue_keeps_its_counter_and_tells_its_watchers(shared, tmp_path):
     (tmp_path / "password").write_text("a password")
     repository = f"--repository {tmp_path}/repository --password-file {tmp_path}/password"
@@ -125,15 +135,21 @@ def importing(cluster, service):
 
 
 def interrupted(cluster, service, command):
-    """Kills the command once its fence is up."""
+    """Kills the command once its fence is up. It is stopped during each look, so that it cannot end meanwhile."""
     with cluster.admin.spawn(command) as process:
-        while not importing(cluster, service):
-            assert process.poll() is None, "the import has ended before it could be killed"
-        process.kill()
+        try:
+            while not importing(cluster, service):
+                assert process.poll() is None, "the import has ended before it could be killed"
+                process.send_signal(signal.SIGCONT)
+                time.sleep(0.02)
+                process.send_signal(signal.SIGSTOP)
+        finally:
+            process.kill()
 
 
+@pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])
 @pytest.mark.parametrize(("service", "group"), [("zookeeper", "coordination"), ("etcd", "kv")])
-def test_an_interrupted_import_is_aborted_or_finished(cluster, large, service, group):
+def test_an_interrupted_import_is_aborted_or_finished(cluster, large, service, group, fault):
     command, count = large[0][service], large[1]
     step("too large")
     key = "zookeeper.data_bytes_max" if service == "zookeeper" else "etcd.data_memory_bytes"
@@ -152,7 +168,7 @@ def test_an_interrupted_import_is_aborted_or_finished(cluster, large, service, g
     assert items_in(cluster, service) == 0
     step("finished without the leader")
     interrupted(cluster, service, command)
-    with cluster.admin.spawn(command) as process, faults.killed(cluster.leader(group)):
+    with cluster.admin.spawn(command) as process, fault(cluster.leader(group)):
         output, _ = process.communicate()
         assert process.returncode == 0, output
         assert items_in(cluster, service) == count

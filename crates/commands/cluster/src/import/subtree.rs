@@ -1,6 +1,7 @@
 //! `quorate import zookeeper --znode`: moves one subtree into a running cluster.
 
 use clap::Args;
+use quorate_backup::Fault;
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::terminal::counted;
 use quorate_contracts::load::Import;
@@ -10,7 +11,7 @@ use quorate_zk::import::ImportedTree;
 use serde_json::json;
 
 use super::loading::ZOOKEEPER;
-use crate::backup::Cluster;
+use crate::backup::{Cluster, explain};
 
 #[derive(Args)]
 pub(super) struct Subtree {
@@ -102,8 +103,11 @@ impl Subtree {
         for (old, user) in &self.map_acl {
             tree.replace_identity(old, &identity_of(user));
         }
-        // In a cluster without users, which refuses this, the configuration decides who can log in.
-        let Ok(users) = cluster.members.ask(users::LIST) else { return Ok(()) };
+        let users = match cluster.members.ask(users::LIST) {
+            // The cluster has no users, so there is nothing to check the identities against.
+            Err(Fault::Refused(409, _)) => return Ok(()),
+            users => users.map_err(|fault| explain("list the users", fault))?,
+        };
         let is_unknown = |identity: &&Identity| {
             ["x509", "sasl"].contains(&&*identity.scheme)
                 && users.iter().all(|user| identity_of(&user.name) != **identity)
