@@ -4,7 +4,7 @@ use quorate_contracts::{NodeId, wire_format};
 
 use super::{PieceId, Stored};
 
-/// The part whose pieces are lists of ranges.
+/// The name of the part that stores the lists of ranges.
 pub(super) const RANGES: &str = "ranges";
 /// The part that names the pieces of those ranges, so that a prune need not read the lists.
 pub(super) const CONTENTS: &str = "contents";

@@ -60,7 +60,7 @@ impl Repository {
         self.shell.temporary_table().map(Index::new)
     }
 
-    /// The ranges of a backup whose pieces are usable. The ranges of a damaged list are left out.
+    /// Indexes a backup's ranges. It skips those in unusable pieces, and those in damaged lists.
     pub fn index_of(
         &self,
         manifest: &Manifest,

@@ -12,7 +12,8 @@
 //! All protocol logic implements one of these traits and uses no sockets, files, threads, clocks or random sources.
 //! Time and seeds are passed as arguments, and side effects are returned as a list.
 //!
-//! This crate contains only types that several crates need. Protocols and file formats are defined elsewhere.
+//! This crate contains only what several crates need, such as the steps of a [`load`]. Other protocols and file
+//! formats are defined elsewhere.
 
 pub mod admin;
 mod checkpoint;

@@ -4,7 +4,7 @@
 //! `create_revision` and `version`. An import ends with a compaction, because a watch that resumes
 //! at one of the source's revisions would otherwise miss deletions.
 //!
-//! A lease whose keys are behind the fence is fenced too, and does not expire.
+//! Until the import ends, clients cannot use its leases, and they do not expire.
 
 use std::ops::ControlFlow;
 

@@ -30,7 +30,7 @@ struct Waiting {
     expires: Time,
 }
 
-/// A query whose barrier has passed.
+/// A query that has passed its read barrier.
 struct Running {
     ticket: Ticket,
     query: Query,
@@ -106,7 +106,7 @@ impl Queries {
         replies
     }
 
-    /// Runs the queries whose pages have been loaded.
+    /// Resumes the queries that were waiting for pages.
     pub(super) fn resume(&mut self, now: Time, names: &Namespace) -> Vec<Reply> {
         let mut replies = Vec::new();
         if now < self.poll_at {

@@ -58,11 +58,6 @@ impl Import {
         import
     }
 
-    /// The items, apart from the last.
-    pub fn items(&self) -> &[Bytes] {
-        &self.items
-    }
-
     /// Makes the next steps remove what has been added.
     pub fn give_up(&mut self, cause: &str) {
         self.failure.get_or_insert_with(|| cause.into());

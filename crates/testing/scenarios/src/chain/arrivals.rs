@@ -12,7 +12,7 @@ use quorate_contracts::{NodeId, Time};
 /// Which links are slow. Only tests create it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlowLinks {
-    /// The node whose links are slow, or `None` for all nodes.
+    /// The node with slow links. `None` makes all links slow.
     pub(super) of: Option<NodeId>,
     pub(super) bytes_per_second: u64,
 }
