@@ -18,7 +18,7 @@ from tests.harness import ROOT, Node, Nodes, digests, eventually, isolation, pro
 from tests.harness.network import Host, ip
 from tests.harness.verdict import Log
 
-from .pages import commands, exit_code
+from .pages import Command, commands
 
 # An unprivileged user namespace has only one user.
 SERVICE_USER = 0 if tools.REAL_ROOT.lack() else 7400
@@ -103,14 +103,19 @@ class Machine(Node):
         print(textwrap.indent((done.stdout + done.stderr)[-3000:], "    "), end="", flush=True)
         return done.stdout + done.stderr
 
-    def type_block(self, block: str, repeated: str = "quorate status --strict") -> str:
-        """Only the command `repeated` gets more than one try."""
+    def type_block(self, block: str, repeated: str = "quorate status --strict", marks: str = "") -> str:
+        """Checks the output that the block shows. Only the command `repeated` gets more than one try."""
 
-        def type_line(line: str) -> str:
-            is_repeated = line.removeprefix("sudo ").startswith(repeated)
-            return eventually(lambda: self.run(line, 0).stdout, seconds=RECOVERY_S) if is_repeated else self.type(line, exit_code(line))
+        def type_once(command: Command) -> str:
+            printed = self.type(command.line, command.exit_code)
+            assert not command.difference(printed), command.difference(printed)
+            return printed
 
-        return "".join(map(type_line, commands(block)))
+        def type_command(command: Command) -> str:
+            is_repeated = command.line.removeprefix("sudo ").startswith(repeated)
+            return eventually(lambda: type_once(command), seconds=RECOVERY_S) if is_repeated else type_once(command)
+
+        return "".join(map(type_command, commands(block, "console" if block.startswith("$ ") else "sh", marks)))
 
     def launch(self, program: str, line: str) -> subprocess.Popen[bytes]:
         """Starts another program's server, which logs to PROGRAM.log in the home directory."""

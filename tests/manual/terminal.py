@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,10 @@ from typing import Any
 from tests.harness import PATIENCE_S, QUORATE, LocalCluster, run, wait_until
 from tests.harness.processes import Done
 from tests.harness.verdict import Log
+
+from .pages import Command
+
+REPEAT_S = 90
 
 
 class Terminal:
@@ -30,6 +35,19 @@ class Terminal:
         if line.startswith("export "):
             self.exports.append(line)
         return done
+
+    def type(self, command: Command) -> str:
+        """Returns both outputs, in their order. A command with `# repeat until ...` runs until it prints what its page shows."""
+        deadline = time.monotonic() + (REPEAT_S if "# repeat until" in command.line else 0)
+        while True:
+            done = run(*self.command(command.line), code=None, stderr=subprocess.STDOUT)
+            if (done.returncode == command.exit_code and not command.difference(done.stdout)) or time.monotonic() >= deadline:
+                break
+            time.sleep(0.2)
+        assert done.returncode == command.exit_code and "panicked at" not in done.stdout, f"`{command.line}` ended with {done.returncode}:\n{done.stdout[-6000:]}"
+        if command.line.startswith("export "):
+            self.exports.append(command.line)
+        return done.stdout
 
     def quorate(self, arguments: str, text: str = "", code: int | None = 0) -> str:
         """The command must print the text, on either output."""

@@ -38,7 +38,7 @@ LANGUAGES = {
 def pages():
     for file in [ROOT / "README.md", *sorted(DOCS.rglob("*.md"))]:
         page = str(file.relative_to(ROOT))
-        if not page.startswith(RUN_ELSEWHERE) and (typed := "\n".join(commands_of_page(page))):
+        if not page.startswith(RUN_ELSEWHERE) and (typed := "\n".join(it.line for it in commands_of_page(page))):
             needs = pytest.mark.needs(*(tool for words, tool in NEEDS.items() if words in typed))
             yield pytest.param(page, marks=[needs, pytest.mark.release] if page in EXPENSIVE else [needs])
 

@@ -1,11 +1,13 @@
 """Types the commands of one page in one directory, so that later blocks see the effects of earlier ones."""
 
 import contextlib
+import dataclasses
 import json
 import re
 import shutil
 from collections.abc import Callable
 
+import pytest
 from kazoo.security import make_digest_acl_credential
 
 from tests.harness import ROOT, LocalCluster, User, step, tools
@@ -13,7 +15,7 @@ from tests.harness.network import ip, is_free
 from tests.harness.node import edit_config
 from tests.zookeeper.apache import Apache
 
-from .pages import DOCS, commands_of_page, exit_code
+from .pages import DOCS, Command, commands_of_page
 from .private import resolve
 from .terminal import Terminal
 
@@ -24,6 +26,7 @@ SHORTER = (
     (r"quorate (bench \w+|verify)(?!.*--duration)", r"\g<0> --duration 1s"),
     (r"quorate (top|status --watch)(?!.*--rounds)", r"\g<0> --rounds 1"),
 )
+WITHOUT_CLUSTER = ("quorate sim", "quorate trace", "quorate lesson")
 LINEARIZABLE = """{"client":1,"f":"write","key":"x","value":1,"call":100,"return":250}
 {"client":2,"f":"read","key":"x","call":260,"return":300,"result":1}
 """
@@ -43,7 +46,7 @@ class Typist(contextlib.ExitStack[bool | None]):
         self.terminal = terminal
         # What the commands mention, and how to create it.
         self.missing: dict[str, Callable[[str], object]] = {
-            "127.0.0.1:8000": lambda _: self.type(f"python3 -m http.server 8000 --bind 127.0.0.1 --directory {DOCS}") if is_free(8000) else None,
+            "127.0.0.1:8000": lambda _: self.type(Command(f"python3 -m http.server 8000 --bind 127.0.0.1 --directory {DOCS}")) if is_free(8000) else None,
             "e1:2379": lambda _: resolve(dict.fromkeys(("e1", "e2", "e3"), "127.0.0.1")),
             "examples/search": lambda _: (terminal.dir / "examples").symlink_to(ROOT / "examples"),
             "./job.sh": lambda name: terminal.write(name, "#!/bin/sh\ntrue\n", 0o755),
@@ -57,35 +60,47 @@ class Typist(contextlib.ExitStack[bool | None]):
         }
 
     def type_page(self, page: str) -> None:
-        lines = list(commands_of_page(page))
-        if not lines[0].startswith("quorate up") and not all(line.startswith(("quorate sim", "quorate trace")) for line in lines):
+        """Reports all outputs that differ from the page at its end."""
+        commands = list(commands_of_page(page))
+        first = next((it.line for it in commands if not it.line.startswith(WITHOUT_CLUSTER)), None)
+        if first and not first.startswith("quorate up"):
             self.start(self.terminal.cluster(config=CONFIG))
-        for line in lines:
-            with step(line):
-                self.type(self.prepare(line))
+        differences = []
+        for command in commands:
+            with step(command.line):
+                differences.append(command.difference(self.type(self.prepare(command))))
+        if any(differences):
+            pytest.fail("".join(differences), pytrace=False)
 
-    def prepare(self, line: str) -> str:
-        """Creates a command's inputs, shortens its run, and replaces its placeholders."""
+    def prepare(self, command: Command) -> Command:
+        """Creates a command's inputs, and replaces its placeholders. Shortens its run, unless the page shows the output."""
+        line = command.line
         for name in [name for name in self.missing if name in line]:
             self.missing.pop(name)(name)
-        for long, short in SHORTER:
+        for long, short in () if command.shown else SHORTER:
             line = re.sub(long, short, line)
         line = re.sub("PID", lambda _: str(self.cluster[1].pid), line)
-        return re.sub("5f3a09c1", lambda _: f"{json.loads((self.cluster[1].dir / 'identity.json').read_text())['cluster']:x}", line)
+        line = re.sub("5f3a09c1", lambda _: f"{json.loads((self.cluster[1].dir / 'identity.json').read_text())['cluster']:x}", line)
+        return dataclasses.replace(command, line=line)
 
-    def type(self, line: str) -> None:
+    def type(self, command: Command) -> str:
+        """Returns what the command has printed, on both outputs."""
+        line = command.line
         if line.startswith("quorate up"):
             if "--port-offset" not in line:
                 self.close()
             self.start(self.terminal.up(line))
-        elif line.startswith("quorate serve"):
+            return self.cluster.log.read()
+        if line.startswith("quorate serve"):
             self.enter_context(self.terminal.serving(line))
-        elif line.startswith("python3 -m http.server"):
+            return ""
+        if line.startswith("python3 -m http.server"):
             self.enter_context(self.terminal.serving(line, "Serving HTTP"))
-        else:
-            self.terminal.run(line, exit_code(line))
-            if removed := re.search(r"(?:node remove|reconfig -remove) (\d+)", line):
-                self.cluster.forget(self.cluster[int(removed[1])])
+            return ""
+        printed = self.terminal.type(command)
+        if removed := re.search(r"(?:node remove|reconfig -remove) (\d+)", line):
+            self.cluster.forget(self.cluster[int(removed[1])])
+        return printed
 
     def start(self, cluster: LocalCluster) -> None:
         def press_ctrl_c(failure: object, *_: object) -> None:

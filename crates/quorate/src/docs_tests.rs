@@ -23,17 +23,31 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.map(|path| (path.clone(), std::fs::read_to_string(path).unwrap())).collect()
 }
 
+/// Returns the lines that run `quorate`. In a `console` block, a line without a prompt is output.
+fn commands(page: &str) -> impl Iterator<Item = &str> {
+    let mut is_console = false;
+    let lines = page.lines().filter_map(move |line| {
+        if line.starts_with("```") {
+            is_console = line == "```console";
+        }
+        if is_console { line.strip_prefix("$ ") } else { Some(line) }
+    });
+    lines.filter(|line| line.starts_with("quorate "))
+}
+
 /// Splits a command line into arguments, ignoring any trailing comment, pipe or explanation.
 fn words(line: &str) -> Vec<String> {
     let words = shlex::Shlex::new(line.split("   ").next().unwrap_or_default());
-    words.take_while(|word| !["|", ">", "&&"].contains(&word.as_str())).collect()
+    words
+        .take_while(|word| !word.starts_with(['|', '>', '<', '&']) && !word.starts_with("2>"))
+        .collect()
 }
 
 #[test]
 fn every_documented_command_parses() {
     let mut taken = 0;
     for (path, text) in pages() {
-        for line in text.lines().filter(|line| line.starts_with("quorate ")) {
+        for line in commands(&text) {
             let parsed = Arguments::command().try_get_matches_from(words(line));
             assert!(parsed.is_ok(), "{}: {line}\n{}", path.display(), parsed.unwrap_err());
             taken += 1;
