@@ -21,6 +21,7 @@ NEEDS = {
     "import zookeeper": tools.ZKCLI,
     "etcdctl": tools.ETCDCTL,
     "redis-cli": tools.REDIS,
+    "import redis": tools.REDIS,
     "curl": tools.Program("curl", "curl"),
     "quorate guest": tools.GUESTS,
     "examples/search": tools.GUESTS,
@@ -48,7 +49,7 @@ def examples():
     assert rows.keys() == LANGUAGES.keys()
     for language, (install, *programs) in rows.items():
         copy = tools.Script(f"mkdir -p '{EXAMPLES}'; cp -r examples/clients/{language} '{EXAMPLES}'; cd '{EXAMPLES}/{language}'; {install}")
-        yield pytest.param(language, programs, marks=[*LANGUAGES[language], pytest.mark.needs(copy)], id=language)
+        yield pytest.param(language, programs, marks=[*LANGUAGES[language], pytest.mark.needs(copy, tools.ETCDCTL)], id=language)
 
 
 @pytest.mark.parametrize("page", list(pages()))

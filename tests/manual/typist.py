@@ -26,7 +26,7 @@ SHORTER = (
     (r"quorate (bench \w+|verify)(?!.*--duration)", r"\g<0> --duration 1s"),
     (r"quorate (top|status --watch)(?!.*--rounds)", r"\g<0> --rounds 1"),
 )
-WITHOUT_CLUSTER = ("quorate sim", "quorate trace", "quorate lesson")
+WITHOUT_CLUSTER = ("quorate sim", "quorate trace", "quorate lesson", "quorate --version")
 LINEARIZABLE = """{"client":1,"f":"write","key":"x","value":1,"call":100,"return":250}
 {"client":2,"f":"read","key":"x","call":260,"return":300,"result":1}
 """
@@ -55,6 +55,8 @@ class Typist(contextlib.ExitStack[bool | None]):
             "history.jsonl": lambda name: terminal.write(name, LINEARIZABLE),
             "reads.jsonl": lambda name: terminal.write(name, LINEARIZABLE),
             "/var/lib/zookeeper": self.fill_zookeeper,
+            "--from etcd.db --prefix /registry/": lambda _: terminal.run("etcdctl put /registry/a 1 && etcdctl put /registry/b 2 && etcdctl snapshot save etcd.db"),
+            "--from dump.rdb --instance": lambda _: terminal.run("redis-cli mset a 1 b 2 c 3 && redis-cli --rdb dump.rdb"),
             "/etc/zookeeper/conf/zoo.cfg": lambda name: terminal.write(name, "dataDir=/var/lib/zookeeper\nclientPort=2181\n"),
             "--config serve.toml": lambda _: self.configure_fourth_node(),
         }
@@ -115,7 +117,7 @@ class Typist(contextlib.ExitStack[bool | None]):
         """Creates a data directory with Apache ZooKeeper."""
         with Apache() as apache:
             with User().zookeeper(apache.host) as session:
-                session.create("/from-zookeeper", b"data")
+                session.create("/kafka/config/topics", b"data", makepath=True)
             shutil.copytree(apache.data, directory, dirs_exist_ok=True)
 
     def configure_fourth_node(self) -> None:
