@@ -10,7 +10,6 @@ import json
 import os
 import statistics
 import subprocess
-import time
 from pathlib import Path
 
 from tests.harness import Nodes, verdict
@@ -29,9 +28,8 @@ CORES = os.sched_getaffinity(0)
 
 
 def group_thread(pid: int, service: str) -> int:
-    """The id of the group's thread. An older build runs its groups on the main thread."""
     names = Path(f"/proc/{pid}/task").glob("*/comm")
-    return next((int(name.parent.name) for name in names if name.read_text() == f"{service} group\n"), pid)
+    return next(int(name.parent.name) for name in names if name.read_text() == f"{service} group\n")
 
 
 def cpu_ns(pid: int, thread: int) -> int:
@@ -42,9 +40,6 @@ def measure(cluster: Nodes, generator: str, load: str, seconds: int) -> float:
     """Microseconds per operation, including the load's setup."""
     name, port = ("kv", "etcd") if load.startswith("kv") else ("coordination", "zookeeper")
     leader = cluster.leader(name)
-    # In an older build, the first client starts the thread.
-    cluster.admin.socket(port, leader).close()
-    time.sleep(0.5)
     thread = group_thread(leader.pid, port)
     os.sched_setaffinity(thread, {max(CORES)})
     before = cpu_ns(leader.pid, thread)
@@ -55,27 +50,23 @@ def measure(cluster: Nodes, generator: str, load: str, seconds: int) -> float:
     return float(used / 1000 / operations)
 
 
-def measure_all(options: argparse.Namespace, binary: str, threads: int | None) -> list[float]:
-    with setups.up(binary, config={} if threads is None else {"connection_threads": threads}) as cluster:
+def measure_all(options: argparse.Namespace, threads: int) -> list[float]:
+    with setups.up(options.quorate, config={"connection_threads": threads}) as cluster:
         return [measure(cluster, options.quorate, load, options.seconds) for load in LOADS.values()]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True)
-    parser.add_argument("--before", help="an older build to measure as the single-threaded side")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=2)
     options = parser.parse_args()
     os.sched_setaffinity(0, CORES - {max(CORES)})
-    single = (options.before, None) if options.before else (options.quorate, 0)
-    threaded = (options.quorate, len(CORES) // 2)
-    rounds = [[measure_all(options, *side) for side in (single, threaded)] for _ in range(options.rounds)]
-    print("| load | one thread, µs | ceiling, per s | with connection threads, µs | ceiling, per s | ratio |\n| --- |" + " --: |" * 5)
+    rounds = [[measure_all(options, threads) for threads in (0, len(CORES) // 2)] for _ in range(options.rounds)]
+    print("| ceiling, operations/s | one thread | with connection threads |\n| --- | --: | --: |")
     for row, name in enumerate(LOADS):
         costs = [statistics.median(pair[side][row] for pair in rounds) for side in (0, 1)]
-        ratio = statistics.median(several[row] / one[row] for one, several in rounds)
-        print(f"| {name} |", *(f"{cost:.1f} | {round(1e6 / cost, -3):,.0f} |" for cost in costs), f"**{ratio:.2f}** |")
+        print(f"| {name} |", *(f"{round(1e6 / cost, -3):,.0f} |" for cost in costs))
 
 
 if __name__ == "__main__":

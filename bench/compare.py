@@ -11,7 +11,7 @@
 The systems run alternately, so changes in machine speed affect both. Each uses three servers on loopback with TLS, authentication and fsync.
 The scripts in bench/rivals start the other systems. ZooKeeper and etcd come from Debian's packages, or are the newest releases after
 `eval "$(bench/newest-rivals target/rivals)"`. docs/performance/README.md lists what to install.
-The table and the plot replace those in docs/performance/, unless --out names another folder.
+It prints the tables, and saves them with the plots in target/compare (--out DIR). bench/figures.py publishes them in the manual.
 """
 
 import argparse
@@ -41,7 +41,7 @@ def arguments():
     parser.add_argument("--entries", type=int, default=1_000_000, help="how many the row `entries` makes (default 1,000,000)")
     parser.add_argument("--file-mib", type=int, default=1024, help="hdfs: the size of the large file; the row `huge` uses ten times that (default 1024)")
     parser.add_argument("--job-mb", type=int, default=1000, help="jobs: the size of the sort; word counts read half as much (default 1000)")
-    parser.add_argument("--out", default=os.path.join(ROOT, "docs/performance"), help="where the page and the plot go")
+    parser.add_argument("--out", default=os.path.join(ROOT, "target/compare"), help="where the results go (default: target/compare)")
     parser.add_argument("--dir", help="where the servers keep their data (default: /tmp, or /var/tmp if /tmp is in memory)")
     return parser.parse_args()
 
@@ -82,11 +82,11 @@ def compare(options, rival_class):
     if options.rows and os.path.exists(saved):
         add_saved_rows(facts, saved)
     wanted = [row for row in rows.rows(service, options.entries) if row.name in rounds[0][name]]
-    page = report.page(facts, wanted, f"bench/compare {name} --seconds {options.seconds}")
-    for ending, text in [("json", json.dumps(facts, indent=1) + "\n"), ("svg", report.plot(facts, wanted)), ("md", page)]:
+    tables = report.tables(facts, wanted, f"bench/compare {name} --seconds {options.seconds}")
+    for ending, text in [("json", json.dumps(facts, indent=1) + "\n"), ("svg", report.plot(facts, wanted)), ("md", tables)]:
         with open(os.path.join(options.out, "%s.%s" % (name, ending)), "w") as file:
             file.write(text)
-    print(page)
+    print(tables)
 
 
 def main():

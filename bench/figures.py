@@ -9,7 +9,7 @@
 
 Finished steps are kept under target/figures, so the same command resumes an interrupted run. Another binary, machine or size starts
 a new run. The other pages change only when all steps are done. The steps that stand alone keep their results in parts/, also with --only:
-delete a file there to measure it again. It needs the tools of `.ci/setup`, and go, mvn, micromamba and valgrind.
+delete a file there to measure it again. It needs the tools of `.ci/setup`, and go, mvn and micromamba.
 """
 
 import argparse
@@ -27,7 +27,7 @@ from .figures_pages import ALONE, ROOT
 from .headline_rows import HEADLINE
 
 SIZES = {"rounds": 3, "seconds": 3, "entries": 1_000_000, "files": 100_000, "file-mib": 256, "job-mb": 500, "job-rounds": 1}
-HDFS_ROWS = ("speed", "small", "metadata", "failover", "coordination", "growth", "namenode", "huge")
+HDFS_ROWS = ("speed", "small", "metadata", "failover", "growth", "namenode", "huge")
 
 
 def headline(options: argparse.Namespace, folder: Path) -> list[str]:
@@ -36,7 +36,7 @@ def headline(options: argparse.Namespace, folder: Path) -> list[str]:
 
 
 def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
-    """The shell command of each step. It writes a page into `folder`, or prints a part of one."""
+    """The shell command of each step. It prints a part of a page, or writes it into `folder`."""
     quorate, out = (shlex.quote(str(it)) for it in (options.quorate, folder))
     rounds = f"--quorate {quorate} --rounds {options.rounds}"
     timing = f"{rounds} --seconds {options.seconds}"
@@ -49,7 +49,6 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         "headline": parts,
         "tls": f"{parts} tls",
         "listing": f"{parts} listing",
-        "limits": "bench/rate_limits.py",
         "etcd": f"{newest} && {compare} etcd",
         "etcd-debian": f"env -u ETCD_BIN -u ETCDCTL_BIN {compare}/debian etcd --rows put-100,put-1000,kubernetes-update",
         "zookeeper": f"{newest} && {compare} zookeeper",
@@ -60,26 +59,24 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         "neighbours": f"{newest} && bench/neighbours.py --quorate {quorate} --out {out}",
         "guests": f"bench/guests.py {rounds} --size {options.seconds / 10}",
         "ceiling": f"bench/ceiling.py {timing}",
-        "threads": f"bench/threads.py {timing}",
         "instance-costs": f"bench/redis_instances.py {rounds} --only costs",
         "instance-growth": f"bench/redis_instances.py {rounds} --only growth",
         "s3-versions": f"bench/s3_versions.py {quorate} --rounds {options.rounds} --seconds {options.seconds} --markers {options.entries}",
         "curves": f"bench/curves --quorate {quorate} --repeat 1 --seconds {options.seconds} --max {options.entries} --out {out}",
         "workers": f"bench/workers.py --quorate {quorate} --workers 4 8 16 --idle-workers 0 30 --seconds 12 --out {out}",
         "backups": f"{restic} && bench/backups.py --quorate {quorate} --restic target/rivals/restic/bin/restic --rounds 1",
-        "instructions": f"bench/instructions --quorate {quorate} --seconds {options.seconds} --loads {','.join(figures_pages.REQUESTS)}",
         "namespace": "cargo run --release -p quorate-namespace --example scale",
-        "simulator": f"{quorate} sim raft --nodes 5 --seeds 100 --threads 1 --json",
     }
 
 
 def describe(options: argparse.Namespace) -> str:
     """Everything that the steps of one run have in common."""
     digest = hashlib.sha256(options.quorate.read_bytes()).hexdigest()
-    sizes = " ".join(f"--{name} {getattr(options, name.replace('-', '_'))}" for name in SIZES)
+    version = subprocess.check_output([options.quorate, "--version"], text=True).strip()
+    sizes = "".join(f" --{name} {value}" for name, default in SIZES.items() if (value := getattr(options, name.replace("-", "_"))) != default)
     return (
-        f"- Command: `bench/figures.py {sizes}`\n"
-        f"- Binary: profile `{options.quorate.parent.name}`, SHA-256 `{digest[:12]}`\n"
+        f"- Command: `bench/figures.py{sizes}`\n"
+        f"- Binary: {version}, profile `{options.quorate.parent.name}`, SHA-256 `{digest[:12]}`\n"
         f"- Machine: {os.cpu_count()} cores of an {report.cpu()}, Linux {platform.release().partition('-')[0]}"
     )
 

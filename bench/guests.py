@@ -139,22 +139,13 @@ def capture_pauses(engine: str, rounds: int) -> list[float]:
 
 
 def print_tables(rows: dict[str, list[Cost]]) -> None:
-    print("## CPU time per operation\n")
-    print("| operation | alone, CPU µs | primary, CPU µs | change | whole cluster, CPU µs |\n| --- | --: | --: | --: | --: |")
+    print(f"| operations/s | alone | {' | '.join(f'`{mode}`' for mode in MODES)} |\n| --- | --: |" + " --: |" * len(MODES))
+    for name, costs in rows.items():
+        print(f"| {name} |", *(f"{1 / cost.seconds:,.0f} |" for cost in costs))
+    print("\n| per operation, with `memory` | CPU µs alone | primary | whole cluster | log bytes |\n| --- | --: | --: | --: | --: |")
     for name, (alone, pair, *_) in rows.items():
-        print(f"| {name} | {alone.cpu * 1e6:,.1f} | {pair.cpu * 1e6:,.1f} | {pair.cpu / alone.cpu - 1:+.0%} | {pair.total_cpu * 1e6:,.1f} |")
-    print("\n## Throughput and log bandwidth")
-    print("\n| operation | alone, per s | replicated, per s | ratio | log, bytes per operation | log, Mbit/s |\n| --- | --: | --: | --: | --: | --: |")
-    for name, (alone, pair, *_) in rows.items():
-        rates = f"{1 / alone.seconds:,.0f} | {1 / pair.seconds:,.0f} | {alone.seconds / pair.seconds:.2f}"
-        print(f"| {name} | {rates} | {pair.log_bytes:,.0f} | {pair.log_bytes * 8e-6 / pair.seconds:,.1f} |")
-    print("\n## Durability")
-    print("\n| operation | `memory`, per s | `everysec`, per s | `always`, per s | `always` / `memory` |\n| --- | --: | --: | --: | --: |")
-    for name, (_, *modes) in rows.items():
-        rates = " | ".join(f"{1 / cost.seconds:,.0f}" for cost in modes)
-        print(f"| {name} | {rates} | {modes[0].seconds / modes[-1].seconds:.2f} |")
-    alone, pair, *_ = rows["SET, 1 client"]
-    print(f"\n## Latency\n\nWith one client, mean latency is {alone.seconds * 1e6:.0f} µs without replication and {pair.seconds * 1e6:.0f} µs with it.")
+        print(f"| {name} |", *(f"{cpu * 1e6:,.0f} |" for cpu in (alone.cpu, pair.cpu, pair.total_cpu)), f"{pair.log_bytes:,.0f} |")
+    print()
 
 
 def engine_of(binary: Path) -> str:

@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import itertools
 import json
-import math
 import os
 import statistics
 import subprocess
@@ -59,7 +58,7 @@ def bulk(servers: WebHdfs, source: str, path: str) -> Results:
     return {"put": size / 1e6 / writing, "get": size / 1e6 / float(reading), "cpu": (sum(servers.cpu_seconds()) - before) * (1 << 30) / size}
 
 
-def plain_copies(folder: str, mib: int, mib_per_second: float = math.inf) -> float:
+def plain_copies(folder: str, mib: int) -> float:
     """Writes three new files at once, syncs them, and returns the seconds."""
     began = time.monotonic()
 
@@ -69,7 +68,6 @@ def plain_copies(folder: str, mib: int, mib_per_second: float = math.inf) -> flo
                 file.write(BLOCK)
                 if written % CHUNK_MIB == 0 or written == mib:
                     os.fdatasync(file.fileno())
-                    time.sleep(max(began + written / mib_per_second - time.monotonic(), 0))
 
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(copy, range(3)))
@@ -157,39 +155,16 @@ def failover(options: Options) -> Results:
 
 
 def coordination(options: Options) -> Results:
-    mib = min(options.file_mib, 4 * CHUNK_MIB)
+    """The p99 of ZooKeeper writes beside uploads, for builds.py."""
     # Freeing the previous round's files delays every sync.
     os.sync()
     time.sleep(options.seconds)
-    with quorate(options) as servers, local_file(options, mib * MIB) as source:
-
-        def p99_ms() -> float:
-            return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
-
-        seen, before = {"alone": p99_ms()}, servers.elections()
-        with repeating(lambda i: put(servers, source, f"/{i}")) as uploads:
-            seen["beside"] = p99_ms()
-        rate = mib / statistics.mean(uploads)
-        seen |= {"elections": servers.elections() - before, "bulk": rate * MIB / 1e6}
-    with local_file(options, MIB) as name, open(name, "r+b") as log, tempfile.TemporaryDirectory(dir=options.dir) as folder:
-
-        def sync(i: int) -> None:
-            os.pwrite(log.fileno(), BLOCK[:4096], i * 4096 % MIB)
-            os.fdatasync(log.fileno())
-
-        with repeating(sync) as syncs:
-            plain_copies(folder, math.ceil(rate * options.seconds), rate)
-    return seen | {"plain": 1000 * statistics.quantiles(syncs, n=100)[-1], "plain waits": 1000 * p99_wait(syncs)}
-
-
-def p99_wait(syncs: list[float]) -> float:
-    """If a write arrives each millisecond, it waits for the running sync and for the next one. A slow sync delays many writes."""
-    waits, arrival = [], 0.0
-    for start, end in itertools.pairwise(itertools.accumulate(syncs)):
-        while arrival < start:
-            waits.append(end - arrival)
-            arrival += 0.001
-    return statistics.quantiles(waits, n=100)[-1]
+    with (
+        quorate(options) as servers,
+        local_file(options, min(options.file_mib, 4 * CHUNK_MIB) * MIB) as source,
+        repeating(lambda i: put(servers, source, f"/{i}")),
+    ):
+        return {"beside": float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])}
 
 
 def growth(options: Options) -> Results:
@@ -239,7 +214,7 @@ def once(row: Callable[[Options], Results]) -> Callable[[Options], list[Results]
     return lambda options: [row(options)]
 
 
-ROWS: dict[str, Callable[[Options], list[Results]]] = {row.__name__: repeated(row) for row in (small, failover, coordination)}
+ROWS: dict[str, Callable[[Options], list[Results]]] = {row.__name__: repeated(row) for row in (small, failover)}
 ROWS |= {"speed": speed, "metadata": metadata} | {row.__name__: once(row) for row in (growth, namenode, huge)}
 
 
@@ -250,7 +225,7 @@ def compare(options: Options) -> None:
     versions, saved, failed = install(options), Path(options.out, "hdfs.json"), []
     saved.parent.mkdir(parents=True, exist_ok=True)
     rows = json.loads(saved.read_text()) if saved.exists() else {}
-    # Rows that were measured without TLS do not belong on the same page.
+    # Rows that were measured without TLS do not belong in the same table.
     rows = rows if rows.get("tls") else {"tls": True}
     for name in chosen:
         try:
@@ -261,7 +236,7 @@ def compare(options: Options) -> None:
             rows.pop(name, None)
         print(time.strftime("%T"), name, rows.get(name, "failed"), file=sys.stderr)
         saved.write_text(json.dumps(rows, indent=1) + "\n")
-        saved.with_suffix(".md").write_text(hdfs_report.page(rows, versions, options))
+        saved.with_suffix(".md").write_text(hdfs_report.table(rows, versions))
         if "growth" in rows:
             saved.with_suffix(".svg").write_text(hdfs_report.plot(rows["growth"][0]))
     print(saved.with_suffix(".md").read_text())

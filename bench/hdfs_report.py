@@ -1,103 +1,40 @@
-"""The page and the plot of `bench/compare hdfs`."""
+"""The table and the plot of `bench/compare hdfs`."""
 
-import argparse
-import os
-from pathlib import Path
+from . import report
+from .redis_report import Rounds, median, ratio
 
-from . import jvm, report
-from .redis_report import Rounds, median, row
-
-SPEEDS = (
-    ("PUT of the large file, MB/s", "HDFS", "put"),
-    ("PUT of the large file, MB/s", "plain copies", "put"),
-    ("GET of the large file, MB/s", "HDFS", "get"),
-    ("server CPU seconds per GiB written and read", "HDFS", "cpu"),
-    ("new 1 KiB files per second, 16 clients", "HDFS", "create"),
-    ("idle memory of all servers, MiB (one run)", "HDFS", "idle"),
+# The row of hdfs_compare.py, the figure's name, the rival and the title.
+COMPARED = (
+    ("speed", "put", "HDFS", "writing a large file, MB/s"),
+    ("speed", "put", "plain copies", "the same"),
+    ("speed", "get", "HDFS", "reading it, MB/s"),
+    ("speed", "cpu", "HDFS", "CPU seconds per GiB written and read"),
+    ("speed", "create", "HDFS", "new 1 KiB files/s, 16 clients"),
+    ("small", "create", "SeaweedFS", "the same"),
+    ("metadata", "stat", "HDFS", "GETFILESTATUS/s, 64 clients"),
+    ("metadata", "mkdirs", "HDFS", "MKDIRS/s, 64 clients"),
+    ("speed", "idle", "HDFS", "idle memory of all servers, MiB"),
 )
+# The rows without a ratio.
+SENTENCES = {
+    "failover": "When the masters' leader is killed, clients of another node see no error. "
+    "Their slowest MKDIRS takes {mkdirs:.0f} ms, and their slowest CREATE {create:.0f} ms.",
+    "growth": "With {files:,.0f} files of 1 KiB, a node uses at most {resident:.0f} MiB.",
+    "namenode": "With {files:,.0f} empty files, the NameNode uses {resident:.0f} MiB (heap limit 512 MiB, retry cache off).",
+    "huge": "Writing and reading a file of {gib:.3g} GiB takes at most {node:.0f} MiB on a node, and {client:.0f} MiB in `quorate fs put`.",
+}
 
 
-def speed(rounds: Rounds) -> str:
-    rows = "\n".join(row(rounds, f"{title} | {rival}", f"quorate {name}", f"{rival.split()[0].lower()} {name}") for title, rival, name in SPEEDS)
-    return f"""## Speed
-
-Quorate syncs file data before it replies; HDFS and SeaweedFS do not. The "plain copies" baseline writes three local files and syncs after every 64 MiB.
-HDFS is warmed up with small files {jvm.METHOD}, and then with three large ones.
-Requests go to Quorate's master leader, the HDFS NameNode or the SeaweedFS filer. Figures are medians of {len(rounds)} alternating runs.
-
-| workload | compared with | Quorate | other | [ratio](README.md#ratios) (range) |
-| --- | --- | --: | --: | --: |
-{rows}"""
-
-
-def small(rounds: Rounds) -> str:
-    return f"""| workload (separate runs) | Quorate | SeaweedFS | ratio (range) |
-| --- | --: | --: | --: |
-{row(rounds, "new 1 KiB files per second, 16 clients", "quorate create", "seaweedfs create")}"""
-
-
-def metadata(rounds: Rounds) -> str:
-    return f"""## Metadata
-
-HDFS is warmed up with each request type {jvm.METHOD}.
-
-| requests per second, 64 connections | Quorate | HDFS | ratio (range) |
-| --- | --: | --: | --: |
-{row(rounds, "GETFILESTATUS", "quorate stat", "hdfs stat")}
-{row(rounds, "MKDIRS", "quorate mkdirs", "hdfs mkdirs")}"""
-
-
-def failover(rounds: Rounds) -> str:
-    return f"""## Failover
-
-The test kills the master leader, which is also a chunkserver, with `kill -9`. Clients connected to another node see no errors.
-Their slowest MKDIRS takes {median(rounds, "mkdirs"):.0f} ms, and their slowest 1 KiB CREATE {median(rounds, "create"):.0f} ms (medians of {len(rounds)} runs).
-The HDFS cluster in this test has one NameNode, so it cannot fail over."""
-
-
-def coordination(rounds: Rounds) -> str:
-    return f"""## Coordination beside uploads
-
-Clients send 1,000 ZooKeeper `setData` requests per second while files are uploaded at full speed ({median(rounds, "bulk"):.0f} MB/s) to the same disk. \
-Number of elections: {sum(seen["elections"] for seen in rounds):.0f}.
-The baseline is a loop of 4 KiB `fdatasync` calls that runs while three local files are written at the upload rate.
-The loop's p99 is unstable, because a stall affects only one sample. The second row corrects for this by modelling 1,000 writes per second.
-
-| baseline | `setData` p99, ms | baseline p99, ms | ratio (range) |
-| --- | --: | --: | --: |
-{row(rounds, "the `fdatasync` loop", "beside", "plain")}
-{row(rounds, "modelled writes that wait for the loop's next sync", "beside", "plain waits")}
-{row(rounds, "`setData` without uploads", "beside", "alone")}"""
-
-
-def growth(rounds: Rounds) -> str:
-    return """## Many files
-
-![Server CPU time per operation against the number of files](hdfs.svg)
-
-With {files:,.0f} files of 1 KiB, each node uses at most {resident:.0f} MiB of resident memory.""".format(**rounds[0])
-
-
-def namenode(rounds: Rounds) -> str:
-    return """With {files:,.0f} empty files, HDFS' NameNode has {resident:.0f} MiB resident (heap limit 512 MiB, retry cache off).
-Each non-empty file would also need a block record.""".format(**rounds[0])
-
-
-def huge(rounds: Rounds) -> str:
-    return """## One very large file
-
-A file of {gib:.3g} GiB is written, read back and compared. Memory use peaks at {node:.0f} MiB per node and \
-{client:.0f} MiB for `quorate fs put`.""".format(**rounds[0])
-
-
-def page(rows: dict[str, Rounds], versions: str, options: argparse.Namespace) -> str:
-    head = f"""# Compared with HDFS
-
-`bench/compare hdfs --seconds {options.seconds} --file-mib {options.file_mib}` compares Quorate (profile `{Path(options.quorate).parent.name}`) with {versions}.
-Quorate and SeaweedFS have [TLS and authentication](headline.md#set-ups). HDFS has neither.
-Each system keeps three copies. All servers and the load generator share one disk and {os.cpu_count()} cores ({report.cpu()})."""
-    sections = (speed, small, metadata, failover, coordination, growth, namenode, huge)
-    return "\n\n".join([head, *(section(rows[section.__name__]) for section in sections if section.__name__ in rows)]) + "\n"
+def table(rows: dict[str, Rounds], versions: str) -> str:
+    lines = ["| load | Quorate | rival | Quorate / rival |", "| --- | --: | --: | --: |"]
+    for row, name, rival, title in COMPARED:
+        if rounds := rows.get(row):
+            pair = f"quorate {name}", f"{rival.split()[0].lower()} {name}"
+            ours, theirs = (report.figure(median(rounds, it)) for it in pair)
+            lines.append(f"| {title} | {ours} | {rival}: {theirs} | {ratio(rounds, *pair)} |")
+    lines.append("")
+    lines += [f"- {text.format(**{name: median(rows[row], name) for name in rows[row][0]})}" for row, text in SENTENCES.items() if row in rows]
+    return "\n".join([*lines, "", f"The rivals are {versions}.", ""])
 
 
 def plot(seen: dict[str, float]) -> str:

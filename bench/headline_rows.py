@@ -11,7 +11,6 @@ class Row:
     unit: str = "/s"
     # The service whose snapshot Quorate's turn waits for.
     snapshot: str = ""
-    is_headline: bool = True
     # What the table says of the rival, unless this is a part's first row.
     rival: str = "the same"
 
@@ -26,11 +25,7 @@ class Part:
 MB_S = " MB/s"
 HEADLINE = {
     "zookeeper": Part((Row("write", "ZooKeeper writes", snapshot="zk"), Row("read", "ZooKeeper reads"))),
-    "etcd": Part((
-        Row("put", "etcd puts", snapshot="kv"),
-        Row("get", "etcd linearizable gets"),
-        Row("own-put", "etcd puts from `quorate bench`", is_headline=False),
-    )),
+    "etcd": Part((Row("put", "etcd puts", snapshot="kv"), Row("get", "etcd linearizable gets"))),
     "redis": Part((
         Row("set", "Redis SET", snapshot="redis"),
         Row("get", "Redis GET"),

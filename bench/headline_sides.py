@@ -75,7 +75,6 @@ def etcd(options: Options, binary: str | None) -> Iterator[Side]:
         side.loads = {
             "put": target.etcd_benchmark(f"put {clients} --key-size 22 --val-size 256 --key-space-size 1000"),
             "get": target.etcd_benchmark(f"range quorate-bench/00000000 {clients}"),
-            "own-put": target.quorate_bench(options.quorate, "kv --clients 100"),
         }
         yield side
 

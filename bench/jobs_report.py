@@ -1,8 +1,7 @@
-"""The page of `bench/compare jobs`."""
+"""The table of `bench/compare jobs`."""
 
 import argparse
 import json
-import os
 import statistics
 from pathlib import Path
 
@@ -25,12 +24,12 @@ def cell(rounds: Rounds, system: str, row: str) -> str:
 def table(rounds: Rounds, megabytes: int) -> str:
     titles = {
         "wordcount": f"word count of {megabytes // 2} MB, seconds",
-        "rust": "the same, with Quorate's job written in Rust",
+        "rust": "the same, Quorate's in Rust",
         "mawk": "the same, streaming with `mawk`",
         "small": "word count of 1 MB, seconds",
         "sort": f"sort of {megabytes:,} MB, seconds",
-        "memory": "peak memory of the sort, MiB (total RSS of all processes)",
-        "pss": "the same, measured as PSS, which counts shared pages once",
+        "memory": "its peak RSS, MiB",
+        "pss": "its peak PSS, MiB",
     }
     rows = ([title, *(cell(rounds, system, row) for system in SYSTEMS)] for row, title in titles.items() if f"Quorate {row}" in rounds[0])
     return "".join(f"| {' | '.join(cells)} |\n" for cells in (["job", *SYSTEMS], ["---", *["--:"] * len(SYSTEMS)], *rows))
@@ -45,22 +44,8 @@ def saved_rounds(options: argparse.Namespace) -> Rounds:
 def save(rounds: Rounds, options: argparse.Namespace) -> str:
     hadoop = next(HADOOP_LIB.glob("hadoop-streaming-*.jar")).stem.rpartition("-")[2]
     versions = ", ".join(f"{name} {package.partition('==')[2]}" for name, package in PACKAGES.items())
-    page = f"""# Compared with Hadoop and Spark
-
-`bench/compare jobs --job-mb {options.job_mb} --rounds {len(rounds)}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
-with Hadoop {hadoop}, {versions}.
-All processes share {os.cpu_count()} cores ({report.cpu()}). Figures are medians over the rounds. Times cover the whole command.
-Brackets show the [ratio](README.md#ratios) to Quorate.
-
-{table(rounds, options.job_mb)}
-Quorate has three nodes, with [TLS and authentication](headline.md#set-ups); the others have neither.
-Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both clusters start before timing begins.
-Spark (`local[2]`, DataFrames, a heap of up to 4 GB) and the remaining tools use local files. Every system writes one copy of the output.
-The word count input is drawn from 100,000 words with a Zipf distribution. The sort input consists of random 100-byte lines.
-
-[Small requests beside bulk work](neighbours.md) has the latency of other services during a sort.
-"""
+    text = f"{table(rounds, options.job_mb)}\nThe rivals are Hadoop {hadoop}, {versions}. Rounds: {len(rounds)}.\n"
     Path(options.out).mkdir(parents=True, exist_ok=True)
     Path(options.out, "jobs.json").write_text(json.dumps(rounds, indent=1) + "\n")
-    Path(options.out, "jobs.md").write_text(page)
-    return page
+    Path(options.out, "jobs.md").write_text(text)
+    return text

@@ -9,7 +9,6 @@ from pathlib import Path
 # The servers are warm once their compiler threads together use less than this share of a core.
 COMPILING_MAX = 0.15
 SECONDS_MAX = 180
-METHOD = f"until its JIT compilers use less than {COMPILING_MAX:.0%} of a core, or for {SECONDS_MAX} s"
 
 
 def compiler_seconds(pids: list[int]) -> float:

@@ -1,31 +1,16 @@
-"""Measures hardware baselines: fdatasync, loopback round trips and memory bandwidth."""
+"""Measures hardware baselines: fdatasync and loopback round trips."""
 
-import itertools
 import os
 import socket
 import statistics
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 
-# The unavoidable costs of one write when three servers share a disk.
-LONE_WRITE = ("fdatasync 4 KiB, three writers at once, median ms", "loopback round trip, median ms")
+SYNC, ROUND_TRIP = "fdatasync 4 KiB, median ms", "loopback round trip, median ms"
 
 
 def measure(folder):
-    return {
-        "fdatasync 4 KiB, median ms": fdatasync(folder, 4 << 10),
-        "fdatasync 64 KiB, median ms": fdatasync(folder, 64 << 10),
-        LONE_WRITE[0]: fdatasync(folder, 4 << 10, writers=3),
-        LONE_WRITE[1]: round_trip(),
-        "memory copy, GB/s": memory_copy(),
-    }
-
-
-def fdatasync(folder, size, writers=1):
-    with ThreadPoolExecutor(writers) as pool:
-        took = pool.map(lambda number: syncs(os.path.join(folder, "limit-%d" % number), size), range(writers))
-        return round(1e3 * statistics.median(itertools.chain(*took)), 3)
+    return {SYNC: round(1e3 * statistics.median(syncs(os.path.join(folder, "limit"), 4 << 10)), 3), ROUND_TRIP: round_trip()}
 
 
 def syncs(path, size, times=300):
@@ -65,11 +50,3 @@ def round_trip(times=3000):
             client.recv(64)
             took.append(time.perf_counter() - began)
     return round(1e3 * statistics.median(took), 3)
-
-
-def memory_copy(size=256 << 20):
-    source, target = memoryview(bytearray(size)), memoryview(bytearray(size))
-    target[:] = source  # fault the pages in before timing
-    began = time.perf_counter()
-    target[:] = source
-    return round(size / (time.perf_counter() - began) / 1e9, 1)

@@ -32,17 +32,28 @@ def waits(rounds: list[Round]) -> str:
     return table(["beside; p50 / p99 in ms", "its MB/s", *PROBES.values()], (row(setup, name) for setup in COLOURS for name in rounds[0][setup]))
 
 
-def ratios(rounds: list[Round]) -> str:
-    def cell(probe: str, key: str) -> str:
-        return spread([it[RIVALS]["uploads"]["probes"][probe][key] / it[OURS]["uploads"]["probes"][probe][key] for it in rounds])
+def uploads_ratios(rounds: list[Round], probe: str, key: str) -> list[float]:
+    """The rival's wait divided by ours, in each round."""
+    return [it[RIVALS]["uploads"]["probes"][probe][key] / it[OURS]["uploads"]["probes"][probe][key] for it in rounds]
 
-    body = ([PROBES[probe], cell(probe, "p50_ms"), cell(probe, "p99_ms")] for probe in ("kv", "redis", "s3"))
+
+def headline_row(facts: dict[str, Any]) -> list[str]:
+    """The last row of the table in README.md. Both sides have one disk."""
+    rounds = facts["rounds"]
+    ours, theirs = ("{:.1f} ms, {:.0f} ms".format(*latency(rounds, setup, "uploads", "kv")) for setup in (OURS, RIVALS))
+    speeds = (f"**{median(uploads_ratios(rounds, 'kv', key)):.2f}**" for key in ("p50_ms", "p99_ms"))
+    rival = f"{facts['rivals'].partition(',')[0]} beside MinIO, at the same upload rate: {theirs}"
+    return ["latency of an etcd put beside S3 uploads: median, p99", ours, rival, ", ".join(speeds), ""]
+
+
+def ratios(rounds: list[Round]) -> str:
+    body = ([PROBES[probe], *(spread(uploads_ratios(rounds, probe, key)) for key in ("p50_ms", "p99_ms"))] for probe in ("kv", "redis", "s3"))
     return table(["the rival's wait over ours, beside uploads", "p50", "p99"], body)
 
 
 def part(facts: dict[str, Any]) -> str:
     rounds = facts["rounds"]
-    run = f"These are the medians of {len(rounds)} rounds of {facts['seconds']} s on {facts['machine']}, with {facts['rivals']}. Brackets show the range."
+    run = f"Measured in {len(rounds)} rounds of {facts['seconds']} s on {facts['machine']},\nwith {facts['quorate']}, {facts['rivals']}."
     return f"{waits(rounds)}\n\n{ratios(rounds)}\n\n{run}"
 
 

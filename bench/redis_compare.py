@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-from tests.harness import Cluster, faults, processes, wait_until
+from tests.harness import Cluster, processes, wait_until
 
 from . import production, redis_report, systems
 from .credentials import PLAIN, USER, Credentials
@@ -173,8 +173,6 @@ def measure_chain(servers: Servers, seen: Results) -> None:
         return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
 
     seen["zookeeper alone"], before = p99_ms(), servers.elections()
-    with faults.busy_cores():
-        seen["zookeeper busy"] = p99_ms()
     benchmark = ["redis-benchmark", *client_flags(servers.addresses[0], servers.credentials), "-t", "set,get", "-d", "100", "-n", "20000", "-l", "-q"]
     with running(["timeout", str(servers.options.seconds + 5), *benchmark], Path(os.devnull)):
         seen["zookeeper beside"] = p99_ms()
@@ -212,8 +210,8 @@ def measure_round(options: argparse.Namespace) -> Results:
 def compare(options: argparse.Namespace) -> None:
     rounds = [measure_round(options) for _ in range(options.rounds)]
     versions = [version(it) for it in ("redis-server", VALKEY) if shutil.which(it)]
-    page = redis_report.page(rounds, versions, options)
+    table = redis_report.table(rounds, versions, options)
     Path(options.out).mkdir(parents=True, exist_ok=True)
-    Path(options.out, "redis.md").write_text(page)
+    Path(options.out, "redis.md").write_text(table)
     Path(options.out, "redis.svg").write_text(redis_report.plot(rounds, WRITE_RATES))
-    print(page)
+    print(table)

@@ -77,7 +77,7 @@ def rate(cluster: Nodes, url: str, flags: str, seconds: int) -> float:
     return float(result["operations_per_second"])
 
 
-def measure_idle(cluster: Nodes, seconds: float) -> list[Row]:
+def measure_idle(cluster: Nodes, seconds: float) -> list[str]:
     first_writes = []
     before = idle(cluster, seconds)
     for number in range(IDLE_INSTANCES):
@@ -91,18 +91,17 @@ def measure_idle(cluster: Nodes, seconds: float) -> list[Row]:
     for number in range(IDLE_INSTANCES):
         cluster.quorate(f"redis delete idle{number}")
     return [
-        ["an idle replica: private memory, with its node's growth", f"{mib:.1f} MiB"],
-        ["an idle replica: CPU time, with its node's growth", f"{percent:.2f}% of a core"],
-        ["from `create` to the first write", f"{statistics.median(first_writes):.2f} s, at most {max(first_writes):.2f} s"],
+        f"An idle replica takes {mib:.1f} MiB of private memory and {percent:.2f}% of a core, including its node's growth.",
+        f"From `create` to the first write takes {statistics.median(first_writes):.2f} s, and at most {max(first_writes):.2f} s.",
     ]
 
 
-def measure_costs(options: argparse.Namespace) -> list[Row]:
+def measure_costs(options: argparse.Namespace) -> None:
     """Each load runs at its instance's head. The three cases take turns, and the rates are medians."""
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
     with capped_nodes(options.quorate, 3, 4_000 * MB) as cluster:
         start_chain(cluster)
-        rows = measure_idle(cluster, 4 * options.seconds)
+        sentences = measure_idle(cluster, 4 * options.seconds)
 
         def run(case: str, url: str) -> None:
             rate(cluster, url, "--fill --reads 100", 1)
@@ -119,11 +118,12 @@ def measure_costs(options: argparse.Namespace) -> list[Row]:
             run("beside", default())
             run("named", url_at_primary(cluster, url, settled(cluster, "named")["shards"][0]))
             cluster.quorate("redis delete named")
-    for case, base, text in (("named", "alone", "a named instance against `default`"), ("beside", "alone", "`default` with an idle instance against without")):
-        for load in LOADS:
-            measured, compared = statistics.median(rates[load, case]), statistics.median(rates[load, base])
-            rows.append([f"{text}: {load}", f"{measured / compared:.2f} ({measured:,.0f} and {compared:,.0f} a second)"])
-    return rows
+    compared = []
+    for load in LOADS:
+        alone, *others = (statistics.median(rates[load, case]) for case in ("alone", "beside", "named"))
+        compared.append([load, f"{alone:,.0f}", *(f"{it:,.0f} ({it / alone:.2f})" for it in others)])
+    print_table(["requests/s", "`default` alone", "`default` beside an idle instance", "a named instance"], compared)
+    print(*sentences, sep="\n")
 
 
 def write(cluster: Nodes, url: str, shards: list[Any], pipeline: int, writes: int) -> tuple[float, float]:
@@ -169,14 +169,13 @@ def main() -> None:
     parser.add_argument("--only", choices=("costs", "growth"))
     options = parser.parse_args()
     if options.only != "growth":
-        print_table(["three nodes", "measured"], measure_costs(options))
+        measure_costs(options)
     if options.only != "costs":
         found = {nodes: measure_growth(options, nodes) for nodes in options.nodes}
         header = [f"nodes of {options.megabytes} MB", "shards", f"keys of {options.value_bytes:,} bytes", "fullest node, MB"]
-        header += [f"{rate}, pipelines of {pipeline}" for pipeline in PIPELINES for rate in ("writes a second", "for each CPU second of the busiest node")]
+        header += [title for pipeline in PIPELINES for title in (f"writes/s, pipeline {pipeline}", "per CPU second")]
         cells = {nodes: [f"{it:,.0f} ({it / base:.2f})" for it, base in zip(row, found[options.nodes[0]], strict=True)] for nodes, row in found.items()}
         print_table(header, [[str(nodes), str(shards_for(nodes)), *row] for nodes, row in cells.items()])
-        print("Brackets show the ratio to the first row.")
 
 
 if __name__ == "__main__":

@@ -1,10 +1,8 @@
-"""The page and the plot of `bench/compare redis`."""
+"""The table and the plot of `bench/compare redis`."""
 
 import argparse
-import os
 import statistics
 from collections.abc import Sequence
-from pathlib import Path
 
 from . import report
 
@@ -15,48 +13,25 @@ def median(rounds: Rounds, name: str) -> float:
     return statistics.median(seen[name] for seen in rounds)
 
 
-def row(rounds: Rounds, title: str, first: str, second: str) -> str:
+def ratio(rounds: Rounds, first: str, second: str) -> str:
     ratios = sorted(seen[first] / seen[second] for seen in rounds)
-    figures = " | ".join(report.figure(median(rounds, name)) for name in (first, second))
-    return f"| {title} | {figures} | **{statistics.median(ratios):.2f}** ({ratios[0]:.2f} to {ratios[-1]:.2f}) |"
+    return f"**{statistics.median(ratios):.2f}** ({ratios[0]:.2f}–{ratios[-1]:.2f})"
 
 
-def page(rounds: Rounds, versions: list[str], options: argparse.Namespace) -> str:
-    loads = (("SET/s, `always`", "always"), ("SET/s, `memory`", "memory"), ("GET/s at one node", "get"))
-    titles = [(f"{title}, pipeline {depth}", f"{name} {depth}") for title, name in loads for depth in (1, 32)]
-    titles.append((f"memory of the largest process in MiB, after loading {options.entries:,} keys", "resident"))
-    rows = "\n".join(row(rounds, title, f"quorate {name}", f"redis {name}") for title, name in titles)
-    for version in versions[1:]:
-        rows += f"\n\n| load | Quorate | Valkey {version} | ratio |\n| --- | --: | --: | --: |\n"
-        rows += "\n".join(row(rounds, title, f"quorate {name}", f"valkey {name}") for title, name in titles)
-    return f"""# Compared with Redis
+def table(rounds: Rounds, versions: list[str], options: argparse.Namespace) -> str:
+    loads = (("SET/s, `always`", "always"), ("SET/s, `memory`", "memory"), ("GET/s", "get"))
+    titles = {f"{name} {depth}": f"{title}, pipeline {depth}" for title, name in loads for depth in (1, 32)}
+    titles["resident"] = f"largest process with {options.entries:,} keys, MiB"
+    rivals = dict(zip(("redis", "valkey"), versions, strict=False))
+    lines = [f"| load | Quorate | {' | '.join(f'{name.title()} {version}' for name, version in rivals.items())} |", "| --- | --: |" + " --: |" * len(rivals)]
+    for name, title in titles.items():
+        cells = (f"{report.figure(median(rounds, f'{it} {name}'))}; {ratio(rounds, f'quorate {name}', f'{it} {name}')}" for it in rivals)
+        lines.append(f"| {title} | {report.figure(median(rounds, f'quorate {name}'))} | {' | '.join(cells)} |")
+    alone, beside = (report.figure(median(rounds, f"zookeeper {it}")) for it in ("alone", "beside"))
+    return "\n".join(lines) + f"""
 
-`bench/compare redis --seconds {options.seconds}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
-with a Redis {versions[0]} primary and two replicas. \
-All servers and the load generator share {os.cpu_count()} cores ({report.cpu()}).
-Both have [TLS and authentication](headline.md#set-ups). The load comes from `quorate bench redis`.
-It uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. Brackets show the range of each [ratio](README.md#ratios).
-
-In the `always` rows, Redis runs with `appendfsync always`. In all SET rows, its clients send `WAIT 2` after each pipeline.
-`WAIT` confirms that the replicas have received a write.
-It does not make Redis failover safe or prevent stale reads from replicas; see [Quorate's guarantees](../using/redis.md#guarantees).
-
-| load | Quorate | Redis | ratio |
-| --- | --: | --: | --: |
-{rows}
-
-| Quorate only | A | B | A / B |
-| --- | --: | --: | --: |
-{row(rounds, "reads per CPU second of the busiest node, reading from all nodes (A) or only the tail (B)", "all capacity 0", "tail capacity 0")}
-{row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s, with (A) and without (B) `redis-benchmark`", "zookeeper beside", "zookeeper alone")}
-{row(rounds, "the same, with `redis-benchmark` (A) or [busy loops](README.md#the-run) (B)", "zookeeper beside", "zookeeper busy")}
-
-Number of elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
-
-The plot shows read throughput at several write rates, as in the CRAQ paper. The test uses 100 keys.
-Because the nodes share cores, reading from more nodes cannot raise throughput. The right panel therefore estimates throughput with one core per node.
-
-![Reads against writes](redis.svg)
+Beside `redis-benchmark`, the p99 of 1,000 ZooKeeper writes a second goes from {alone} to {beside} ms, \
+with {sum(seen["elections"] for seen in rounds):.0f} elections.
 """
 
 

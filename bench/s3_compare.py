@@ -49,21 +49,12 @@ def many_objects(binary: str, more: int) -> str:
 def compare(options: argparse.Namespace) -> None:
     names = ["Quorate", *RIVALS]
     rounds = [{name: measure(options, name) for name in names} for _ in range(options.rounds)]
-    lines = [
-        "# Compared with MinIO, Garage and SeaweedFS\n",
-        f"`bench/compare s3 --seconds {options.seconds} --rounds {options.rounds}` on {os.cpu_count()} cores of an {report.cpu()}.",
-        f"Quorate has the profile `{Path(options.quorate).parent.name}`. All have [TLS and authentication](headline.md#set-ups), but Garage has no TLS.",
-        "Quorate, Garage and SeaweedFS keep three copies on three servers. MinIO is one process with six drives, and writes two thirds as many bytes.",
-        "Small requests come from `quorate bench s3`, and failed ones are not counted. Large ones come from curl, and count bytes by elapsed time.",
-        "After each rival's figure comes Quorate's [ratio](README.md#ratios) to it, with the range over the rounds.\n",
-        f"| work | {' | '.join(names)} |",
-        "| --- |" + " --: |" * len(names),
-    ]
+    lines = [f"| load | {' | '.join(names)} |", "| --- |" + " --: |" * len(names)]
     for row in ROWS:
         cells = {name: report.figure(statistics.median(it[name][row] for it in rounds)) for name in names}
         for name in RIVALS:
             cells[name] += "; " + report.pairs([it["Quorate"][row] / it[name][row] for it in rounds if it[name][row]])
         lines.append(f"| {row} | {' | '.join(cells.values())} |")
-    page = "\n".join([*lines, "", many_objects(options.quorate, options.entries), ""])
-    Path(options.out, "s3.md").write_text(page)
-    print(page)
+    table = "\n".join([*lines, "", many_objects(options.quorate, options.entries), ""])
+    Path(options.out, "s3.md").write_text(table)
+    print(table)
