@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tests.harness import ROOT, TARGET, tools
+from tests.s3.objects import CLIENTS
 
 from .pages import DOCS, commands_of_page
 from .typist import Typist
@@ -15,6 +16,8 @@ CLIENTS_PAGE = "docs/using/clients.md"
 # The last test here, test_deployment.py, tests/year and tests/recipes run these.
 RUN_ELSEWHERE = (CLIENTS_PAGE, "docs/running/deploy.md", "docs/running/joining.md", "docs/runbooks/", "docs/recipes/")
 EXPENSIVE = {f"docs/{name}.md" for name in ("first-steps", "lectures", "internals/chain", "running/backup", "testing/checker", "testing/simulator")}
+# The aws CLI is large, and slow to start.
+EXPENSIVE |= {f"docs/using/{name}.md" for name in ("s3", "s3-access", "s3-versions")}
 # What a page needs if its commands have these words.
 NEEDS = {
     "zkCli.sh": tools.ZKCLI,
@@ -25,6 +28,7 @@ NEEDS = {
     "curl": tools.Program("curl", "curl"),
     "quorate guest": tools.GUESTS,
     "examples/search": tools.GUESTS,
+    "aws s3": CLIENTS,
 }
 EXAMPLE = re.compile(r"^\| `(\w+)` \| `(.+)` \| `(.+)` \| `(.+)` \|$", re.MULTILINE)
 EXAMPLES = TARGET / "client-examples"

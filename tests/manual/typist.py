@@ -13,6 +13,7 @@ from kazoo.security import make_digest_acl_credential
 from tests.harness import ROOT, LocalCluster, User, step, tools
 from tests.harness.network import ip, is_free
 from tests.harness.node import edit_config
+from tests.s3.objects import INSTALLED
 from tests.zookeeper.apache import Apache
 
 from .pages import DOCS, Command, commands_of_page
@@ -50,6 +51,7 @@ class Typist(contextlib.ExitStack[bool | None]):
             "e1:2379": lambda _: resolve(dict.fromkeys(("e1", "e2", "e3"), "127.0.0.1")),
             "examples/search": lambda _: (terminal.dir / "examples").symlink_to(ROOT / "examples"),
             "./job.sh": lambda name: terminal.write(name, "#!/bin/sh\ntrue\n", 0o755),
+            ". quorate-data/s3.env": lambda line: terminal.exports.extend([line, f"export PATH={INSTALLED}/tools/bin:$PATH AWS_EC2_METADATA_DISABLED=true"]),
             "target/guests": lambda name: terminal.run(f"mkdir -p {name} && cp {tools.GUESTS.path}/*.wasm {name}"),
             "history.edn": lambda name: terminal.write(name, JEPSEN),
             "history.jsonl": lambda name: terminal.write(name, LINEARIZABLE),
