@@ -1,8 +1,9 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Compares two builds of Quorate on the rows of the detailed performance pages. `figures.py --old` does so for the headline rows.
 
-    builds.py "$(.ci/build-commit 3a7083f guest wordcount)" target/release/quorate [SERVICE...]
+    builds.py previous target/release/quorate [SERVICE...]
 
+`previous` builds the release before this one in docs/reference/releases.md. For another, give "$(.ci/build-commit COMMIT guest wordcount)".
 Both should have the same profile, and `quorate init`. The newer build generates the load for both, but each runs its own job in Rust,
 and its own generator in the rows with steady uploads or a steady load.
 """
@@ -22,6 +23,7 @@ from typing import Any
 
 from tests.files.namespace import OBJECT_LOAD, object_load
 from tests.harness import verdict
+from tests.upgrade.builds import LATEST
 
 from . import guests, hdfs_compare, hdfs_systems, jobs_compare, jobs_systems, prerequisites, production, redis_compare, report, rows, setups
 from .headline_report import ratio_with_range
@@ -153,9 +155,17 @@ def compare(title: str, old: Callable[[], Results], new: Callable[[], Results], 
         print(f"| {title}, {unit} | {figures} | {ratio_with_range(ratios)} |", flush=True)
 
 
+def old_binary(name: str) -> str:
+    if name != "previous":
+        return os.path.abspath(name)
+    release = dataclasses.replace(LATEST, extras="guest wordcount")
+    release.install()
+    return str(release.path)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("old", type=os.path.abspath)
+    parser.add_argument("old", help="a binary, or `previous`")
     parser.add_argument("quorate", metavar="new", type=os.path.abspath)
     parser.add_argument("services", nargs="*", default=list(SERVICES), help=", ".join(SERVICES))
     parser.add_argument("--rivals", type=os.path.abspath, default=jobs_systems.ROOT / "bench/rivals", help="the folder of the load generator for files")
@@ -168,6 +178,7 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.services) - set(SERVICES):
         parser.error(f"there is no service {min(unknown)}")
+    options.old = old_binary(options.old)
     tempfile.tempdir = prerequisites.temporary_folder_on_disk()
     print("| row | old | new | new / old (range) |\n| --- | --: | --: | --: |")
     for service in options.services:

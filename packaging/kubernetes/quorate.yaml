@@ -1,4 +1,4 @@
-# A Quorate cluster with three voters. Set the image name (see packaging/Dockerfile), then run:
+# A Quorate cluster with three voters. Push the image from packaging/release to your registry, set its name below, then run:
 #   kubectl create secret generic quorate --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 #   kubectl apply -f quorate.yaml
 # Further replicas join as workers.
@@ -86,7 +86,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: quorate
-          image: registry.example/quorate:0.1
+          image: quorate:0.2.0
           command: [sh, /etc/quorate/start.sh]
           env:
             - name: NAMESPACE

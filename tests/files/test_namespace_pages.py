@@ -8,14 +8,14 @@ from functools import partial
 
 import pytest
 
-from tests.harness import MIB, PATIENCE_S, QUORATE, Cluster, Refused, digests, expect_error, faults, run, step, tools, wait_until
-from tests.upgrade.builds import old_cluster
+from tests.harness import MIB, PATIENCE_S, QUORATE, Cluster, Refused, digests, expect_error, faults, run, step, wait_until
+from tests.upgrade.builds import old_cluster, release_with_level
 
 from .chunks import wait_for_replicas
 from .namespace import OBJECT_LOAD, Notes, object_load, page_files, size_of, wait_until_caught_up
 
 pytestmark = pytest.mark.first
-BEFORE_PAGES, PAGES_LEVEL = tools.Release("3a7083f"), 10
+BEFORE_PAGES, PAGES_LEVEL = release_with_level(4), 10
 # A whole snapshot of these tests' namespaces is many times larger.
 CHECKPOINT_BYTES_MAX = 64_000
 SMALL_LOGS = {"segment_bytes": MIB, "log_reserve_bytes": MIB // 4, "disk_free_bytes_min": MIB, "snapshot_log_bytes": MIB // 8, "files.reserve_bytes": 0}

@@ -10,12 +10,12 @@ import re
 import pytest
 
 from tests.harness import LocalCluster, b64, tools
+from tests.upgrade.builds import FIRST
 
 from .fixtures import FORMATS, RELEASES, unpack
 from .freeze import freeze
 from .make import make
 
-FIRST_RELEASE = tools.Release("e41bd83")
 # Each source, and the command that makes a data directory of it.
 SOURCES = {
     "n1": "mv n1",
@@ -63,9 +63,9 @@ def test_a_node_starts_with_what_an_earlier_build_wrote(number, source):
 
 
 @pytest.mark.long
-@pytest.mark.needs(FIRST_RELEASE)
+@pytest.mark.needs(FIRST)
 def test_the_fixtures_of_a_format_can_be_made_again(tmp_path):
-    make(FIRST_RELEASE.path, tmp_path)
+    make(FIRST.path, tmp_path)
     for source in SOURCES:
         read(tmp_path, source)
 

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import QUORATE, eventually, faults, step, tools, wait_until
-from tests.upgrade.builds import old_cluster
+from tests.harness import QUORATE, eventually, faults, step, wait_until
+from tests.upgrade.builds import old_cluster, release_with_level
 from tests.workloads import RedisLoad
 
 from .chains import connect, instances, retry, start_chain, wait_for_chain
 from .dataset import dataset, send
 
-OLD = tools.Release("3a7083f")
+OLD = release_with_level(4)
 WRITES, READS = dataset("old_")
 
 pytestmark = [pytest.mark.long, pytest.mark.needs(OLD)]

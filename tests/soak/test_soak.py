@@ -5,13 +5,14 @@ from pathlib import Path
 import pytest
 
 from tests.harness import tools
+from tests.upgrade.builds import release_with_level
 
 from .schedule import draw
 from .soak import soak
 
 SCHEDULES = Path(__file__).with_name("schedules")
 SILENT_VOTER = SCHEDULES / "removal-beside-a-silent-voter.txt"
-FAULTY_RELEASE = tools.Release("7b20208", "guest")
+FAULTY_RELEASE = release_with_level(13, "guest")
 pytestmark = pytest.mark.needs(tools.GUESTS)
 
 

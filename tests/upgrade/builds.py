@@ -1,21 +1,47 @@
-"""The earlier builds from which the tests upgrade."""
+"""The earlier builds from which the tests upgrade. They come from the table in docs/reference/releases.md."""
 
 import contextlib
 import os
+import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from tests.harness import ROOT, Cluster, run, tools
 
-# It has every service, but neither `init` nor placement: each node is a Redis replica.
-BEFORE_INIT = tools.Release("3aa506fbe6e76c6ef186bf79c169dbf0657bca8c", "guest")
-RELEASED = tools.Release("3a7083faa9decd29f77097749786a01d017bda50", "guest")
-LATEST = tools.Release("7b20208", "guest")
 
+class Row(NamedTuple):
+    version: str
+    # A hash or a tag.
+    commit: str
+    level: int
+
+
+def read_table() -> list[Row]:
+    page = (ROOT / "docs/reference/releases.md").read_text()
+    rows = re.findall(r"^\| (\d+\.\d+\.\S+) \| `(\S+)` \| (\d+) \|", page, re.MULTILINE)
+    return [Row(version, commit, int(level)) for version, commit, level in rows]
+
+
+# The last row is the working tree's own version. No test upgrades from it, whether or not it has its tag yet.
+*EARLIER, CURRENT = read_table()
+
+
+def release_with_level(level: int, extras: str = "") -> tools.Release:
+    """The last release with this format level."""
+    return tools.Release({row.level: row.commit for row in EARLIER}[level], extras)
+
+
+FIRST = tools.Release(EARLIER[0].commit)
+# It has every service, but neither `init` nor placement: each node is a Redis replica.
+BEFORE_INIT = release_with_level(1, "guest")
+RELEASED = release_with_level(4, "guest")
+LATEST = tools.Release(EARLIER[-1].commit, "guest")
+
+# It is older than every release.
 _FIRST_STABLE_FORMATS = "d2b7d379db5d2c9006ec33dc9012d372cf85f46a"
-_newest_tag = run("git", "describe", "--tags", "--abbrev=0", cwd=ROOT, code=None).stdout.strip()
-# The commit in QUORATE_TEST_UPGRADE_FROM, or else the newest tag, or else the first commit with stable formats.
-PREVIOUS = tools.Release(os.environ.get("QUORATE_TEST_UPGRADE_FROM") or _newest_tag or _FIRST_STABLE_FORMATS)
+_tags = [row.commit for row in EARLIER if row.commit == f"v{row.version}"]
+# The commit in QUORATE_TEST_UPGRADE_FROM, or else the last earlier release with a tag, or else the first commit with stable formats.
+PREVIOUS = tools.Release(os.environ.get("QUORATE_TEST_UPGRADE_FROM") or (_tags[-1] if _tags else _FIRST_STABLE_FORMATS))
 
 
 @contextlib.contextmanager

@@ -9,14 +9,15 @@ from unittest import mock
 
 import pytest
 
-from tests.harness import expect_error, faults, step, tools, verdict
+from tests.harness import expect_error, faults, step, verdict
 from tests.manual.hosts import STATE, PackagedCluster
 from tests.manual.pages import DOCS
+from tests.upgrade.builds import release_with_level
 
 from . import acts, certificates
 from .shop import NEEDS, Shop
 
-OLD = tools.Release("3a7083f")
+OLD = release_with_level(4)
 ACTS = (acts.upgrade, acts.lose_first_host, acts.renumber_host, acts.renumber_site, acts.add_name, certificates.rotate_authority,
         certificates.pass_400_days, acts.drain_worker, acts.lose_majority)
 # The next word after these is part of the verb.
