@@ -24,6 +24,7 @@ from .pages import Command, commands
 SERVICE_USER = 0 if tools.REAL_ROOT.lack() else 7400
 STATE, CONFIG = "/var/lib/quorate", "/etc/quorate/serve.toml"
 RECOVERY_S = 300
+PANIC = re.compile(r"panicked at (crates|guest)/|this is a bug, please report")
 # Runs in a new mount namespace, and keeps it alive. It also hides the real machine's name servers and Quorate.
 BOOT = f"""for place in /etc /usr/bin /var/lib; do
   mkdir -p "$0$place/new" "$0$place/work"
@@ -78,7 +79,7 @@ class Machine(Node):
                      f"SERVICE_USER={SERVICE_USER}", f"DIGEST_SETTING={digests.INTERVAL_KEY} = {digests.INTERVAL_MS}")
         return ["nsenter", "--target", str(self.holder), "--mount", "--net", "env", *variables, "bash", "-c", "\n".join(["cd || exit", *self.exports, line])]
 
-    def run(self, line: str, code: int | None = None) -> processes.Done:
+    def run(self, line: str, code: int | None = None, **options: Any) -> processes.Done:
         """Runs a command that the transcript leaves out."""
         assert "--force" not in line, line
         # A restart would hide that the node had ended.
@@ -87,7 +88,7 @@ class Machine(Node):
                 raise RuntimeError(f"{node} has ended without a plan")
         self.cluster.typed.add(line)
         try:
-            return run(*self.command(line), code=code, timeout=1200)
+            return run(*self.command(line), code=code, timeout=1200, **options)
         finally:
             self.is_running = self.pid_file.exists()
             if self.is_running and not self.id:
@@ -95,13 +96,14 @@ class Machine(Node):
                 self.cluster.nodes.append(self)
 
     def type(self, line: str, code: int = 0) -> str:
-        """Returns all that the command has printed."""
+        """Returns both outputs, in the order in which a terminal shows them."""
         print(f"{self.host.address}$ {line}")
-        done = self.run(line, code)
+        printed = self.run(line, code, stderr=subprocess.STDOUT).stdout
+        assert not PANIC.search(printed), printed
         if line.startswith("export "):
             self.exports.append(line)
-        print(textwrap.indent((done.stdout + done.stderr)[-3000:], "    "), end="", flush=True)
-        return done.stdout + done.stderr
+        print(textwrap.indent(printed[-3000:], "    "), end="", flush=True)
+        return printed
 
     def type_block(self, block: str, repeated: str = "quorate status --strict", marks: str = "") -> str:
         """Checks the output that the block shows. Only the command `repeated` gets more than one try."""

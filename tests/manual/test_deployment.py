@@ -1,6 +1,7 @@
 """The deployment guides, followed literally. tests/install has the real package.
 
 A comment above each block selects its hosts: `<!-- at: 1 2 3 -->`, or `here` for the workstation. With `file: PATH`, the block is written to that file.
+A `varies` comment goes between that comment and its block.
 """
 
 import re
@@ -16,7 +17,7 @@ from .pages import DOCS
 # A heading, a code block or a directive.
 PART = re.compile(
     r"^## (?P<section>[^\n]*)$"
-    r"|^<!-- at: (?P<at>[\w ]+)(?:, file: (?P<file>\S+))? -->\n```\w+\n(?P<text>.*?)^```$"
+    r"|^<!-- at: (?P<at>[\w ]+)(?:, file: (?P<file>\S+))? -->\n(?P<marks>(?:<!-- varies: [^\n]* -->\n)*)```\w+\n(?P<text>.*?)^```$"
     r"|^<!-- (?P<new>\d) becomes (?P<old>\d): (?P<sections>[^\n]*) -->$"
     r"|^<!-- host (?P<dead>\d) dies -->$"
     r"|^<!-- in place of (?P<table>\S+) -->\n```toml\n(?P<line>.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -41,9 +42,9 @@ class Reader:
                 for name in part["at"].split():
                     self.configure(self.hosts[name], name, part["file"])
             elif part["at"]:
-                self.blocks.append((self.section, part["at"], part["text"]))
+                self.blocks.append((self.section, part["at"], part["text"], part["marks"]))
                 for name in part["at"].split():
-                    self.type(name, part["text"])
+                    self.type(name, part["text"], part["marks"])
             elif part["new"]:
                 self.replace_host(part["new"], part["old"], part["sections"].split("; "))
             elif part["dead"]:
@@ -51,8 +52,9 @@ class Reader:
             else:
                 self.replace_table(part["table"], part["line"])
 
-    def type(self, name, block):
-        printed = self.hosts[name].type_block(block.replace(EXAMPLE_ID, self.cluster_id).replace("TOKEN", self.token), repeated="quorate status")
+    def type(self, name, block, marks):
+        block = block.replace(EXAMPLE_ID, self.cluster_id or EXAMPLE_ID).replace("TOKEN", self.token)
+        printed = self.hosts[name].type_block(block, "quorate status", marks)
         self.token = [self.token, *re.findall(r"qrt1_\S+", printed)][-1]
         if " format " in block and not self.cluster_id:
             self.cluster_id = re.findall(r"\b[0-9a-f]{6,}\b", printed)[-1]
@@ -63,9 +65,9 @@ class Reader:
     def replace_host(self, new, old, sections):
         """Repeats the set-up on a new host, which takes the old host's node id."""
         move = (f"10.0.0.{old}", f"10.0.0.{new}")
-        for section, names, block in self.blocks:
+        for section, names, block, marks in self.blocks:
             if section in sections and names != "here":
-                self.type(new, block.replace(*move))
+                self.type(new, block.replace(*move), marks)
         self.config = self.config.replace(*move)
         self.configure(self.hosts[new], old, more="join = true\n")
 
@@ -82,7 +84,7 @@ def reader():
     with PackagedCluster() as cluster:
         build = cluster.workstation.dir / "packaging/deb"
         build.parent.mkdir()
-        build.write_text(f"#!/bin/sh\nmkdir -p target/debian\necho '{cluster.binary}' >target/debian/quorate_0.1.0-1_amd64.deb\n")
+        build.write_text(f"#!/bin/sh\nmkdir -p target/debian\necho '{cluster.binary}' >target/debian/quorate_0.2.0-1_amd64.deb\n")
         build.chmod(0o755)
         yield Reader(cluster)
 
