@@ -15,8 +15,7 @@ def test_one_good_disk_restores_a_damaged_and_an_empty_one(cluster):
             assert (status["redis"]["state"], status["redis"]["pid"], status["views"], has_files(node)) == ("unused", None, [], False)
     head, middle, _ = start_chain(cluster)
     connect(head).set("greeting", "hello")
-    # Until something follows a batch, damage in it looks like a torn write. The outcome would then depend on how soon the good node starts.
-    connect(head).set("later", "word")
+    # Damage in the last batch looks like a torn write, so the middle must wait for the tail's longer log.
     with faults.killed(*cluster):
         shutil.rmtree(head.data_dir / "redis")
         for snapshot in middle.data_dir.glob("redis/log/*.snap"):

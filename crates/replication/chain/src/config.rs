@@ -35,6 +35,9 @@ pub struct Config {
     /// How long the replicas postpone compacting their logs after a member has left, so that it
     /// can return without a copy.
     pub absence_max: Duration,
+    /// How long a restarted replica waits for the other members before it restores the chain
+    /// without them. The wait begins when the replica gets its first view.
+    pub restore_wait: Duration,
     /// Whether entries can be read back from the disk.
     pub stores_log: bool,
     /// If the log is not stored, the tail abandons a join once the entries that it keeps for the
@@ -84,6 +87,7 @@ impl Config {
             replicas_min: 2,
             rejoin: Duration::from_secs(2),
             absence_max: Duration::from_secs(60),
+            restore_wait: Duration::from_secs(10),
             stores_log: true,
             join_memory_bytes: 256 << 20,
             digest_interval: None,

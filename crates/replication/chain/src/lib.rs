@@ -45,8 +45,9 @@
 //! - A new tail answers version queries only after committing all entries that it inherited.
 //!
 //! A restarted replica may have lost entries that it had already forwarded, so it leaves the chain
-//! and rejoins at the tail. If no member is serving, the reachable member with the longest log
-//! restarts the chain. This is safe because every member has all acknowledged writes on disk.
+//! and rejoins at the tail. If no member is serving, the member with the longest log restarts the
+//! chain. It waits for absent members only for [`Config::restore_wait`], because every member with
+//! an undamaged disk has all acknowledged writes.
 //!
 //! Two features from the papers are not implemented: joining in the middle of the chain, and
 //! multicast.

@@ -96,10 +96,11 @@ impl<S: ChainService> Replica<S> {
                 }
                 // Only the replica with the longest log may restart the chain. A shorter log may
                 // have lost its last write to corruption, which is indistinguishable from a torn
-                // write.
+                // write. A member without a lease may only be starting late, so it gets some time.
+                let has_waited = now >= self.first_view_at + self.config.restore_wait;
                 let is_shorter = |it: &Answer| it.last <= self.log.last().index;
                 let is_out = |member: &Member| {
-                    self.leased_view.silent.contains(&member.node)
+                    (has_waited && self.leased_view.silent.contains(&member.node))
                         || answer(member).is_some_and(is_shorter)
                 };
                 let founds = self.files.is_usable() && others().all(is_out);

@@ -65,6 +65,8 @@ pub struct Replica<S: ChainService> {
     pub(crate) knows_commits: bool,
     /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
+    /// When this replica got its first view.
+    pub(crate) first_view_at: Time,
     pub(crate) disk_lag: Option<DiskLag>,
     pub(crate) reads: Reads,
     pub(crate) digests: Comparison,
@@ -171,6 +173,7 @@ impl<S: ChainService> Replica<S> {
             inherited: LogIndex::ZERO,
             knows_commits: false,
             roll: BTreeMap::new(),
+            first_view_at: Time::ZERO,
             disk_lag: None,
             reads: Reads::default(),
             digests: Comparison::new(config.node),

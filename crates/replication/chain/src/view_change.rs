@@ -129,6 +129,9 @@ impl<S: ChainService> Replica<S> {
     ) {
         let known = self.epoch();
         assert!(leased_view.view.epoch >= known, "the view went back from {known}");
+        if known == Epoch(0) {
+            self.first_view_at = now;
+        }
         let is_new = leased_view.view.epoch > known;
         let head = leased_view.view.serving().next().map(|head| (head.node, head.incarnation));
         if head != Some((self.config.node, self.config.incarnation)) {

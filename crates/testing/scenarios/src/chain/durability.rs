@@ -37,6 +37,8 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut profile = FaultProfile::quiet(random.between(3, 5), LEASE);
     profile.durability = [Always, Everysec, Everysec, Memory][random.below(4) as usize];
     profile.snapshot_log_bytes = 1 << random.between(10, 16);
+    // The chain must often be restored before its last node returns.
+    profile.restore_wait = LEASE;
     super::run_script(NAME, seed, profile, options, |fixture| {
         let mut script = Script { fixture, random, acknowledged: Vec::new() };
         (0..EVENTS).for_each(|_| script.event());

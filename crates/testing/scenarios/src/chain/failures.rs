@@ -1,6 +1,7 @@
 //! Injects one failure at a time into a healthy chain and measures the resulting outage in virtual
 //! time. The results are listed in `docs/internals/chain.md`.
 
+mod blackouts;
 mod joins;
 mod large_writes;
 mod memory;
@@ -235,8 +236,8 @@ fn any_replica_of_the_last_view_brings_the_chain_back() {
         fixture.pass(5 * LEASE);
         assert_eq!(fixture.line(), last_view, "{removed} misses what was written");
         fixture.run.restart(last_view[place]);
-        fixture
-            .until("the chain serves", 5 * LEASE, |fixture| fixture.line() == [last_view[place]]);
+        let limit = fixture.run.setting.config.restore_wait + MORE;
+        fixture.until("the chain serves", limit, |fixture| fixture.line() == [last_view[place]]);
         fixture.pass(LEASE);
         assert_eq!(fixture.list(last_view[place]), [1]);
     }

@@ -64,6 +64,8 @@ pub(super) struct FaultProfile {
     /// How often the replicas compare their digests, if they do.
     pub(super) digest_interval: Option<Duration>,
     lease_ms: u64,
+    /// See [`Config::restore_wait`]. The default would outlast the faults of a random run.
+    pub(super) restore_wait: Duration,
     pub(super) snapshot_log_bytes: usize,
     pub(super) piece_bytes: usize,
     append_bytes: usize,
@@ -106,6 +108,9 @@ impl FaultProfile {
             writes_min: 1,
             is_upgraded: random.derive("upgrade").chance_ppm(800_000),
             lease_ms: random.between(150, 1_000),
+            restore_wait: Duration::from_millis(
+                some_of(&mut random.derive("restore"), 1_500).into(),
+            ),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
                 random.between(500, 20_000) as usize
             } else {
@@ -156,6 +161,7 @@ impl FaultProfile {
             writes_min: 1,
             is_upgraded: true,
             lease_ms: lease.as_millis() as u64,
+            restore_wait: Config::new(NodeId(0), Incarnation(0)).restore_wait,
             snapshot_log_bytes: 1 << 20,
             piece_bytes: 64 << 10,
             append_bytes: 64 << 10,
@@ -171,6 +177,7 @@ impl FaultProfile {
             rejoin: Duration::from_millis(300),
             join_memory_bytes: 100_000,
             absence_max: Duration::from_secs(3),
+            restore_wait: self.restore_wait,
             snapshot_log_bytes: self.snapshot_log_bytes,
             kept_bytes: self.snapshot_log_bytes / 2,
             piece_bytes: self.piece_bytes,

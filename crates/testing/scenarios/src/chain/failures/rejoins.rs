@@ -121,6 +121,7 @@ fn a_replica_whose_state_has_lost_entries_gets_a_copy() {
     fixture.until("the snapshot", LEASE, |fixture| fixture.run.backup.is_some());
     line.iter().for_each(|node| fixture.run.crash(*node));
     line[..2].iter().for_each(|node| fixture.run.restart(*node));
+    fixture.pass(fixture.run.setting.config.restore_wait);
     let serves = |fixture: &Fixture, node| fixture.run.status(node).is_some_and(|it| it.serving);
     fixture.until("two serve", 5 * LEASE, |it| line[..2].iter().all(|node| serves(it, *node)));
     assert!(fixture.list(line[0]).is_empty());
