@@ -357,8 +357,9 @@ impl ServiceStatus for Status {
             .or(named)
     }
 
+    /// Every replica joins after it starts, so that is no error.
     fn writes_refused(&self) -> Option<&str> {
-        self.writes_refused.as_deref()
+        self.writes_refused.as_deref().filter(|_| self.state != State::Joining)
     }
 
     fn add_metrics(&self, metrics: &mut Metrics) {

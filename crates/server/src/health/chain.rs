@@ -23,8 +23,15 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
             format!("Redis refuses writes: they need {needs} replicas, and the chain has {has}");
         found.add(Name::WritesRefused, cause, "start its nodes, or add a worker");
     }
-    let running = view.serving.iter().filter(|id| cluster.answer_of(**id).is_some()).count();
-    found.limit(running.saturating_sub(needs.max(1)), "Redis");
+    let running = view.serving.iter().filter_map(|id| cluster.answer_of(*id));
+    let states = Vec::from_iter(running.map(|node| node.services.redis.state));
+    if states.contains(&RedisState::Joining) && !states.contains(&RedisState::Serving) {
+        let cause = "Redis has no replica that serves, so its keys are unavailable";
+        let next = "start its nodes; a restarted replica waits some seconds for the others";
+        found.add(Name::DataUnavailable, cause, next);
+        found.limit(0, "Redis");
+    }
+    found.limit(states.len().saturating_sub(needs.max(1)), "Redis");
     // A cluster without a row has a replica on every node with Redis.
     let is_behind = |node: &&NodeStatus| match node.services.redis.state {
         RedisState::Serving => !view.serving.contains(&node.id),

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_contracts::NodeId;
+use quorate_runtime::status::ServiceStatus;
 use quorate_server::health::{Cluster, Health, Name, Node, Severity, assess};
-use quorate_server::{NodeStatus, REDIS_CHAIN};
+use quorate_server::{NodeStatus, REDIS_CHAIN, RedisStatus};
 use serde_json::{Value, json};
 
 const NOW_S: u64 = 1_800_000_000;
@@ -134,6 +135,7 @@ fn faults_of_services() -> Vec<Fault> {
         (ALL, json!({ "importing": "/app" }), 1, "import_unfinished: an import into \"/app\" is unfinished, so clients cannot use that"),
         (&[2], json!({ "budgets": [meter] }), 1, "nearly_full: etcd's data has reached 80% of its limit on n2"),
         (&[2], json!({ "redis": { "state": "failed" } }), 1, "component_down: n2 has stopped serving Redis"),
+        (ALL, json!({ "redis": { "state": "joining" } }), 0, "data_unavailable: Redis has no replica that serves"),
         (&[2], json!({ "redis": { "state": "unused" } }), 1, "redundancy_low: the Redis replica on n2 does not serve"),
         (ALL, json!({ "views": { "0": { "serving": [1, 2] } } }), 0, "redundancy_low: the Redis replica on n3 does not serve"),
         (&[1, 2], json!({ "redis": { "instances": [instance("serving")] } }), 0, "redundancy_low: a Redis replica of shop does not serve on n3"),
@@ -168,6 +170,17 @@ fn each_fault_is_named_once_and_only_advice_leaves_the_cluster_whole() {
         named.insert(health.findings[0].name);
     }
     assert_eq!(Vec::from_iter(named), Name::ALL, "each name needs a fault");
+}
+
+#[test]
+fn a_replica_that_is_joining_the_chain_is_only_a_warning() {
+    for (state, severity) in [("joining", Severity::Warning), ("serving", Severity::Error)] {
+        let redis = json!({ "state": state, "writes_refused": "a cause" });
+        let section: RedisStatus = serde_json::from_value(redis.clone()).unwrap();
+        let writes = json!([{ "service": "redis", "refused": section.writes_refused() }]);
+        let health = health_with(&[3], &json!({ "redis": redis, "writes": writes }));
+        assert_eq!(health.findings[0].severity, severity, "{health:?}");
+    }
 }
 
 #[test]
