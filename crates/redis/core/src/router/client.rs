@@ -27,6 +27,8 @@ pub(super) struct Client {
     pub(super) pending: VecDeque<Pending>,
     /// Whether the next request must wait until all are answered.
     pub(super) is_fenced: bool,
+    /// Whether a change of subscriptions is unanswered. Only further changes are sent meanwhile.
+    pub(super) is_subscribing: bool,
     pub(super) setup: Setup,
     pub(super) subscriptions: Subscriptions,
     pub(super) transaction: Option<Transaction>,
@@ -79,6 +81,7 @@ impl Client {
             sessions: BTreeMap::new(),
             pending: VecDeque::new(),
             is_fenced: false,
+            is_subscribing: false,
             setup: Setup::default(),
             subscriptions: Subscriptions::default(),
             transaction: None,
@@ -154,6 +157,7 @@ impl Client {
         let mut requests = std::mem::take(&mut self.requests);
         let stop = loop {
             self.is_fenced &= !self.pending.is_empty();
+            self.is_subscribing &= !self.pending.is_empty();
             if self.is_fenced || self.is_closing || self.is_full() {
                 break Some(Stop::Replies);
             }

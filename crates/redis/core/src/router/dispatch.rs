@@ -77,6 +77,9 @@ impl Client {
     fn route(&mut self, args: Args<'_>, shards: &mut Shards) -> Sent {
         let verb =
             *args.first().ok_or("ERR the request is too large for the instance's maxmemory")?;
+        if self.is_subscribing && !lookup(args).is_ok_and(subscriptions::is_command) {
+            self.require_answered()?;
+        }
         if is(verb, "cluster") || is(verb, "quorate") {
             self.require_login()?;
             if self.transaction.is_some() {

@@ -15,6 +15,8 @@ use crate::entry::SUBSCRIPTIONS;
 const NOTIFICATIONS: &[u8] = b"__key";
 /// The memory for a subscription, apart from its name.
 const SUBSCRIPTION_BYTES: usize = 100;
+/// A request with more names waits for earlier changes, because each name is compared with them all.
+const OVERLAPPING_NAMES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
@@ -72,13 +74,17 @@ impl Subscriptions {
 }
 
 impl Client {
+    /// Sends a change, if possible before the earlier ones are confirmed. Clients rely on that: they
+    /// subscribe, and at once read on another connection what they might have missed.
     pub(super) fn route_subscription(
         &mut self,
         command: &Command,
         args: Args<'_>,
         shards: &mut Shards,
     ) -> Sent {
-        self.require_answered()?;
+        if !self.is_subscribing || !(1..=OVERLAPPING_NAMES_MAX).contains(&args[1..].len()) {
+            self.require_answered()?;
+        }
         let is_added = !command.name.ends_with("unsubscribe");
         let mut kinds = SUBSCRIPTIONS.into_iter();
         let kind =
@@ -91,11 +97,15 @@ impl Client {
         let mut changes = Vec::new();
         for name in names {
             let new = is_added.then(|| self.shards_of(kind, &name, shards));
-            let wanted = known.get(&name).copied().or(new).unwrap_or_default();
+            let wanted = self.expected_shards(kind, &name).or(new).unwrap_or_default();
             let to = match is_added {
                 true => shards.require_running(wanted).map_err(Unlinked::reason)?,
                 false => wanted & self.open_shards(),
             };
+            // A new session gets only the confirmed subscriptions.
+            if !(to - self.open_shards()).is_empty() {
+                self.require_answered()?;
+            }
             changes.push((to, Change { kind, name, added: is_added.then_some(wanted) }));
         }
         if changes.is_empty() {
@@ -109,8 +119,17 @@ impl Client {
             let sessions = self.sessions.iter_mut().filter(|(shard, _)| to.contains(**shard));
             sessions.for_each(|(_, session)| session.is_subscribed = true);
         }
-        self.is_fenced = true;
+        self.is_subscribing = true;
         Ok(())
+    }
+
+    /// The shards that a subscription will have once all earlier changes are confirmed.
+    fn expected_shards(&self, kind: Subscription, name: &[u8]) -> Option<ShardSet> {
+        let latest = self.pending.iter().rev().find_map(|it| match &it.merge {
+            Merge::Subscription(it) if it.kind == kind && it.name == name => Some(it.added),
+            _ => None,
+        });
+        latest.unwrap_or_else(|| self.subscriptions.names[kind as usize].get(name).copied())
     }
 
     fn shards_of(&self, kind: Subscription, name: &[u8], shards: &Shards) -> ShardSet {

@@ -222,6 +222,19 @@ fn a_subscriber_gets_each_message_once_from_any_shard() {
 }
 
 #[test]
+fn a_subscription_begins_while_earlier_changes_are_unconfirmed() {
+    run("3a> SUBSCRIBE a
+         3a< *3 $9 subscribe $1 a :1
+         in 1 hold
+         3a> UNSUBSCRIBE a; SUBSCRIBE c; UNSUBSCRIBE c; SUBSCRIBE b; PING
+         3b> PUBLISH c 1; PUBLISH b 2
+         3b< :0 :1
+         3a<
+         in 1 release
+         3a< *3 $11 unsubscribe $1 a :0 *3 $9 subscribe $1 c :1 *3 $11 unsubscribe $1 c :0 *3 $9 subscribe $1 b :1 *3 $7 message $1 b $1 2 *2 $4 pong $0");
+}
+
+#[test]
 fn commands_that_move_slots_are_refused_by_name() {
     run("3a> CLUSTER SETSLOT 1 STABLE
          3a< -ERR CLUSTER SETSLOT is not supported...
