@@ -1,5 +1,4 @@
-# Packages the binaries of a release archive:
-#   packaging/release
+# `packaging/release` builds this image as quorate:VERSION. To build it by hand, from the binaries of a release archive:
 #   mkdir -p target/image
 #   tar -xzf target/artifacts/quorate-*.tar.gz -C target/image --strip-components=2 --wildcards '*/bin/*'
 #   docker build -f packaging/Dockerfile -t quorate target/image

@@ -10,9 +10,14 @@ SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$root" log -1 --format=%ct 2>/d
 
 fail() { echo "${0##*/}: $2" >&2; exit "$1"; }
 
+# The calling script's own flags. `parse_arguments` sets those that are given to `yes`.
+declare -A switches=()
+
 # parse_arguments DEFAULT_FOLDER ARGUMENT...: sets `folder`, and `quorate` and `guest` if they are given.
 parse_arguments() {
-  local usage="usage: $0 [--quorate PATH --guest PATH] [FOLDER]" default=$1
+  local usage="usage: $0 [--quorate PATH --guest PATH]" default=$1 switch
+  for switch in "${!switches[@]}"; do usage+=" [$switch]"; done
+  usage+=" [FOLDER]"
   folder='' quorate='' guest=''
   shift
   while [ $# -gt 0 ]; do
@@ -23,7 +28,7 @@ parse_arguments() {
       shift
       ;;
     -h | --help) echo "$usage"; exit 0 ;;
-    -*) fail 64 "$usage" ;;
+    -*) [ -n "${switches[$1]+known}" ] || fail 64 "$usage"; switches[$1]=yes ;;
     *) [ -z "$folder" ] || fail 64 "$usage"; folder=$1 ;;
     esac
     shift

@@ -1,14 +1,17 @@
-"""The steps of packaging/Dockerfile, run on Debian's base system without a container engine. The image's default command needs a set-up by hand."""
+"""The images, on a base system from debootstrap, because the tests reach no registry. The default command needs a set-up by hand."""
 
 import json
+import os
 import shutil
 import signal
 import subprocess
+import tarfile
 
 import pytest
 
 from tests.harness import PATIENCE_S, QUORATE, ROOT, TARGET, eventually, isolation, run, tools
 from tests.harness.verdict import Log
+from tests.upgrade.builds import CURRENT
 
 BASE = TARGET / "debian-13"
 # The steps have no network, so their packages must be in apt's cache.
@@ -37,8 +40,47 @@ def build():
 
 
 @pytest.mark.long
+@pytest.mark.needs(tools.REAL_ROOT, tools.Program("debootstrap", "debootstrap"), DOWNLOAD, tools.Program("buildah", "buildah"), tools.GUESTS)
+def test_a_release_has_images_that_load_and_serve(tmp_path):
+    """Buildah runs the commands in a chroot, as in the release workflow."""
+    storage, files = tmp_path / "storage.conf", tmp_path / "files"
+    storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{tmp_path}/images"\nrunroot = "{tmp_path}/run"\n')
+    (tmp_path / "registries.conf").write_text('[aliases]\ndebian = "docker.io/library/debian"\n[[registry]]\nlocation = "docker.io"\nblocked = true\n')
+    variables = os.environ | {"CONTAINER_ENGINE": "buildah", "BUILDAH_ISOLATION": "chroot", "CONTAINERS_STORAGE_CONF": str(storage),
+                              "CONTAINERS_REGISTRIES_CONF": str(tmp_path / "registries.conf")}
+
+    def buildah(*words):
+        return run("buildah", *words, env=variables).stdout.strip()
+
+    base = buildah("from", "scratch")
+    buildah("add", base, BASE, "/")
+    buildah("commit", "--rm", base, "docker.io/library/debian:13-slim")
+    run(ROOT / "packaging/release", "--quorate", QUORATE, "--guest", QUORATE.with_name("quorate-guest"), files, env=variables, timeout=3600)
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=files).stdout.count(": OK") == len(list(files.iterdir())) - 1 == 4
+
+    buildah("rmi", "--all", "--force")
+    for pattern, name in ("quorate-image-*", f"quorate:{CURRENT.version}"), ("quorate-dev-image-*", "quorate:dev"):
+        (file,) = files.glob(pattern)
+        with tarfile.open(file) as archive:
+            (manifest,) = json.load(archive.extractfile("manifest.json"))
+            config = json.load(archive.extractfile(manifest["Config"]))["config"]
+        assert f"docker.io/library/{name}" in manifest["RepoTags"]
+        container = buildah("from", f"docker-archive:{file}")
+        assert CURRENT.version in buildah("run", container, "quorate-guest", "--version")
+
+    with Log(tmp_path / "container.log") as log, log.path.open("w") as output:
+        command = ["buildah", "run", container, *config["Entrypoint"], *config["Cmd"]]
+        node = subprocess.Popen(command, env=variables, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        eventually(lambda: buildah("run", container, *config["Healthcheck"]["Test"][1:]))
+        run(QUORATE, "zk", "create", "--servers", "127.0.0.1:2181", "/there", "yes")
+        node.terminate()
+        node.wait(PATIENCE_S)
+
+
+@pytest.mark.long
 @pytest.mark.needs(tools.REAL_ROOT, tools.Program("debootstrap", "debootstrap"), DOWNLOAD)
 def test_the_image_is_built_and_serves(tmp_path):
+    """Runs the Dockerfile's steps without an engine. Its mounts last until the end of this file, so it comes last."""
     isolation.overlay(BASE)
     run("mount", "--types=proc", "proc", BASE / "proc")
     run("mount", "--rbind", "/dev", BASE / "dev")

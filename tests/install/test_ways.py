@@ -17,7 +17,7 @@ from tests.workloads import RedisLoad
 pytestmark = pytest.mark.long
 
 ARTIFACTS = TARGET / "test-artifacts"
-RELEASE = tools.Script(f"rm -rf '{ARTIFACTS}'; packaging/release '{ARTIFACTS}'", base=("dpkg-shlibdeps",))
+RELEASE = tools.Script(f"rm -rf '{ARTIFACTS}'; packaging/release --no-images '{ARTIFACTS}'", base=("dpkg-shlibdeps",))
 CARGO_CLONES = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "git")
 
 
