@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, print_result};
 use quorate_scenarios::{
     CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, isolation,
-    jobs, kv, labs, lessons, loads, management, namespace, pages, raft, roster, views, zk,
+    jobs, kv, labs, loads, management, namespace, pages, raft, regressions, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -117,6 +117,9 @@ pub enum Sim {
     /// Run the public tests from the MIT 6.824 key-value labs (3A and 3B)
     KvLab(Catalogue),
     /// Run regression tests for bugs reported in other Raft implementations
+    Regression(Catalogue),
+    /// Another name of `regression`
+    #[command(hide = true)]
     Lesson(Catalogue),
 }
 
@@ -179,7 +182,8 @@ pub(crate) struct ScenarioOptions {
     #[arg(long, value_name = "N", default_value_t = 400)]
     shrink: u32,
 
-    /// Show hit counts for all coverage points instead of listing only the missed ones
+    /// Show hit counts for all of Raft's coverage points [default: list the missed ones if there
+    /// are several seeds]
     #[arg(long)]
     situations: bool,
 }
@@ -228,7 +232,8 @@ impl Sim {
             Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
             Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),
-            Self::Lesson(tests) => tests.run(lessons::NAME, lessons::CATALOGUE),
+            Self::Regression(tests) => tests.run(regressions::NAME, regressions::CATALOGUE),
+            Self::Lesson(tests) => tests.run("lesson", regressions::CATALOGUE),
         }
     }
 }
@@ -320,9 +325,8 @@ impl ScenarioOptions {
                 let count = total.situations.count(*situation);
                 print_result(&format!("{count:>12}  {}", situation.name()));
             }
-        } else if total.situations != Default::default() {
-            // These coverage counters are specific to Raft, so list the unreached cases only if the
-            // run reached at least one.
+        } else if total.seeds > 1 && total.situations != Default::default() {
+            // One seed misses most situations, and a scenario without Raft misses all.
             for situation in total.situations.never() {
                 print_result(&format!("never reached: {}", situation.name()));
             }

@@ -9,7 +9,8 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Coverage, Report, RunOptions, Summary, Test, TraceHash, by_name, jobs, kv, labs, lessons, raft,
+    Coverage, Report, RunOptions, Summary, Test, TraceHash, by_name, jobs, kv, labs, raft,
+    regressions,
 };
 
 fn main() -> ExitCode {
@@ -70,7 +71,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         return lab.run(seed, &options);
     }
     if let Some(row) =
-        labs::CATALOGUE.iter().chain(lessons::CATALOGUE).find(|it| it.name == scenario)
+        labs::CATALOGUE.iter().chain(regressions::CATALOGUE).find(|it| it.name == scenario)
     {
         return row.run(seed, &options);
     }

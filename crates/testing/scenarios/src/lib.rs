@@ -8,7 +8,7 @@
 //! | [`management`] | the controller: joins, roles, restarts, upgrades and rotations overlap under faults |
 //! | [`labs`] | every test of the MIT 6.824 Raft labs, under its own name |
 //! | [`zk`] | the coordination service, with checks of its client guarantees |
-//! | [`lessons`] | bugs reported in other Raft implementations |
+//! | [`regressions`] | bugs reported in other Raft implementations |
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
 //! | [`kv::locks`] | its locks and elections, with clients that cancel, repeat and expire |
 //! | [`loads`] | imports into a running ZooKeeper or etcd, which compete, are killed and are aborted |
@@ -47,12 +47,12 @@ pub mod jobs;
 pub mod kv;
 pub mod labs;
 pub mod ledger;
-pub mod lessons;
 pub mod loads;
 pub mod management;
 pub mod namespace;
 pub mod pages;
 pub mod raft;
+pub mod regressions;
 mod report;
 pub mod roster;
 mod script;

@@ -13,10 +13,13 @@
 //! | module | what is in it |
 //! | --- | --- |
 //! | `crash` | what a power loss leaves of files, names and records |
+//! | `golden` | a Raft cluster in which a script chooses every event |
 //! | `network` | delays, message faults and partitions |
 //! | `nodes` | servers on that network, with their clocks, disks, checks and traces |
 
 mod crash;
+#[cfg(feature = "nodes")]
+pub mod golden;
 mod network;
 #[cfg(feature = "nodes")]
 mod nodes;

@@ -1,4 +1,4 @@
-//! `quorate sim lab`, `quorate sim kv-lab` and `quorate sim lesson`: catalogues of small tests,
+//! `quorate sim lab`, `quorate sim kv-lab` and `quorate sim regression`: catalogues of small tests,
 //! each of which is run with many seeds.
 
 use clap::Args;
@@ -18,7 +18,7 @@ use super::files::{self, TraceFiles};
   quorate sim lab --name TestFigure82C --seed 7 --html figure8.html
   quorate sim kv-lab --name TestOnePartition3A
   quorate sim jobs-lab
-  quorate sim lesson --seeds 100")]
+  quorate sim regression --seeds 100")]
 pub(crate) struct Catalogue {
     /// Run only this test [default: all tests]
     #[arg(long, value_name = "TEST")]

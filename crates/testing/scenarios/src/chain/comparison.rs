@@ -92,7 +92,7 @@ impl OnRaft {
         let sync_min = Duration::from_nanos(1);
         let sync_max = Duration::from_millis(4);
         let store = StoreOptions { sync_min, sync_max, ..StoreOptions::default() };
-        let options = WorldOptions { store, trace: true, ..WorldOptions::default() };
+        let options = WorldOptions { store, trace: true, ..WorldOptions::production() };
         Self(World::new(seed, options, |node, seed| {
             (ExactlyOnce::default(), RegisterService::new(node, seed >> 32))
         }))

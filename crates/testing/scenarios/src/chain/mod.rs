@@ -26,6 +26,7 @@
 //! | `comparison` | measurements of the same registers on Raft and on a chain |
 //! | `traces` | messages and roles for the simulation player |
 //! | `fixture` | a chain and a client for scripted runs |
+//! | `one_register` | the same for the lessons |
 //! | [`durability`] | the scenario for durability modes, graceful shutdowns and backups |
 //! | [`divergence`] | the scenario for replicas whose state changes silently |
 //! | [`shared_lease`] | the scenario for two chains on the same nodes |
@@ -46,6 +47,7 @@ pub mod instances;
 mod machine;
 mod node;
 pub mod on_views;
+mod one_register;
 pub mod placed;
 pub mod redis;
 mod register;
@@ -65,6 +67,7 @@ use crate::{Failure, Report, RunOptions, Summary, guarded};
 pub use comparison::{Comparison, compare, trace_chain, trace_raft};
 use fault_profile::FaultProfile;
 use fixture::Fixture;
+pub use one_register::OneRegister;
 use run::Run;
 use workload::Workload;
 

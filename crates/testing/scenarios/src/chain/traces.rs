@@ -26,6 +26,8 @@ pub(super) fn describe<M: std::fmt::Debug>(message: &Message<quorate_chain::Mess
                 format!("Append after {prev} +{} synced {synced}", entries.len())
             }
             Body::Ack { last, commit, .. } => format!("Ack last {last} commit {commit}"),
+            Body::AskVersion { .. } => "AskVersion".into(),
+            Body::Version { commit, .. } => format!("Version committed up to index {commit}"),
             Body::Forward(proposals) => format!("Forward +{}", proposals.len()),
             Body::Piece { copy, offset, .. } => format!("SnapshotPiece of {copy} at {offset}"),
             Body::Echo { is_reply, .. } => if *is_reply { "EchoReply" } else { "Echo" }.into(),

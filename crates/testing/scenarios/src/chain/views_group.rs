@@ -64,7 +64,7 @@ impl ViewsGroup {
                 ..Limits::default()
             },
             drift_ppm_max: u64::from(profile.drift_ppm),
-            ..WorldOptions::default()
+            ..WorldOptions::production()
         };
         let world = World::new(random.next_u64(), options, move |node, seed| {
             (Views::default(), ViewServer::new(node, terms, RequestId::first(seed)))

@@ -171,10 +171,7 @@ impl Run {
         let node = self.pick(&nodes);
         let other = self.pick(&nodes);
         match self.random.below(8) {
-            0 => {
-                self.note(TraceEventKind::Crashed { node, noticed: false });
-                self.peers.crash(node);
-            }
+            0 => self.crash(node),
             1 | 2 => self.reboot(node),
             3 => {
                 self.add_to_trace(node, "is paused".to_owned());
@@ -191,7 +188,7 @@ impl Run {
             _ => {
                 self.add_to_trace(node, "is resumed, or started".to_owned());
                 self.peers.resume(node);
-                self.peers.restart(node);
+                self.restart(node);
             }
         }
     }
@@ -204,7 +201,7 @@ impl Run {
         for node in self.nodes() {
             self.peers.resume(node);
             self.set_wall_clock(node, 0);
-            self.peers.restart(node);
+            self.restart(node);
         }
         self.run_for(CALM)?;
         self.expect_expiry("expiry works once the clocks are right", 0)
@@ -214,7 +211,7 @@ impl Run {
     fn confirm_a_jump(&mut self) -> Result<(), Failure> {
         let jump_ms = 3 * DAY_MS;
         let absent = if self.voters.len() > 2 { self.voters[0] } else { self.worker() };
-        self.peers.crash(absent);
+        self.crash(absent);
         self.nodes().into_iter().for_each(|node| self.set_wall_clock(node, jump_ms));
         self.run_for(CALM)?;
         let last = self.voters[self.voters.len() - 1];
@@ -288,12 +285,26 @@ impl Run {
         self.peers.set_wall_clock(node, ahead_ms);
     }
 
+    fn crash(&mut self, node: NodeId) {
+        if self.peers.process(node).is_some() {
+            self.note(TraceEventKind::Crashed { node, noticed: false });
+        }
+        self.peers.crash(node);
+    }
+
+    fn restart(&mut self, node: NodeId) {
+        if self.peers.process(node).is_none() {
+            self.note(TraceEventKind::Restarted { node });
+        }
+        self.peers.restart(node);
+    }
+
     fn reboot(&mut self, node: NodeId) {
         self.add_to_trace(node, "reboots".to_owned());
-        self.peers.crash(node);
+        self.crash(node);
         self.machines.borrow_mut().entry(node).or_default().boots += 1;
         self.peers.set_clock(node, Clock::draw(&mut self.random, DRIFT_PPM_MAX));
-        self.peers.restart(node);
+        self.restart(node);
     }
 
     fn pick<T: Copy>(&mut self, all: &[T]) -> T {

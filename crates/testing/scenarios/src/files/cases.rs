@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{
     BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Liveness, Request, Topology,
@@ -13,19 +12,12 @@ use quorate_raft::Members;
 use quorate_sim::WorldOptions;
 
 use super::audit;
+pub(super) use super::case::{Case, DONE, N1};
 use super::deployment::{Deployment, address, quick_config};
 use super::faults::reboot;
 use super::host::Host;
 use super::model::noise;
 use super::operation::{Ending, Operation, create};
-
-pub(super) const DONE: Ending = Ending::Written(Ok(Done::Bool(true)));
-pub(super) const N1: NodeId = NodeId(1);
-
-pub(super) struct Case {
-    pub(super) site: Deployment,
-    last_id: u64,
-}
 
 impl Case {
     /// Creates a cluster with one node per element of `disks`. Each element is that node's number
@@ -35,63 +27,11 @@ impl Case {
     }
 
     pub(super) fn of(hosts: Vec<Host>) -> Self {
-        let mut case =
-            Self { site: Deployment::new(1, WorldOptions::default(), hosts), last_id: 0 };
-        case.wait(3_000);
-        case
+        Self::start(hosts, WorldOptions::production())
     }
 
     fn new(nodes: usize) -> Self {
         Self::with(&vec![1; nodes], &quick_config())
-    }
-
-    /// Advances operations until all have ended or the time is up.
-    pub(super) fn drive(&mut self, operations: &mut [Operation], ms: u64) -> Vec<Ending> {
-        let end = self.site.world.now() + Duration::from_millis(ms);
-        let mut endings = Vec::new();
-        while self.site.world.now() < end && endings.len() < operations.len().max(1) {
-            self.site.run_until(end).unwrap();
-            for (id, response) in std::mem::take(&mut self.site.responses) {
-                let operation = operations.iter_mut().find(|operation| operation.id == id);
-                endings.extend(
-                    operation.and_then(|operation| operation.receive(&mut self.site, response)),
-                );
-            }
-        }
-        endings
-    }
-
-    pub(super) fn wait(&mut self, ms: u64) {
-        self.drive(&mut [], ms);
-    }
-
-    pub(super) fn begin(
-        &mut self,
-        node: u64,
-        path: &str,
-        change: Change,
-        body: Bytes,
-    ) -> Operation {
-        self.last_id += 1;
-        let mut operation = Operation::new(self.last_id, NodeId(node));
-        operation.write(&mut self.site, path, change, body);
-        operation
-    }
-
-    pub(super) fn write(&mut self, node: u64, path: &str, change: Change, length: usize) -> Ending {
-        let operation = self.begin(node, path, change, noise(length));
-        self.drive(&mut [operation], 60_000).remove(0)
-    }
-
-    pub(super) fn put(&mut self, path: &str, length: usize) {
-        assert_eq!(self.write(1, path, create(true), length), DONE);
-    }
-
-    pub(super) fn get(&mut self, path: &str) -> Ending {
-        self.last_id += 1;
-        let operation = Operation::new(self.last_id, N1);
-        operation.read(&mut self.site, path);
-        self.drive(&mut [operation], 60_000).remove(0)
     }
 
     pub(super) fn has(&mut self, path: &str, length: usize) -> bool {

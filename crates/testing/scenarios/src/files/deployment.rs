@@ -91,6 +91,13 @@ pub(super) fn address(node: NodeId) -> String {
     format!("host{}", node.0)
 }
 
+/// Describes a chunkserver's message for the player, which has lanes only for voters.
+fn chunk_message(message: &Message) -> String {
+    let fields = format!("{message:?}");
+    let name = fields.trim_start_matches("Message { head: ").split(' ').next().unwrap_or_default();
+    format!("Chunk{name} {} B", message.encode().1.len())
+}
+
 pub(super) fn describe(node: NodeId, host: &Host) -> NodeInfo {
     let role = if host.is_worker { Role::Worker } else { Role::Voter };
     NodeInfo { address: address(node), rack: host.config.rack.clone(), role, is_draining: false }
@@ -374,7 +381,13 @@ impl Deployment {
                 self.drive(node, |driver, _| driver.accept(it.from, || Reader::new(it)));
             }
             Event::Arrive(it, _) if !it.has_reader.get() => self.reset(it, false),
-            Event::Arrive(it, message) => self.input(node, Input::Received(it.from, message)),
+            Event::Arrive(it, message) => {
+                let are_voters = [it.from, node].iter().all(|id| !self.hosts[id].is_worker);
+                if are_voters && !message.is_control() {
+                    self.world.trace_message(it.from, node, || chunk_message(&message));
+                }
+                self.input(node, Input::Received(it.from, message));
+            }
             Event::Stray(from, message) => self.input(node, Input::Received(from, message)),
             Event::ReaderClosed(it) if it.has_reader.get() => {
                 self.drive(node, |driver, _| driver.reader_closed(it.from));

@@ -12,9 +12,11 @@
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
+//! | `case` | a healthy cluster and a client, for scripted runs |
 //! | `cases`, `compaction_cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
 
 mod audit;
+mod case;
 #[cfg(test)]
 mod cases;
 mod clients;
@@ -40,6 +42,8 @@ mod stock;
 mod volume;
 #[cfg(test)]
 mod worker_cases;
+
+pub use case::Case;
 
 use crate::raft::fault_profile::FaultProfile;
 use crate::script::{self, Script};

@@ -133,7 +133,7 @@ fn config(rack: String) -> Config {
 /// The file of a chunk, as a chunkserver writes it.
 fn model_file() -> Result<Bytes, Failure> {
     let mut site =
-        Deployment::new(0, WorldOptions::default(), vec![Host::new(Config::default(), 1)]);
+        Deployment::new(0, WorldOptions::production(), vec![Host::new(Config::default(), 1)]);
     site.run_until(Time::from_millis(3_000))?;
     Operation::new(1, NodeId(1)).write(&mut site, "/a", create(true), noise(CHUNK_BYTES as usize));
     site.run_until(Time::from_millis(6_000))?;
@@ -268,7 +268,7 @@ impl Run {
 fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
     let hosts = hosts(size, &mut Random::new(seed).derive("stock"))?;
     let mut run =
-        Run { site: Deployment::new(seed, WorldOptions::default(), hosts), connections: 0 };
+        Run { site: Deployment::new(seed, WorldOptions::production(), hosts), connections: 0 };
     create_files(&mut run.site, size.chunks)?;
 
     let started = run.site.world.now();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_jobs::Kind;
-use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus};
+use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus, Policy};
 use quorate_sim::WorldOptions;
 
 use super::harness::Harness;
@@ -77,7 +77,7 @@ impl Test for Lab {
             Members(slots) => (slots.to_vec(), Vec::new()),
             Workers(count) => (vec![0; 3], vec![2; *count]),
         };
-        let options = WorldOptions { trace: options.trace, ..WorldOptions::default() };
+        let options = WorldOptions { trace: options.trace, ..WorldOptions::production() };
         let mut harness = Harness::new(seed, options, slots, &workers);
         guarded(|| harness.let_first_lead().and_then(|()| test(&mut harness))).map_err(
             |failure| {
@@ -92,6 +92,21 @@ impl Test for Lab {
         )?;
         Ok(Summary::of(seed, &harness.world))
     }
+}
+
+/// Runs a job of maps that take a second each, and returns their attempts. Node 1 coordinates, and
+/// each map has one more node. The `slow` node takes ten times as long.
+pub fn map_attempts(
+    maps: u32,
+    slow: NodeId,
+    policy: Policy,
+) -> Result<Vec<AttemptStatus>, Failure> {
+    let slots = (0..=maps).map(|node| node.min(1)).collect();
+    let mut harness = Harness::new(1, WorldOptions::production(), slots, &[]);
+    harness.let_first_lead()?;
+    harness.hosts.slow = Some(slow);
+    let job = harness.job(Program { policy, ..Program::new(maps, 0, (1_000, 1_000)) })?;
+    Ok(harness.attempts(job.id).into_iter().filter(|it| it.id.kind == Kind::Map).collect())
 }
 
 impl Harness {

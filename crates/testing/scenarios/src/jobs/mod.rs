@@ -20,4 +20,5 @@ mod worker_faults;
 mod worker_labs;
 mod workers;
 
+pub use labs::map_attempts;
 pub use random_faults::{NAME, ON_WORKERS, run, run_on_workers};

@@ -164,7 +164,7 @@ impl Row {
             timing: TIMING,
             limits,
             trace,
-            ..WorldOptions::default()
+            ..WorldOptions::production()
         }
     }
 }

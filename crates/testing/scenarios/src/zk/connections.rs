@@ -251,7 +251,7 @@ impl Connections {
 }
 
 /// Splits bytes into packets and strips their length prefixes.
-fn packets(bytes: &Bytes) -> Vec<Bytes> {
+pub fn packets(bytes: &Bytes) -> Vec<Bytes> {
     let mut packets = Vec::new();
     let mut rest = bytes.clone();
     while let Some(head) = rest.first_chunk::<4>() {

@@ -28,6 +28,7 @@ use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 pub(crate) use client::Workload;
 use client::{COUNTER, Client, ClientAction};
+pub use connections::packets;
 use connections::{Arrived, Connections};
 use history::{ClientId, History};
 

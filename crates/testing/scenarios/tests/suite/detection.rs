@@ -20,7 +20,7 @@ fn cluster(seed: u64, network: NetworkOptions) -> World<Clerk> {
         network,
         adaptive_detection: true,
         drift_ppm_max: 500,
-        ..WorldOptions::default()
+        ..WorldOptions::production()
     };
     let mut world = ledgers(seed, options);
     world.run_for((10_000 + seed as u32) * MS).unwrap();

@@ -41,7 +41,7 @@ fn cluster(seed: u64) -> World<Server> {
     let delay = Duration::from_micros(300);
     let link = LinkProfile { delay_min: delay, delay_max: delay, ..LinkProfile::default() };
     let network = NetworkOptions::both(link);
-    let options = WorldOptions { network, adaptive_detection: true, ..WorldOptions::default() };
+    let options = WorldOptions { network, adaptive_detection: true, ..WorldOptions::production() };
     let mut world = World::new(seed, options, |node, seed| {
         let config = ServerConfig::new(node, RequestId::first(seed));
         (Store::default(), Server::new(config, seed))

@@ -15,7 +15,8 @@ const SLEEPS_AFTER: Duration = Duration::from_millis(500);
 
 fn cluster(seed: u64, nodes: u64, network: NetworkOptions) -> World<Clerk> {
     let timing = Timing { hibernate_after: Some(SLEEPS_AFTER), ..Timing::default() };
-    let options = WorldOptions { nodes, network, timing, measure: true, ..WorldOptions::default() };
+    let options =
+        WorldOptions { nodes, network, timing, measure: true, ..WorldOptions::production() };
     ledgers(seed, options)
 }
 

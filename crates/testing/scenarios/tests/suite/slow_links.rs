@@ -23,7 +23,7 @@ fn run(seed: u64, bandwidth: Bandwidth, clients: u64, seconds: u32) -> Outcome {
         let start = move |node, seed| (Ledger::default(), Clerk::new(node, seed).padded(padding));
         groups.add(GroupId(id), start)
     });
-    let options = WorldOptions { bandwidth: Some(bandwidth), ..WorldOptions::default() };
+    let options = WorldOptions { bandwidth: Some(bandwidth), ..WorldOptions::production() };
     let mut cluster = Cluster::new(seed, options, groups);
     cluster.run_for(5_000 * MS).unwrap();
     let terms = |cluster: &Cluster| -> [Option<Term>; 2] {

@@ -42,7 +42,7 @@ pub struct WorldOptions {
     pub disk: Option<DiskOptions>,
     /// Raft's timers.
     pub timing: Timing,
-    /// Raft's limits.
+    /// Raft's limits. By default, even a short run takes, sends and restores snapshots.
     pub limits: Limits,
     /// Enables lease reads.
     pub lease: Option<Lease>,
@@ -63,6 +63,13 @@ pub struct WorldOptions {
     pub measure: bool,
 }
 
+impl WorldOptions {
+    /// The defaults with production's limits, which take a snapshot only after 64 MiB of log.
+    pub fn production() -> Self {
+        Self { limits: Limits::default(), ..Self::default() }
+    }
+}
+
 impl Default for WorldOptions {
     fn default() -> Self {
         Self {
@@ -73,7 +80,7 @@ impl Default for WorldOptions {
             store: StoreOptions::default(),
             disk: None,
             timing: Timing::default(),
-            limits: Limits::default(),
+            limits: Limits { snapshot_entries: 50, trailing_entries: 5, ..Limits::default() },
             lease: None,
             adaptive_detection: false,
             threads: false,
@@ -345,7 +352,9 @@ impl Cluster {
     /// connections close, as they do when a process crashes. Otherwise the server just stops
     /// responding, as if its machine had failed.
     pub fn crash(&mut self, id: NodeId, noticed: bool) {
-        self.env.note(|| TraceEventKind::Crashed { node: id, noticed });
+        if self.is_up(id) {
+            self.env.note(|| TraceEventKind::Crashed { node: id, noticed });
+        }
         let others = self.ids();
         self.nodes.put(id, None);
         let Some(machine) = self.env.machines.get_mut(id) else { return };
@@ -506,6 +515,20 @@ impl Cluster {
         self.make_network(NetworkOptions::default());
         self.ids().into_iter().for_each(|id| self.make_disk(id, StoreOptions::default()));
         self.make_disks_fail(DiskFaults::default());
+    }
+
+    /// Adds a message of another protocol to the trace, at its arrival.
+    pub fn trace_message(&mut self, from: NodeId, to: NodeId, about: impl FnOnce() -> String) {
+        // Raft's messages count up from 1.
+        let (message, now) = (u64::from(u32::MAX) + self.env.trace.len() as u64, self.now());
+        self.env.note(|| TraceEventKind::Sent {
+            message,
+            from,
+            to,
+            about: about(),
+            arrives: vec![now],
+        });
+        self.env.note(|| TraceEventKind::Arrived { message, to });
     }
 
     /// Adds a scenario's annotation to the trace.

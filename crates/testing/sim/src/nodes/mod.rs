@@ -34,7 +34,7 @@ pub use disk_store::DiskOptions;
 pub use group::{Groups, Handle};
 pub use peers::Peers;
 pub use safety::{Safety, Violation};
-pub use store::{CrashCounts, MemoryStore, StoreOptions};
+pub use store::{CrashCounts, MemoryStore, PRELOADED_COMMAND, StoreOptions};
 pub use trace::{NodeRole, NodeState, TraceEvent, TraceEventKind, TraceHash};
 pub use traffic::Traffic;
 pub use world::World;

@@ -19,6 +19,9 @@ use quorate_contracts::{
 
 use crate::WriteQueue;
 
+/// The command of each entry that [`MemoryStore::preload`] writes.
+pub const PRELOADED_COMMAND: &str = "x";
+
 /// Settings for an in-memory store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions {
@@ -107,7 +110,8 @@ impl MemoryStore {
         self.hard_state = hard_state;
         for (index, term) in (1..).map(LogIndex).zip(terms) {
             let id = EntryId::new(index, Term(*term));
-            self.entries.insert(index, Entry::new(id, EntryKind::Command, Bytes::from("x")));
+            self.entries
+                .insert(index, Entry::new(id, EntryKind::Command, Bytes::from(PRELOADED_COMMAND)));
         }
     }
 

@@ -10,8 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{EntryId, Input, LogIndex, NodeId, Process, Random, RequestId, Term};
 use quorate_raft::{Members, Request};
-
-use super::cluster::{Cluster, InFlight, Setting};
+use quorate_sim::golden::{Cluster, Setting};
 
 const SERVERS: u64 = 6;
 const SEEDS: u64 = 300;
@@ -145,14 +144,9 @@ impl Run {
 
     fn one_is_lost_or_doubled(&mut self) {
         let at = self.random.below(self.cluster.in_flight.len() as u64) as usize;
-        let Some(InFlight { from, to, message }) = self.cluster.in_flight.remove(at) else {
-            return;
-        };
+        let Some(sent) = self.cluster.in_flight.remove(at) else { return };
         if self.random.chance_ppm(500_000) {
-            for _ in 0..2 {
-                let message = message.clone();
-                self.cluster.in_flight.push_back(InFlight { from, to, message });
-            }
+            self.cluster.in_flight.extend([sent.clone(), sent]);
         }
     }
 

@@ -3,22 +3,17 @@
 //! A script consists of paragraphs of commands, each followed by its expected output. The output
 //! comes from typed events, never from log lines.
 //! `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft golden` overwrites the expected output.
-//! Use it only if you can explain the difference. The commands are listed at the top of
-//! `commands.rs`.
+//! Use it only if you can explain the difference. The runner is `quorate_sim::golden`, and
+//! its `commands.txt` lists the commands.
 //!
 //! Faults happen only when a script asks for them. The simulator (`sim`) covers random faults.
 
 mod chance;
-mod cluster;
-mod commands;
-mod event;
-mod script;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use commands::Runner;
-use script::Script;
+use quorate_sim::golden::{Runner, Script};
 
 #[test]
 fn scripts_match_their_golden_output() {

@@ -107,7 +107,7 @@ pub(crate) fn of_vote(to: NodeId, message: &Message) -> Option<String> {
 }
 
 /// Formats a message, such as `AppendEntries 3 after 2@1: 3@3, commit 2`.
-pub(crate) fn of_message(message: &Message) -> String {
+pub fn describe_message(message: &Message) -> String {
     let what = match &message.body {
         Body::RequestVote { last, transfer, .. } => {
             format!(" last {last}{}", if *transfer { ", for a transfer" } else { "" })
@@ -150,7 +150,7 @@ fn ids(entries: &[Entry]) -> String {
 
 /// Formats a log, such as `1..2@1 3@2`. A compacted log starts with its base, as in
 /// `after 5@2: 6@3`.
-pub(crate) fn log(raft: &Raft) -> String {
+pub fn describe_log(raft: &Raft) -> String {
     let base = raft.base();
     let mut runs: Vec<(EntryId, LogIndex)> = Vec::new();
     for index in (base.index.0 + 1..=raft.last().index.0).map(LogIndex) {

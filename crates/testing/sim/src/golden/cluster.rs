@@ -3,7 +3,9 @@
 //! The script controls every event. A server's clock advances only when the script advances it, and
 //! a message arrives only when the script delivers it.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{
@@ -11,28 +13,39 @@ use quorate_contracts::{
     RequestId, SnapshotInput, SnapshotMeta, Time, WireFormat,
 };
 use quorate_raft::{ChangeOutcome, Config, Lease, Limits, Message, Raft, Reply, Request, Timing};
-use quorate_sim::{MemoryStore, StoreOptions};
 
 use super::event::{self, View};
+use super::{Observer, Start};
+use crate::{MemoryStore, StoreOptions};
 
 /// The initial contents of a server's disk.
 #[derive(Clone, Default)]
-pub(crate) struct InitialDisk {
-    pub(crate) hard_state: HardState,
-    pub(crate) terms: Vec<u64>,
+pub struct InitialDisk {
+    /// Its term and vote.
+    pub hard_state: HardState,
+    /// The term of each entry.
+    pub terms: Vec<u64>,
 }
 
 /// The configuration of a script's servers.
 #[derive(Clone)]
-pub(crate) struct Setting {
-    pub(crate) voters: Vec<NodeId>,
-    pub(crate) given: BTreeMap<NodeId, InitialDisk>,
-    pub(crate) timing: Timing,
-    pub(crate) limits: Limits,
-    pub(crate) lease: Option<Lease>,
+pub struct Setting {
+    /// The founding voters.
+    pub voters: Vec<NodeId>,
+    /// The disks that are not empty.
+    pub given: BTreeMap<NodeId, InitialDisk>,
+    /// Raft's timers.
+    pub timing: Timing,
+    /// Raft's limits.
+    pub limits: Limits,
+    /// Enables lease reads.
+    pub lease: Option<Lease>,
     /// The maximum number of entries that a server has in memory after a restart.
-    pub(crate) tail_entries: usize,
-    pub(crate) show_messages: bool,
+    pub tail_entries: usize,
+    /// Whether the output lists each message.
+    pub show_messages: bool,
+    /// Watches the run.
+    pub observer: Option<Rc<RefCell<dyn Observer>>>,
 }
 
 impl Default for Setting {
@@ -46,25 +59,29 @@ impl Default for Setting {
             lease: None,
             tail_entries: usize::MAX,
             show_messages: false,
+            observer: None,
         }
     }
 }
 
 /// One server.
-pub(crate) struct Node {
-    pub(crate) raft: Option<Raft>,
-    pub(crate) disk: MemoryStore,
+pub struct Node {
+    /// Its process, unless it is down.
+    pub raft: Option<Raft>,
+    /// Its disk.
+    pub disk: MemoryStore,
     /// If set, writes do not become durable.
-    pub(crate) is_sync_held: bool,
+    pub is_sync_held: bool,
     gate: Gate<(NodeId, Message)>,
-    pub(crate) clock: Time,
+    /// Its own time.
+    pub clock: Time,
     starts: u64,
     /// The server's incarnation.
-    pub(crate) incarnation: Incarnation,
+    pub incarnation: Incarnation,
     /// Pending disk completions.
     disk_events: VecDeque<Input<Raft>>,
     /// If set, completions stay pending.
-    pub(crate) is_disk_stalled: bool,
+    pub is_disk_stalled: bool,
 }
 
 impl Node {
@@ -82,29 +99,42 @@ impl Node {
 }
 
 /// A message that has been sent but not yet delivered.
-pub(crate) struct InFlight {
-    pub(crate) from: NodeId,
-    pub(crate) to: NodeId,
-    pub(crate) message: Message,
+#[derive(Clone)]
+pub struct InFlight {
+    /// Counts the messages of the run.
+    pub number: u64,
+    /// The sender.
+    pub from: NodeId,
+    /// The receiver.
+    pub to: NodeId,
+    /// The content.
+    pub message: Message,
 }
 
 /// The cluster.
 #[derive(Default)]
-pub(crate) struct Cluster {
-    pub(crate) setting: Setting,
-    pub(crate) nodes: BTreeMap<NodeId, Node>,
-    pub(crate) in_flight: VecDeque<InFlight>,
+pub struct Cluster {
+    /// The configuration.
+    pub setting: Setting,
+    /// All servers.
+    pub nodes: BTreeMap<NodeId, Node>,
+    /// The messages on their way, oldest first.
+    pub in_flight: VecDeque<InFlight>,
     /// Messages that the script has delayed.
-    pub(crate) delayed: Vec<InFlight>,
+    pub delayed: Vec<InFlight>,
     /// Links on which messages are lost.
-    pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
+    pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Messages delivered since the last `count` command, by name.
-    pub(crate) delivered: BTreeMap<&'static str, u64>,
+    pub delivered: BTreeMap<&'static str, u64>,
     /// The number of completed membership changes.
-    pub(crate) changes_done: u64,
+    pub changes_done: u64,
     /// The reads that are ready to be served, each with its read index.
-    pub(crate) reads_ready: Vec<(RequestId, LogIndex)>,
-    pub(crate) output: Vec<String>,
+    pub reads_ready: Vec<(RequestId, LogIndex)>,
+    /// The lines that a golden script compares.
+    pub output: Vec<String>,
+    /// The part of the output that answers a read, a transfer or a change of members.
+    pub(super) replies: Vec<String>,
+    messages: u64,
 }
 
 /// If the cluster is still not idle after this many rounds, there is a bug.
@@ -112,7 +142,7 @@ const ROUNDS_MAX: usize = 10_000;
 
 impl Cluster {
     /// Starts the servers with their initial disk contents.
-    pub(crate) fn start(setting: Setting, servers: &[NodeId]) -> Self {
+    pub fn start(setting: Setting, servers: &[NodeId]) -> Self {
         let mut cluster = Self { setting, ..Self::default() };
         for id in servers {
             cluster.add(*id);
@@ -121,7 +151,7 @@ impl Cluster {
     }
 
     /// Adds and starts a server.
-    pub(crate) fn add(&mut self, id: NodeId) {
+    pub fn add(&mut self, id: NodeId) {
         let given = self.setting.given.get(&id).cloned().unwrap_or_default();
         let tail_entries = self.setting.tail_entries;
         let options = StoreOptions { tail_entries, ..StoreOptions::default() };
@@ -142,28 +172,50 @@ impl Cluster {
         self.restart(id);
     }
 
-    pub(crate) fn log_line(&mut self, node: NodeId, what: impl std::fmt::Display) {
+    pub(super) fn log_line(&mut self, node: NodeId, what: impl std::fmt::Display) {
         self.output.push(format!("{node}  {what}"));
     }
 
-    pub(crate) fn node(&self, id: NodeId) -> Result<&Node, String> {
+    fn log_reply(&mut self, node: NodeId, what: impl std::fmt::Display) {
+        self.replies.push(format!("{node} {what}"));
+        self.log_line(node, what);
+    }
+
+    fn notify(&self, call: impl FnOnce(&mut dyn Observer)) {
+        if let Some(observer) = &self.setting.observer {
+            call(&mut *observer.borrow_mut());
+        }
+    }
+
+    fn send(&mut self, from: NodeId, (to, message): (NodeId, Message)) {
+        self.messages += 1;
+        let mut sent = InFlight { number: self.messages, from, to, message };
+        self.notify(|observer| observer.sent(&mut sent));
+        self.in_flight.push_back(sent);
+    }
+
+    /// Finds a server.
+    pub fn node(&self, id: NodeId) -> Result<&Node, String> {
         self.nodes.get(&id).ok_or_else(|| format!("there is no {id}"))
     }
 
-    pub(crate) fn node_mut(&mut self, id: NodeId) -> Result<&mut Node, String> {
+    /// Finds a server, to change it.
+    pub fn node_mut(&mut self, id: NodeId) -> Result<&mut Node, String> {
         self.nodes.get_mut(&id).ok_or_else(|| format!("there is no {id}"))
     }
 
-    pub(crate) fn raft(&self, id: NodeId) -> Result<&Raft, String> {
+    /// Finds a running server.
+    pub fn raft(&self, id: NodeId) -> Result<&Raft, String> {
         self.node(id)?.raft.as_ref().ok_or_else(|| format!("{id} is down"))
     }
 
-    pub(crate) fn up(&self) -> Vec<NodeId> {
+    /// The running servers.
+    pub fn up(&self) -> Vec<NodeId> {
         self.nodes.iter().filter(|(_, node)| node.raft.is_some()).map(|(id, _)| *id).collect()
     }
 
     /// Starts a server from the state on its disk.
-    pub(crate) fn restart(&mut self, id: NodeId) {
+    pub fn restart(&mut self, id: NodeId) {
         let incarnation = self.nodes.get(&id).map_or(Incarnation::FOUNDER, |node| node.incarnation);
         // A replacement server starts without a membership.
         let founders = self.setting.voters.iter().filter(|_| incarnation == Incarnation::FOUNDER);
@@ -178,13 +230,16 @@ impl Cluster {
         node.starts += 1;
         node.gate = Gate::default();
         node.gate.open(recovered.mark, |_, _| {});
-        node.raft = Some(Raft::new(config, recovered, id.0 * 1_000 + node.starts));
+        let mut start = Start { config, recovered, seed: id.0 * 1_000 + node.starts };
+        self.notify(|observer| observer.before_start(&mut start));
+        let raft = Raft::new(start.config, start.recovered, start.seed);
+        self.nodes.entry(id).and_modify(|node| node.raft = Some(raft));
         // The first wake-up only starts the server's timers.
         self.step(id, Input::Wake);
     }
 
     /// Crashes a server, discarding its unsynced writes.
-    pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), String> {
+    pub fn crash(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node_mut(id)?;
         node.raft = None;
         node.disk.crash();
@@ -194,13 +249,16 @@ impl Cluster {
     }
 
     /// Passes one input to a server and prints the resulting state changes.
-    pub(crate) fn step(&mut self, id: NodeId, input: Input<Raft>) {
+    pub fn step(&mut self, id: NodeId, input: Input<Raft>) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Some(raft) = node.raft.as_mut() else { return };
         let before = View::of(raft);
         let mut out = Vec::new();
         raft.step(node.clock, input, &mut out);
         let after = View::of(raft);
+        if let Some(observer) = &self.setting.observer {
+            observer.borrow_mut().after_step(raft);
+        }
         if !before.same_role_and_leader(&after) {
             self.log_line(id, format_args!("{before} → {after}"));
         }
@@ -222,13 +280,14 @@ impl Cluster {
                     node.disk.persist(mark, record);
                 }
             }
-            Output::Send { when, to, message } => {
+            Output::Send { mut when, to, message } => {
+                self.notify(|observer| observer.before_gate(&mut when));
                 if let Some(what) = event::of_vote(to, &message) {
                     self.log_line(id, what);
                 }
                 let Some(node) = self.nodes.get_mut(&id) else { return };
-                if let Some((to, message)) = node.gate.pass(when, (to, message)) {
-                    self.in_flight.push_back(InFlight { from: id, to, message });
+                if let Some(leaving) = node.gate.pass(when, (to, message)) {
+                    self.send(id, leaving);
                 }
             }
             Output::Reply { reply, .. } => self.replied(id, &reply),
@@ -261,26 +320,22 @@ impl Cluster {
             Reply::ReadReady { ids, index } => {
                 self.reads_ready.extend(ids.iter().map(|id| (*id, *index)));
                 let ids = event::reads(ids);
-                self.log_line(id, format_args!("reads {ids} once {index} is applied"));
+                self.log_reply(id, format_args!("reads {ids} once {index} is applied"));
             }
             Reply::ReadRefused { ids, reason } => {
                 let ids = event::reads(ids);
-                self.log_line(id, format_args!("refuses reads {ids}: {reason:?}"));
+                self.log_reply(id, format_args!("refuses reads {ids}: {reason:?}"));
             }
             Reply::Members(outcome) => {
                 self.changes_done += u64::from(matches!(outcome, ChangeOutcome::Done { .. }));
-                self.log_line(id, format_args!("change of members: {outcome:?}"));
+                self.log_reply(id, format_args!("change of members: {outcome:?}"));
             }
-            Reply::Transfer(outcome) => self.log_line(id, format_args!("transfer: {outcome:?}")),
+            Reply::Transfer(outcome) => self.log_reply(id, format_args!("transfer: {outcome:?}")),
         }
     }
 
     /// Proposes a batch the way `Replica` does: checks for a refusal, then submits each command.
-    pub(crate) fn propose(
-        &mut self,
-        id: NodeId,
-        commands: Vec<bytes::Bytes>,
-    ) -> Result<(), String> {
+    pub fn propose(&mut self, id: NodeId, commands: Vec<bytes::Bytes>) -> Result<(), String> {
         let raft = self.raft(id)?;
         if let Some(reason) = raft.proposal_refusal() {
             let leader =
@@ -296,7 +351,7 @@ impl Cluster {
     }
 
     /// Submits a client request to a server.
-    pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
+    pub fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
         self.raft(id)?;
         self.step(id, Input::Requested(request));
         self.work_locally();
@@ -304,7 +359,7 @@ impl Cluster {
     }
 
     /// Fires expired timers and completes disk operations, but does not deliver messages.
-    pub(crate) fn work_locally(&mut self) -> bool {
+    pub fn work_locally(&mut self) -> bool {
         let mut worked = false;
         for id in self.up() {
             while self.wake_if_due(id) || self.sync(id) || self.disk_answers(id) {
@@ -334,8 +389,7 @@ impl Cluster {
         let mark = node.disk.complete();
         let mut released = Vec::new();
         node.gate.open(mark, |_, output| released.push(output));
-        let leaving = released.into_iter().map(|(to, message)| InFlight { from: id, to, message });
-        self.in_flight.extend(leaving);
+        released.into_iter().for_each(|leaving| self.send(id, leaving));
         self.step(id, Input::Persisted { mark });
         true
     }
@@ -348,7 +402,7 @@ impl Cluster {
     }
 
     /// Delivers or drops all in-flight messages. Returns whether there were any.
-    pub(crate) fn deliver(&mut self) -> bool {
+    pub fn deliver(&mut self) -> bool {
         self.work_locally();
         let batch = std::mem::take(&mut self.in_flight);
         let any = !batch.is_empty();
@@ -359,11 +413,19 @@ impl Cluster {
         any
     }
 
-    pub(crate) fn arrive(&mut self, InFlight { from, to, message }: InFlight) {
-        let lost = self.cut.contains(&(from, to)) || self.raft(to).is_err();
+    /// Delivers one message, unless its link is cut or its receiver is down.
+    pub fn arrive(&mut self, mut sent: InFlight) {
+        let receiver =
+            self.raft(sent.to).ok().filter(|_| !self.cut.contains(&(sent.from, sent.to)));
+        let lost = receiver.is_none();
+        if let Some(receiver) = receiver {
+            self.notify(|observer| observer.before_arrival(&mut sent, receiver));
+        }
+        let InFlight { from, to, message, .. } = sent;
         if self.setting.show_messages {
             let end = if lost { "  (lost)" } else { "" };
-            self.output.push(format!("  {from} → {to}  {}{end}", event::of_message(&message)));
+            self.output
+                .push(format!("  {from} → {to}  {}{end}", event::describe_message(&message)));
         }
         if !lost {
             *self.delivered.entry(message.body.name()).or_default() += 1;
@@ -372,7 +434,7 @@ impl Cluster {
     }
 
     /// Delivers messages until none remain, without advancing time.
-    pub(crate) fn run_until_idle(&mut self) -> Result<(), String> {
+    pub fn run_until_idle(&mut self) -> Result<(), String> {
         for _ in 0..ROUNDS_MAX {
             let worked = self.work_locally();
             if !self.deliver() && !worked {
@@ -383,7 +445,7 @@ impl Cluster {
     }
 
     /// Advances the clocks of these servers together, firing timers in order.
-    pub(crate) fn wait(&mut self, duration: Duration, servers: &[NodeId]) -> Result<(), String> {
+    pub fn wait(&mut self, duration: Duration, servers: &[NodeId]) -> Result<(), String> {
         let mut left = duration;
         loop {
             self.run_until_idle()?;
@@ -404,7 +466,7 @@ impl Cluster {
     }
 
     /// Makes a server take a snapshot with the given content, up to a committed entry.
-    pub(crate) fn take_snapshot(
+    pub fn take_snapshot(
         &mut self,
         id: NodeId,
         index: LogIndex,

@@ -1,46 +1,9 @@
-//! The script commands. `nI` is a server, and arguments in brackets are optional.
-//!
-//! ```text
-//! set NAME=NUMBER ...         before `cluster`: limits (append_bytes, window_messages,
-//!                             trailing_entries, ...)
-//! given nI term=T log=1,1,4*3 before `cluster`: what is on a server's disk (here: terms 1 1 4 4 4)
-//! cluster nI ... [spare nJ ...]  start a cluster with these voters; spare servers know the voters
-//!                                but do not vote
-//! reset                       restart the scenario with the same cluster
-//! campaign nI                 fire nI's election timer once the others accept vote requests again
-//! elect nI                    run `campaign` and `settle`, then check that nI is the leader
-//! timeout nI                  fire nI's next timer without advancing the other clocks
-//! propose nI WORD ...         a client of nI proposes commands
-//! read nI NUMBER ...          submit reads to nI with these request ids
-//! transfer nI [nJ]            ask nI to transfer leadership (to nJ)
-//! change nI nJ ... [learners nK ...]  ask nI to change to these voters (and learners)
-//! settle                      deliver messages until none remain; no time passes
-//! deliver [N]                 deliver all in-flight messages, once or N times
-//! wait MILLIS [nI ...]        advance all (or these) clocks, firing timers and delivering messages
-//! partition nI ... | nJ ...   drop all messages between the two sides
-//! cut nI nJ                   drop all future messages from nI to nJ
-//! heal                        remove all partitions and cuts
-//! drop [nI nJ]                drop the in-flight messages (from nI to nJ)
-//! delay nI nJ                 hold back the in-flight messages from nI to nJ until `arrive`
-//! double                      duplicate all in-flight messages
-//! lose nI nJ                  nI sees its connection to nJ close
-//! hold nI / release nI        stall / resume the syncs of nI's disk
-//! stall nI / resume nI        stall / resume the reads and snapshot writes of nI's disk
-//! room nI enough|little|reserve  set nI's disk space level
-//! crash nI / restart nI       crash nI without notifying the others / restart it from its disk
-//! rot nI FIRST [LAST]         corrupt these entries' payloads (nI must be down for this and the next four)
-//! forget nI FIRST             lose the entries from FIRST onwards, including their ids
-//! revert nI FIRST             like `forget`, but recovery does not detect the loss
-//! wipe nI                     silently replace the disk with an empty one
-//! replace nI                  replace nI with a new, empty incarnation that waits to be added
-//! snapshot nI [bytes=N] [at=I]  take an N-byte snapshot on nI at its commit index (or at I)
-//! status                      print one line per server
-//! count                       print the number of messages delivered since the last `count`
-//! messages on / off           print each message on arrival
-//! quietly COMMAND             run a command without output
-//! ```
+//! The script commands. `commands.txt` lists them: `nI` is a server, and arguments in brackets are
+//! optional.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,12 +12,21 @@ use quorate_contracts::{
 };
 use quorate_raft::{Lease, Members, Request, RoleName};
 
-use super::cluster::{Cluster, InFlight, InitialDisk, Node, Setting};
 use super::event::{self, View};
+use super::{Cluster, InitialDisk, Node, Observer, Setting};
+
+/// The list of commands, for people.
+pub const COMMANDS: &str = include_str!("commands.txt");
+
+/// Limits that keep a mistaken script short and small.
+const SERVERS_MAX: u64 = 9;
+const NUMBER_MAX: u64 = 1_000_000;
+const GIVEN_ENTRIES_MAX: usize = 2_000;
+const IN_FLIGHT_MAX: usize = 10_000;
 
 /// Executes a script.
 #[derive(Default)]
-pub(crate) struct Runner {
+pub struct Runner {
     setting: Setting,
     servers: Vec<NodeId>,
     cluster: Cluster,
@@ -63,15 +35,35 @@ pub(crate) struct Runner {
 type Done = Result<(), String>;
 
 impl Runner {
+    /// Creates a runner whose clusters report to an observer.
+    pub fn observed(observer: Rc<RefCell<dyn Observer>>) -> Self {
+        Self {
+            setting: Setting { observer: Some(observer), ..Setting::default() },
+            ..Self::default()
+        }
+    }
+
+    /// The current cluster.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Clears the output, and returns those of its lines that answer a request.
+    pub fn take_replies(&mut self) -> Vec<String> {
+        self.cluster.output.clear();
+        std::mem::take(&mut self.cluster.replies)
+    }
+
     /// Returns and clears the output produced since the last call.
-    pub(crate) fn take_output(&mut self) -> Vec<String> {
+    pub fn take_output(&mut self) -> Vec<String> {
         std::mem::take(&mut self.cluster.output)
     }
 
     /// Executes one command.
-    pub(crate) fn run(&mut self, command: &str) -> Done {
+    pub fn run(&mut self, command: &str) -> Done {
         let words: Vec<&str> = command.split_whitespace().collect();
         let (verb, rest) = words.split_first().ok_or("an empty command")?;
+        self.check_arguments(verb, rest)?;
         match *verb {
             "set" => rest.iter().try_for_each(|word| self.set(word)),
             "given" => self.given(rest),
@@ -92,6 +84,28 @@ impl Runner {
             }
             _ => self.run_on_cluster(verb, rest),
         }
+    }
+
+    /// Refuses what a command would ignore: extra words and unknown servers.
+    fn check_arguments(&self, verb: &str, rest: &[&str]) -> Done {
+        let most = match verb {
+            "reset" | "status" | "settle" | "heal" | "arrive" | "double" | "count" => 0,
+            "campaign" | "elect" | "timeout" | "deliver" | "hold" | "release" | "stall"
+            | "resume" | "crash" | "restart" | "wipe" | "replace" => 1,
+            "transfer" | "cut" | "drop" | "delay" | "lose" | "room" | "forget" | "revert" => 2,
+            "rot" => 3,
+            "set" | "given" | "cluster" | "quietly" | "messages" => return Ok(()),
+            "propose" | "read" | "change" | "wait" | "partition" | "snapshot" => usize::MAX,
+            _ => return Err("there is no such command".into()),
+        };
+        if self.cluster.nodes.is_empty() {
+            return Err("start the servers first, as in `cluster n1 n2 n3`".into());
+        }
+        if let Some(extra) = rest.get(most) {
+            return Err(format!("{extra}: one word too many; `;` separates commands"));
+        }
+        let named = rest.iter().filter(|_| verb != "propose").flat_map(|word| parse_node(word));
+        named.into_iter().try_for_each(|id| self.cluster.node(id).map(drop))
     }
 
     fn run_on_cluster(&mut self, verb: &str, rest: &[&str]) -> Done {
@@ -135,7 +149,7 @@ impl Runner {
 
     fn set(&mut self, word: &str) -> Done {
         let (name, value) = word.split_once('=').ok_or("expected NAME=NUMBER")?;
-        let value: usize = value.parse().map_err(|_| "expected a number")?;
+        let value = parse_number(value)? as usize;
         let limits = &mut self.setting.limits;
         match name {
             "append_bytes" => limits.append_bytes = value,
@@ -159,11 +173,12 @@ impl Runner {
     }
 
     fn given(&mut self, rest: &[&str]) -> Done {
+        let id = node(rest, 0)?;
         let mut given = InitialDisk::default();
         for word in &rest[1..] {
             let (name, value) = word.split_once('=').ok_or("expected NAME=VALUE")?;
             match name {
-                "term" => given.hard_state.term = Term(parse(value)?),
+                "term" => given.hard_state.term = Term(parse_number(value)?),
                 "vote" => given.hard_state.voted_for = Some(parse_node(value)?),
                 "log" => given.terms = parse_terms(value)?,
                 _ => return Err(format!("nothing is given by {name}")),
@@ -172,7 +187,7 @@ impl Runner {
         // A server's term is at least the term of its last log entry.
         let HardState { term, .. } = &mut given.hard_state;
         *term = (*term).max(Term(given.terms.last().copied().unwrap_or(0)));
-        self.setting.given.insert(node(rest, 0)?, given);
+        self.setting.given.insert(id, given);
         Ok(())
     }
 
@@ -181,6 +196,10 @@ impl Runner {
         self.setting.voters = nodes(sides.next().unwrap_or_default())?;
         self.servers = self.setting.voters.clone();
         self.servers.extend(nodes(sides.next().unwrap_or_default())?);
+        let is_repeated = BTreeSet::from_iter(&self.servers).len() < self.servers.len();
+        if self.setting.voters.is_empty() || is_repeated || sides.next().is_some() {
+            return Err("expected each server once, as in `cluster n1 n2 n3`".into());
+        }
         self.reset()
     }
 
@@ -198,7 +217,7 @@ impl Runner {
             let line = match self.cluster.raft(id) {
                 Ok(raft) => {
                     let view = View::of(raft).to_string();
-                    let log = event::log(raft);
+                    let log = event::describe_log(raft);
                     let missing = raft.missing().map_or(String::new(), |missing| {
                         let stranded = if raft.is_stranded() { ", stranded" } else { "" };
                         format!("  ({missing}{stranded})")
@@ -263,7 +282,7 @@ fn change(cluster: &mut Cluster, id: NodeId, rest: &[&str]) -> Done {
 fn read(cluster: &mut Cluster, id: NodeId, numbers: &[&str]) -> Done {
     cluster.raft(id)?;
     for number in numbers {
-        cluster.step(id, Input::Requested(Request::Read(RequestId(parse(number)?))));
+        cluster.step(id, Input::Requested(Request::Read(RequestId(parse_number(number)?))));
     }
     cluster.work_locally();
     Ok(())
@@ -271,15 +290,16 @@ fn read(cluster: &mut Cluster, id: NodeId, numbers: &[&str]) -> Done {
 
 fn deliver(cluster: &mut Cluster, rest: &[&str]) -> Done {
     let trips = if rest.is_empty() { 1 } else { number(rest, 0)? };
-    (0..trips).for_each(|_| {
-        cluster.deliver();
-    });
+    (0..trips).take_while(|_| cluster.deliver()).for_each(drop);
     Ok(())
 }
 
 fn partition(cluster: &mut Cluster, rest: &[&str]) -> Done {
     let sides: Vec<Vec<NodeId>> =
         rest.split(|word| *word == "|").map(nodes).collect::<Result<_, _>>()?;
+    if sides.len() < 2 || sides.iter().any(Vec::is_empty) {
+        return Err("expected servers on both sides of ` | `".into());
+    }
     for (number, side) in sides.iter().enumerate() {
         for others in sides.iter().skip(number + 1) {
             for (a, b) in side.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
@@ -332,12 +352,10 @@ fn arrive(cluster: &mut Cluster) -> Done {
 }
 
 fn double(cluster: &mut Cluster) -> Done {
-    let again: Vec<_> = cluster
-        .in_flight
-        .iter()
-        .map(|m| InFlight { from: m.from, to: m.to, message: m.message.clone() })
-        .collect();
-    cluster.in_flight.extend(again);
+    if cluster.in_flight.len() > IN_FLIGHT_MAX {
+        return Err(format!("more than {IN_FLIGHT_MAX} messages are in flight"));
+    }
+    cluster.in_flight.extend(cluster.in_flight.clone());
     Ok(())
 }
 
@@ -384,10 +402,11 @@ fn corrupt(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
     match verb {
         "rot" => {
             let first = number(rest, 1)?;
-            disk.rot(
-                LogIndex(first),
-                LogIndex(if rest.len() > 2 { number(rest, 2)? } else { first }),
-            );
+            let last = if rest.len() > 2 { number(rest, 2)? } else { first };
+            if last < first {
+                return Err("the last entry comes before the first".into());
+            }
+            disk.rot(LogIndex(first), LogIndex(last));
         }
         "forget" | "revert" => disk.forget_from(LogIndex(number(rest, 1)?), verb == "forget"),
         _ => {
@@ -407,8 +426,8 @@ fn snapshot(cluster: &mut Cluster, rest: &[&str]) -> Done {
     let mut at = cluster.raft(id)?.commit().0;
     for word in &rest[1..] {
         match word.split_once('=') {
-            Some(("bytes", value)) => bytes = parse(value)?,
-            Some(("at", value)) => at = parse(value)?,
+            Some(("bytes", value)) => bytes = parse_number(value)?,
+            Some(("at", value)) => at = parse_number(value)?,
             _ => return Err("expected bytes=N or at=I".to_string()),
         }
     }
@@ -430,19 +449,21 @@ fn node(rest: &[&str], at: usize) -> Result<NodeId, String> {
     parse_node(rest.get(at).ok_or("which server?")?)
 }
 
-fn parse_node(word: &str) -> Result<NodeId, String> {
-    word.strip_prefix('n')
-        .and_then(|id| id.parse().ok())
-        .map(NodeId)
-        .ok_or(format!("{word}: no server"))
+/// Parses a server's name, such as `n1`.
+pub fn parse_node(word: &str) -> Result<NodeId, String> {
+    let id = word.strip_prefix('n').and_then(|id| id.parse().ok());
+    let id = id.filter(|id| (1..=SERVERS_MAX).contains(id));
+    id.map(NodeId).ok_or(format!("{word:.20} is no server: they are n1 to n{SERVERS_MAX}"))
 }
 
 fn number(rest: &[&str], at: usize) -> Result<u64, String> {
-    parse(rest.get(at).ok_or("how many?")?)
+    parse_number(rest.get(at).ok_or("how many?")?)
 }
 
-fn parse(word: &str) -> Result<u64, String> {
-    word.parse().map_err(|_| format!("{word}: not a number"))
+/// Parses a number of at most a million.
+pub fn parse_number(word: &str) -> Result<u64, String> {
+    let number = word.parse().ok().filter(|number| *number <= NUMBER_MAX);
+    number.ok_or(format!("{word:.20} is no number from 0 to {NUMBER_MAX}"))
 }
 
 /// Parses a list of terms. For example, `1,1,4*3` expands to 1 1 4 4 4.
@@ -450,7 +471,13 @@ fn parse_terms(word: &str) -> Result<Vec<u64>, String> {
     let mut terms = Vec::new();
     for part in word.split(',').filter(|part| !part.is_empty()) {
         let (term, times) = part.split_once('*').unwrap_or((part, "1"));
-        terms.extend(std::iter::repeat_n(parse(term)?, parse(times)? as usize));
+        terms.extend(std::iter::repeat_n(parse_number(term)?, parse_number(times)? as usize));
+        if terms.len() > GIVEN_ENTRIES_MAX {
+            return Err(format!("a log has at most {GIVEN_ENTRIES_MAX} entries"));
+        }
+    }
+    if terms.first() == Some(&0) || !terms.is_sorted() {
+        return Err("the terms in a log start at 1, and never fall".into());
     }
     Ok(terms)
 }

@@ -15,31 +15,33 @@ use std::fmt;
 const SEPARATOR: &str = "---";
 
 /// A script.
-pub(crate) struct Script {
-    pub(crate) paragraphs: Vec<Paragraph>,
+pub struct Script {
+    /// Blank lines separate them.
+    pub paragraphs: Vec<Paragraph>,
 }
 
 /// A group of commands and their output.
 #[derive(Default)]
-pub(crate) struct Paragraph {
+pub struct Paragraph {
     /// The comment and command lines, verbatim.
     lines: Vec<String>,
     /// The commands without the comments, each with its line number.
-    pub(crate) commands: Vec<(usize, String)>,
-    pub(crate) output: Vec<String>,
+    pub commands: Vec<(usize, String)>,
+    /// The lines after `---`.
+    pub output: Vec<String>,
 }
 
 impl Script {
     /// Parses a script. This cannot fail, because every line is a command, a comment or output.
-    pub(crate) fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let mut paragraphs = vec![Paragraph::default()];
         let mut in_output = false;
         for (number, line) in (1..).zip(text.lines()) {
             let last = paragraphs.len() - 1;
-            if line.is_empty() {
+            if line.trim().is_empty() {
                 paragraphs.push(Paragraph::default());
                 in_output = false;
-            } else if line == SEPARATOR {
+            } else if line.trim_end() == SEPARATOR {
                 in_output = true;
             } else if in_output {
                 paragraphs[last].output.push(line.to_string());
@@ -53,6 +55,13 @@ impl Script {
 }
 
 impl Paragraph {
+    /// The comment above the first command.
+    pub fn caption(&self) -> Option<String> {
+        let comments = self.lines.iter().map_while(|line| line.trim().strip_prefix('#'));
+        let lines: Vec<_> = comments.map(str::trim).collect();
+        (!lines.is_empty()).then(|| lines.join("\n"))
+    }
+
     fn add(&mut self, number: usize, line: &str) {
         self.lines.push(line.to_string());
         for command in line.split('#').next().unwrap_or_default().split(';') {

@@ -1,10 +1,10 @@
 //! Scenarios that reproduce the conditions of bugs reported in other Raft implementations. Each
-//! scenario, called a lesson, is named after the bug report. It runs in the labs' test harness with
+//! scenario is named after the bug report. It runs in the labs' test harness with
 //! many seeds.
 //!
-//! Lessons about data loss and snapshots are in `disks`.
+//! Those about data loss and snapshots are in `disks`.
 //!
-//! There is no lesson for eBay/NuRaft issue 531, in which a server ignored a second leader in the
+//! There is none for eBay/NuRaft issue 531, in which a server ignored a second leader in the
 //! same term. That situation can only result from another bug, and Quorate responds by stopping the
 //! server (see `raft/src/follower.rs`).
 
@@ -23,7 +23,7 @@ use crate::labs::service::LabRequest;
 use crate::labs::tester::{Checked, ELECTION, Lab, check, failed};
 
 /// The catalogue's name.
-pub const NAME: &str = "lesson";
+pub const NAME: &str = "regression";
 
 const RELIABLE: NetworkOptions = NetworkOptions::LABRPC;
 
@@ -62,7 +62,7 @@ const LAN: LinkProfile = LinkProfile {
     ..LinkProfile::INSTANT
 };
 
-/// All lessons.
+/// All tests.
 pub const CATALOGUE: &[Row] = &[
     row("hashicorp-695-two-hands-on-the-term", 5, RELIABLE, plain, two_hands_on_the_term),
     row("hashicorp-696-transfer-cut-short", 3, RELIABLE, plain, transfer_cut_short),
@@ -707,10 +707,10 @@ mod tests {
     use super::*;
     use crate::{RunOptions, Test};
 
-    /// Runs a few seeds of every lesson, covering RAFT-6, RAFT-7, RAFT-16, RAFT-21 and others.
-    /// `quorate sim lesson --seeds 100` runs more.
+    /// Runs a few seeds of every test, covering RAFT-6, RAFT-7, RAFT-16, RAFT-21 and others.
+    /// `quorate sim regression --seeds 100` runs more.
     #[test]
-    fn every_lesson_passes() {
+    fn every_regression_test_passes() {
         for row in CATALOGUE {
             for seed in 1..=3 {
                 let options = RunOptions { trace: true, ..Default::default() };

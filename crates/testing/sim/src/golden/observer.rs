@@ -1,0 +1,34 @@
+//! The points at which a caller can watch a scripted cluster, and change its inputs and outputs.
+
+use quorate_contracts::{Recovered, When};
+use quorate_raft::{Config, Raft};
+
+use super::InFlight;
+
+/// What a server starts with.
+pub struct Start {
+    /// Its configuration.
+    pub config: Config,
+    /// What its disk holds.
+    pub recovered: Recovered,
+    /// The seed of its timeouts.
+    pub seed: u64,
+}
+
+/// Takes part in a scripted run.
+pub trait Observer {
+    /// A server is about to start.
+    fn before_start(&mut self, start: &mut Start);
+
+    /// A server's message is about to wait for its disk.
+    fn before_gate(&mut self, when: &mut When);
+
+    /// A message leaves its server.
+    fn sent(&mut self, sent: &mut InFlight);
+
+    /// A message is about to reach a running server.
+    fn before_arrival(&mut self, sent: &mut InFlight, receiver: &Raft);
+
+    /// A server has handled an input. Its messages follow.
+    fn after_step(&mut self, raft: &Raft);
+}
