@@ -34,6 +34,19 @@ impl Message {
     pub fn can_wait(&self) -> bool {
         matches!(&self.0, Body::Log(it) if it.entry.is_some() && !it.is_urgent && it.relayed.is_empty())
     }
+
+    /// What the message carries for a client's request, if anything. The lessons draw these.
+    pub fn summary(&self) -> Option<&'static str> {
+        let is_data = |item: &Up| matches!(item, Up::Stream(_, Signal::Data(..)));
+        Some(match &self.0 {
+            Body::Up(_, items) if items.iter().any(is_data) => "input",
+            Body::Down(_, items) if items.iter().any(|it| it.size() > ITEM_BYTES) => "output",
+            Body::Log(Frame { entry: Some(_), relayed, .. }) if relayed.is_empty() => "log entry",
+            Body::Log(Frame { entry: Some(_), .. }) => "log entry and output",
+            Body::Ack(_) => "ack",
+            _ => return None,
+        })
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

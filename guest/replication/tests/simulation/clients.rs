@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, WireFormat, WireReader};
+use quorate_guest_sim::Network;
 use quorate_guests::Peer;
 use quorate_replication::{Edge, EdgeEffect, EdgeId, Socket};
 
 use crate::model::Reply;
-use crate::network::Network;
 
 const CLIENTS: usize = 2;
 

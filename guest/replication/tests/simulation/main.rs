@@ -2,11 +2,8 @@
 //! from `GUEST_SEED` on.
 
 mod clients;
-mod disk;
 mod durability;
 mod model;
-mod network;
-mod process;
 mod world;
 
 use quorate_contracts::{NodeId, Random, WireFormat};

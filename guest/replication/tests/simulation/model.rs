@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_contracts::{Random, WireFormat, wire_format};
+use quorate_guest_sim::Guest;
 use quorate_guests::Leb128;
 use quorate_machine::{ConnectionId, Event, Origin, Output, Turn, WINDOW_BYTES};
 
@@ -32,8 +33,8 @@ wire_format!(Leb128: struct Peer { room, unread, is_finished });
 
 #[derive(Default)]
 pub(crate) struct Model {
-    pub(crate) calls: u64,
-    pub(crate) timer_ns: u64,
+    calls: u64,
+    timer_ns: u64,
     pub(crate) hash: u64,
     pub(crate) has_upstream: bool,
     run: u64,
@@ -45,12 +46,24 @@ pub(crate) struct Model {
 
 wire_format!(Leb128: struct Model { calls, timer_ns, hash, has_upstream, run, time_ns, replies, lines, peers });
 
-impl Model {
-    pub(crate) fn boot(origin: Origin) -> Self {
+impl Guest for Model {
+    fn boot(origin: Origin) -> Self {
         Self { run: origin.unix_ns, hash: origin.seed[0].into(), ..Self::default() }
     }
 
-    pub(crate) fn run(&mut self, turn: &Turn, out: &mut Vec<Output>) {
+    fn calls(&self) -> u64 {
+        self.calls
+    }
+
+    fn idle_until_ns(&self) -> u64 {
+        self.timer_ns
+    }
+
+    fn digest(&self) -> u64 {
+        self.hash
+    }
+
+    fn run(&mut self, turn: &Turn, out: &mut Vec<Output>) {
         assert!(turn.time_ns >= self.time_ns, "Monotonic time: it fell to {}", turn.time_ns);
         out.extend((self.calls == 0).then_some(Output::Dial));
         self.time_ns = turn.time_ns;
@@ -65,7 +78,9 @@ impl Model {
         let done = self.peers.extract_if(.., |_, peer| peer.is_finished && peer.unread.is_empty());
         out.extend(done.map(|(id, _)| Output::Close(ConnectionId(id))));
     }
+}
 
+impl Model {
     fn receive(&mut self, event: &Event) {
         let peers = &mut self.peers;
         match event {

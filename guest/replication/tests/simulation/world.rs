@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, NodeId, StateMachine, WireFormat};
+use quorate_guest_sim::{Disk, Exit, Network};
 use quorate_guests::{Action, Command, Durability, Options, Peer, Record, Registry, Spec};
 
 use crate::clients::{Clients, History};
-use crate::disk::Disk;
-use crate::network::Network;
-use crate::process::{Exit, Process};
+use crate::model::Model;
+
+type Process = quorate_guest_sim::Process<Model>;
 
 pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub(crate) const REGISTRY: NodeId = NodeId(4);
@@ -60,7 +61,7 @@ impl World {
 
     fn with(seed: u64, spec: Spec) -> Self {
         let mut world = Self {
-            network: Network::new(seed),
+            network: Network::new(seed, ENDPOINTS),
             processes: BTreeMap::new(),
             edges: EDGES.map(|place| Clients::new(place, &NODES)),
             history: History::new(),

@@ -9,8 +9,6 @@ use quorate_guests::Peer;
 use quorate_replication::{LinkEvent, LinkId, Message};
 use quorate_sim::{LinkProfile, NetworkOptions};
 
-use crate::world::ENDPOINTS;
-
 /// One end of a link. The ids of the two ends differ in their lowest bit.
 struct End {
     owner: NodeId,
@@ -19,49 +17,59 @@ struct End {
     arriving: VecDeque<(u64, LinkEvent)>,
 }
 
-pub(crate) struct Network {
-    pub(crate) now_ms: u64,
-    pub(crate) random: Random,
+/// All links, and the clock.
+pub struct Network {
+    /// The true time.
+    pub now_ms: u64,
+    /// The source of all random choices.
+    pub random: Random,
     packets: quorate_sim::Network,
     /// When each cut from a sender to a receiver ends.
     heals_at_ms: BTreeMap<(NodeId, NodeId), u64>,
     /// Replicas that are running.
     pub(crate) listening: Vec<NodeId>,
+    /// If set, collects each message with its sender and its receiver.
+    pub log: Option<Vec<(NodeId, NodeId, Message)>>,
     ends: BTreeMap<u64, End>,
     last: u64,
 }
 
 impl Network {
-    pub(crate) fn new(seed: u64) -> Self {
+    /// Creates a network of the endpoints 1 to `endpoints`.
+    pub fn new(seed: u64, endpoints: u64) -> Self {
         let random = Random::new(seed);
         let profile = LinkProfile { delay_max: Duration::from_millis(2), ..LinkProfile::INSTANT };
-        let packets = quorate_sim::Network::new(NetworkOptions::both(profile), ENDPOINTS, &random);
-        let (now_ms, heals_at_ms, listening, ends, last) = Default::default();
-        Self { now_ms, random, packets, heals_at_ms, listening, ends, last }
+        let packets = quorate_sim::Network::new(NetworkOptions::both(profile), endpoints, &random);
+        let (now_ms, heals_at_ms, listening, log, ends, last) = Default::default();
+        Self { now_ms, random, packets, heals_at_ms, listening, log, ends, last }
     }
 
     /// Lets one millisecond pass.
-    pub(crate) fn tick(&mut self) {
+    pub fn tick(&mut self) {
         self.now_ms += 1;
         for ((from, to), _) in self.heals_at_ms.extract_if(.., |_, at| *at <= self.now_ms) {
             self.packets.join_one_way(from, to);
         }
     }
 
-    pub(crate) fn cut_one_way(&mut self, from: NodeId, to: NodeId, ms: u64) {
+    /// Holds back the messages in one direction.
+    pub fn cut_one_way(&mut self, from: NodeId, to: NodeId, ms: u64) {
         self.packets.cut_one_way(from, to);
         self.heals_at_ms.insert((from, to), self.now_ms + ms);
     }
 
-    pub(crate) fn one_in(&mut self, count: u64) -> bool {
+    /// Draws a chance.
+    pub fn one_in(&mut self, count: u64) -> bool {
         self.random.below(count) == 0
     }
 
-    pub(crate) fn reaches(&self, from: NodeId, to: NodeId) -> bool {
+    /// Whether a direction is not cut.
+    pub fn reaches(&self, from: NodeId, to: NodeId) -> bool {
         !self.packets.is_cut(from, to)
     }
 
-    pub(crate) fn dial(&mut self, from: NodeId, seen_as: Peer, to: NodeId) {
+    /// Opens a link, if the replica listens and can be reached.
+    pub fn dial(&mut self, from: NodeId, seen_as: Peer, to: NodeId) {
         if !(self.listening.contains(&to) && self.reaches(from, to) && self.reaches(to, from)) {
             return;
         }
@@ -75,9 +83,11 @@ impl Network {
         }
     }
 
-    pub(crate) fn send(&mut self, from: LinkId, message: &Message) {
+    /// Sends a message from one end of a link.
+    pub fn send(&mut self, from: LinkId, message: &Message) {
         let decoded = Message::from_slice(&message.encoded()).expect("a message decodes");
-        if self.ends.contains_key(&from.0) {
+        if let Some(end) = self.ends.get(&from.0) {
+            self.log.iter_mut().for_each(|log| log.push((end.owner, end.peer, message.clone())));
             self.push(from.0 ^ 1, LinkEvent::Received(decoded));
         }
     }
@@ -90,13 +100,14 @@ impl Network {
         end.arriving.push_back((at, event));
     }
 
-    pub(crate) fn close(&mut self, link: LinkId) {
+    /// Closes a link from one end.
+    pub fn close(&mut self, link: LinkId) {
         self.ends.remove(&link.0);
         self.push(link.0 ^ 1, LinkEvent::Closed);
     }
 
     /// Resets one link, and drops its in-flight messages.
-    pub(crate) fn break_any(&mut self) {
+    pub fn break_any(&mut self) {
         let index = self.random.below(self.ends.len() as u64 + 1) as usize;
         for id in self.ends.keys().nth(index).map(|id| [*id, id ^ 1]).into_iter().flatten() {
             self.ends.entry(id).and_modify(|end| end.arriving = [(0, LinkEvent::Closed)].into());
@@ -105,7 +116,7 @@ impl Network {
 
     /// Ends a process. If its machine lost power, its last messages may be lost and its peers are
     /// not notified.
-    pub(crate) fn remove(&mut self, place: NodeId, has_lost_power: bool) {
+    pub fn remove(&mut self, place: NodeId, has_lost_power: bool) {
         self.listening.retain(|node| *node != place);
         self.ends.retain(|_, end| end.owner != place);
         for end in self.ends.values_mut().filter(|end| end.peer == place) {
@@ -117,7 +128,8 @@ impl Network {
         }
     }
 
-    pub(crate) fn receive(&mut self, place: NodeId) -> Option<(LinkId, LinkEvent)> {
+    /// Takes an endpoint's next event.
+    pub fn receive(&mut self, place: NodeId) -> Option<(LinkId, LinkEvent)> {
         let is_due = |end: &End| {
             end.owner == place && end.arriving.front().is_some_and(|(at, _)| *at <= self.now_ms)
         };

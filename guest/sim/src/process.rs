@@ -1,32 +1,53 @@
-//! A replica with a model guest, driven as `quorate-host` drives the real one.
+//! A replica with a guest that needs no engine, driven as `quorate-host` drives the real one.
 
 use quorate_contracts::{Incarnation, NodeId, Time, WireFormat};
-use quorate_guests::{Action, Condition, Peer};
-use quorate_machine::{Output, Pause, Turn};
+use quorate_guests::{Action, Condition, Leb128, Peer};
+use quorate_machine::{Origin, Output, Pause, Turn};
 use quorate_replication::{Effect, Poll, Replica};
 
 use crate::disk::Disk;
-use crate::model::Model;
 use crate::network::Network;
 
+/// A deterministic program. Its encoding is its state.
+pub trait Guest: WireFormat<Leb128> {
+    /// Its state before the first turn.
+    fn boot(origin: Origin) -> Self;
+    /// The number of host calls so far.
+    fn calls(&self) -> u64;
+    /// When it needs its next turn, if no event arrives.
+    fn idle_until_ns(&self) -> u64;
+    /// A hash of its state.
+    fn digest(&self) -> u64;
+    /// Runs one turn.
+    fn run(&mut self, turn: &Turn, out: &mut Vec<Output>);
+}
+
 /// Why a process has ended.
-pub(crate) enum Exit {
+pub enum Exit {
+    /// The replica has ended itself, perhaps because of a fault.
     Halted(Option<String>),
     /// The process was killed because its `fuse` counted down to zero.
     Killed,
 }
 
-pub(crate) struct Process {
-    pub(crate) replica: Replica,
-    pub(crate) incarnation: Incarnation,
-    pub(crate) guest: Option<Model>,
-    pub(crate) proposals: Vec<Action>,
+/// A replica and its guest.
+pub struct Process<G> {
+    /// The protocol.
+    pub replica: Replica,
+    /// Distinguishes it from earlier processes on its node.
+    pub incarnation: Incarnation,
+    /// The guest, once it runs.
+    pub guest: Option<G>,
+    /// What it has yet to send to the registry.
+    pub proposals: Vec<Action>,
     /// How long a turn takes.
-    pub(crate) turn_ms: u64,
-    pub(crate) frozen_until_ms: u64,
+    pub turn_ms: u64,
+    /// It is paused until this time.
+    pub frozen_until_ms: u64,
     /// The process is killed after this many more inputs, turns and effects.
-    pub(crate) fuse: u64,
-    pub(crate) is_supervised: bool,
+    pub fuse: u64,
+    /// Whether it reports its guest's condition.
+    pub is_supervised: bool,
     node: NodeId,
     outputs: Vec<Output>,
     busy_until_ms: u64,
@@ -34,8 +55,9 @@ pub(crate) struct Process {
     clock_offset_ms: u64,
 }
 
-impl Process {
-    pub(crate) fn start(node: NodeId, network: &mut Network) -> Self {
+impl<G: Guest> Process<G> {
+    /// Starts a process without a guest.
+    pub fn start(node: NodeId, network: &mut Network) -> Self {
         let incarnation = Incarnation(network.random.next_u64());
         network.listening.push(node);
         Self {
@@ -54,7 +76,8 @@ impl Process {
         }
     }
 
-    pub(crate) fn step(
+    /// Does the work of one millisecond.
+    pub fn step(
         &mut self,
         network: &mut Network,
         disk: &mut Disk,
@@ -81,7 +104,7 @@ impl Process {
         self.execute(network, disk)
     }
 
-    fn launch(&mut self, guest: Model) {
+    fn launch(&mut self, guest: G) {
         self.guest = Some(guest);
         if self.is_supervised {
             self.replica.observe(Condition::default());
@@ -97,11 +120,11 @@ impl Process {
     fn run_guest(&mut self, network: &mut Network, can_capture: bool) -> bool {
         let Some(guest) = &mut self.guest else { return false };
         let outputs = &mut self.outputs;
-        let digest = &mut |_| guest.hash;
+        let digest = &mut |_| guest.digest();
         let mut turn = Turn::default();
         let mut pause = Pause {
-            call: guest.calls,
-            idle_until_ns: guest.timer_ns,
+            call: guest.calls(),
+            idle_until_ns: guest.idle_until_ns(),
             can_capture,
             outputs,
             digest,
@@ -125,9 +148,9 @@ impl Process {
                 Effect::Close(link) => network.close(link),
                 Effect::Dial(to) => network.dial(self.node, Peer::Member(self.node), to),
                 Effect::Propose(action) => self.proposals.push(action),
-                Effect::Boot(origin) => self.launch(Model::boot(origin)),
+                Effect::Boot(origin) => self.launch(G::boot(origin)),
                 Effect::Restore(state) => {
-                    self.launch(Model::from_slice(&state).expect("a state decodes"))
+                    self.launch(G::from_slice(&state).expect("a state decodes"))
                 }
                 Effect::Store(write) => disk.submit(write, network),
                 Effect::Load(epoch) => {

@@ -6,11 +6,15 @@ use quorate_sim::WriteQueue;
 
 use crate::network::Network;
 
+/// One node's disk.
 #[derive(Default)]
-pub(crate) struct Disk {
-    pub(crate) synced: Option<Stored>,
-    pub(crate) compactions: u64,
-    pub(crate) hangs_until_ms: u64,
+pub struct Disk {
+    /// What survives a crash.
+    pub synced: Option<Stored>,
+    /// The number of compactions so far.
+    pub compactions: u64,
+    /// No write completes before this time.
+    pub hangs_until_ms: u64,
     /// The log's write and the compaction, each with the time at which it completes.
     lanes: [(u64, WriteQueue<Write>); 2],
 }
@@ -39,7 +43,8 @@ impl Disk {
         }
     }
 
-    pub(crate) fn crash(&mut self, random: &mut Random) {
+    /// Each unsynced write may or may not survive.
+    pub fn crash(&mut self, random: &mut Random) {
         let survivors = self.lanes.each_mut().map(|(_, lane)| lane.crash(random));
         survivors.into_iter().flatten().for_each(|write| self.apply(write));
     }
