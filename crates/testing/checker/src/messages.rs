@@ -109,8 +109,8 @@ impl<'c, M: Model> Case<'c, M> {
         (writes_only && writes.len() <= 2 && self.precedes(last, read)).then(|| {
             let client = self.client(read);
             let last = self.describe_operation(last);
-            let before = if first_write { "after that value had been written and " } else { "" };
-            format!("A stale read: {client} saw {value}, although {before}before {client} asked, {last} had been done.")
+            let harm = if first_write { "had replaced it" } else { "had finished" };
+            format!("A stale read: {client} saw {value}, but {last} {harm} before {client} asked.")
         })
     }
 

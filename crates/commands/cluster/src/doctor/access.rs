@@ -7,7 +7,9 @@ use quorate_server::{
     can_close_ports,
 };
 
-use super::Findings;
+use super::{Finding, Findings};
+
+const LOCAL_USERS: &str = "every local user and task";
 
 /// A port, whether it admits clients without credentials, and the settings that change that.
 type Port = (&'static str, Option<SocketAddr>, bool, &'static str);
@@ -16,8 +18,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("access");
     for (who, address, is_open, remedy) in ports(config) {
         let Some(address) = address.filter(|_| is_open) else { continue };
-        let reach =
-            if address.ip().is_loopback() { "every local user and task" } else { "the network" };
+        let reach = if address.ip().is_loopback() { LOCAL_USERS } else { "the network" };
         found.warn(format!("{address} ({who}) is open to {reach} without authentication"), remedy);
     }
     if config.admin_trusts_owner() {
@@ -34,6 +35,19 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         found.ok("the services and the admin port admit only the cluster's users");
     }
     found
+}
+
+/// Replaces the warnings about open loopback ports with one.
+pub(super) fn merge_local_warnings(findings: &mut Vec<Finding>) {
+    let is_local = |finding: &Finding| finding.cause.contains(LOCAL_USERS);
+    let Some(first) = findings.iter().position(is_local) else { return };
+    let count = findings.extract_if(.., |finding| is_local(finding)).count();
+    let mut merged = Findings::about("access");
+    merged.warn(
+        format!("{count} loopback ports are open to {LOCAL_USERS} without authentication"),
+        "create the cluster with `quorate up --secure`; `--json` lists the ports",
+    );
+    findings.splice(first..first, merged.all);
 }
 
 fn asks(tls: Option<&ClientTls>) -> bool {

@@ -27,6 +27,7 @@ mod disk;
 mod limits;
 mod ports;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -114,7 +115,8 @@ impl Doctor {
         let healthy = findings.iter().all(|finding| finding.severity != Severity::Error);
         let listed: Vec<Value> = findings.iter().map(as_json).collect();
         let value = json!({ "healthy": healthy, "findings": listed });
-        print(self.json, &value, &in_words(&findings));
+        let shown = if configs.len() > 1 { without_repetition(findings) } else { findings };
+        print(self.json, &value, &in_words(&shown));
         Ok(if healthy { Done::Yes } else { Done::No })
     }
 
@@ -196,6 +198,14 @@ fn as_json(finding: &Finding) -> Value {
     fields.into_iter().filter(|(_, text)| !text.is_empty()).collect()
 }
 
+/// The nodes of `quorate up` share a machine, so much is the same for all of them.
+fn without_repetition(mut findings: Vec<Finding>) -> Vec<Finding> {
+    access::merge_local_warnings(&mut findings);
+    let mut seen = BTreeSet::new();
+    findings.retain(|finding| seen.insert(finding.cause.clone()));
+    findings
+}
+
 fn in_words(findings: &[Finding]) -> String {
     let mut text = String::new();
     for Finding { name, severity, cause, next, .. } in findings {
@@ -223,6 +233,15 @@ mod tests {
         let text = in_words(&findings.all);
         let expected = "ok   disk          fast\nBAD  disk          full\n                   fix: make room\nerrors: 1, warnings: 0";
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn a_local_cluster_gets_one_warning_about_its_open_ports() {
+        let configs = would_be(Path::new("/nonexistent")).unwrap();
+        let findings = configs.iter().flat_map(|config| access::examine(config).all).collect();
+        let text = in_words(&without_repetition(findings));
+        assert_eq!(text.matches("without authentication").count(), 1, "{text}");
+        assert_eq!(text.matches("can do more than read the status").count(), 1, "{text}");
     }
 
     fn severity_of(findings: &Findings, word: &str) -> Option<Severity> {

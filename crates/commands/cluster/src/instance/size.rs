@@ -11,8 +11,8 @@ pub(crate) struct Size {
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=64))]
     shards: Option<u64>,
 
-    /// Memory for the --instance's data, of all shards together [default: the saved limit, or 1.5
-    /// times what the keys need]
+    /// Memory for the --instance's data, of all shards together [default: the saved limit, or at
+    /// least 1.5 times what the keys need]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) maxmemory: Option<u64>,
 }

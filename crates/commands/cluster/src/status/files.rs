@@ -1,16 +1,16 @@
 //! The file system section of `quorate status`. It is omitted until a client has used the file
 //! system.
 
-use quorate_cli::terminal::{bytes, duration};
+use quorate_cli::terminal::{bytes, counted, duration};
 use quorate_server::health::{Cluster, newest_files};
 use quorate_server::{FilesStatus, NodeStatus};
 
 pub(super) fn summary(cluster: &Cluster<'_>) -> Option<String> {
     let FilesStatus { files, bytes: size, chunks, live_chunkservers, chunkservers, .. } =
         newest_files(cluster)?;
-    let size = bytes(*size);
+    let (size, files, chunks) = (bytes(*size), counted(*files, "file"), counted(*chunks, "chunk"));
     let mut text = format!(
-        "Files: {files} files, {size} in {chunks} chunks, {live_chunkservers} of {chunkservers} chunkservers live"
+        "Files: {files}, {size} in {chunks}, {live_chunkservers} of {chunkservers} chunkservers live"
     );
     text.extend(scrub(cluster.answers()).map(|scrub| format!("\n{scrub}")));
     Some(text)

@@ -14,7 +14,7 @@ pub(super) fn chain(cluster: &Cluster<'_>) -> Option<String> {
     // A node without a replica does not know the data.
     let data = match replica.epoch {
         0 => String::new(),
-        _ => format!(", {} keys, {}", replica.keys, bytes(replica.memory_bytes)),
+        _ => format!(", {}, {}", counted(replica.keys as u64, "key"), bytes(replica.memory_bytes)),
     };
     Some(format!("Redis chain: {order} (head to tail), epoch {epoch}{data}"))
 }

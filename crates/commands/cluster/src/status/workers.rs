@@ -51,6 +51,12 @@ fn summary(workers: &[&Row]) -> Option<String> {
     Some(text)
 }
 
+/// A worker measures its disks only once the cluster uses the file system.
+fn disk_free(files: &quorate_server::FilesStatus) -> String {
+    let is_known = files.free_bytes + files.full_disks + files.failed_disks > 0;
+    if is_known { bytes(files.free_bytes) } else { "-".into() }
+}
+
 fn table(workers: &[&Row]) -> Table<7> {
     let mut table = Table::new([
         left("worker"),
@@ -70,7 +76,7 @@ fn table(workers: &[&Row]) -> Table<7> {
             status.map_or(without_status(row.closed), |it| state(row, it)),
             rack,
             cell(|it| host(it).to_owned()),
-            cell(|it| bytes(it.services.files.free_bytes)),
+            cell(|it| disk_free(&it.services.files)),
             cell(|it| bytes(it.resident_bytes)),
             cell(|it| duration(it.uptime_ms)),
         ]);

@@ -8,8 +8,10 @@ use quorate_cli::cluster::{ClusterFile, Role};
 
 pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> String {
     let nodes = &cluster.nodes;
-    let mut text =
-        format!("{} nodes serve, with their data in {}\n", nodes.len(), directory.display());
+    let mut text = match nodes.len() {
+        1 => format!("1 node serves, with its data in {}\n", directory.display()),
+        count => format!("{count} nodes serve, with their data in {}\n", directory.display()),
+    };
     let scheme = if admin::speaks_tls() { "https" } else { "http" };
     for (index, node) in nodes.iter().take(nodes.len() - usize::from(cluster.workers)).enumerate() {
         text += &format!("  {}  pid {:<8} ", node.id, node.pid);
