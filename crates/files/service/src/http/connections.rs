@@ -59,8 +59,12 @@ pub(crate) async fn accept(api: Rc<Api>, mut port: Port, protocol: Protocol) {
     port.options.user_timeout = Some(IDLE_MAX);
     port.options.send_buffer_bytes = api.budget.limits.send_buffer_bytes;
     let mut closing = api.data_path.shared.closing.subscribe();
+    let serve = async {
+        api.access.wait_for_users().await;
+        port.accept(|new| drop(spawn_local(Connection::new(&api, &protocol).serve(new)))).await;
+    };
     tokio::select! {
-        () = port.accept(|new| drop(spawn_local(Connection::new(&api, &protocol).serve(new)))) => {}
+        () = serve => {}
         _ = closing.wait_for(|is_closing| *is_closing) => {}
     }
 }
