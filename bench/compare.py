@@ -10,7 +10,7 @@
 
 The systems run alternately, so changes in machine speed affect both. Each uses three servers on loopback with TLS, authentication and fsync.
 The scripts in bench/rivals start the other systems. ZooKeeper and etcd come from Debian's packages, or are the newest releases after
-`eval "$(bench/newest-rivals target/rivals)"`. docs/performance/README.md lists what to install.
+`eval "$(bench/newest-rivals target/rivals)"`. Each comparison first names the programs that you must install.
 It prints the tables, and saves them with the plots in target/compare (--out DIR). bench/figures.py publishes them in the manual.
 """
 
