@@ -236,7 +236,7 @@ class Operations:
         return Step(session, "setWatches", opcode, [zk.long(zxid) + tail for zxid in pair], (pair, lists))
 
     def quota(self, session: int) -> Step:
-        """Soft limits and what is counted beside them. Hard ones differ (docs/using/zookeeper.md)."""
+        """Soft limits and what is counted beside them. Hard ones differ (docs/reference/zookeeper.md)."""
         at = QUOTA + self.rng.choice([self.root, self.root, self.root + "/a"])
         limits, stats = at + "/zookeeper_limits", at + "/zookeeper_stats"
         kind = self.rng.choice(["limit", "count", "change", "read", "read", "read", "end"])

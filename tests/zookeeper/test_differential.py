@@ -1,6 +1,6 @@
 """The same random operations go to Apache ZooKeeper and to Quorate, and every reply, Stat, error and event is compared.
 
-docs/using/zookeeper.md lists the known differences. A user's certificate would be a further identity in ACLs, so the cluster is that of `quorate up`.
+docs/reference/zookeeper.md lists the known differences. A user's certificate would be a further identity in ACLs, so the cluster is that of `quorate up`.
 """
 
 import bisect

@@ -11,6 +11,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quorate_cli::data_dir::{explain_data_dir, is_managed};
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
+use quorate_cli::terminal::counted;
 use quorate_server::{ChainDirectory, DataDir, DataDirError, NewNode, REDIS_CHAIN, RealDisk};
 use quorate_storage::{GroupReport, Identity, Inspection, Problem, SegmentReport, Start, inspect};
 use serde_json::{Value, json};
@@ -167,10 +168,10 @@ fn verdict(target: &Target, logs: &[Inspected]) -> Result<Done, Failure> {
     for Inspected { dir, found, .. } in logs.iter().filter(|_| !target.json) {
         let dir = dir.display();
         let (batches, entries) = totals(&found.segments);
-        let segments = found.segments.len();
-        let snapshots = found.snapshots.len();
+        let segments = counted(found.segments.len() as u64, "segment");
+        let snapshots = counted(found.snapshots.len() as u64, "snapshot");
         print_result(&format!(
-            "{dir} is whole: {entries} entries in {batches} batches in {segments} segments, {snapshots} snapshots"
+            "{dir} is whole: {entries} entries in {batches} batches in {segments}, {snapshots}"
         ));
     }
     Ok(Done::Yes)

@@ -1,7 +1,7 @@
 //! A sans-IO implementation of Apache Hadoop's WebHDFS REST API.
 //!
 //! [`Request`] turns a method and a target into an [`Operation`] for the server to run. The operation says how to turn
-//! its result into a [`Response`]. Replies and errors follow HDFS 3.4; docs/using/files.md lists the differences.
+//! its result into a [`Response`]. Replies and errors follow HDFS 3.4; docs/using/webhdfs.md lists the differences.
 //!
 //! Out of scope: HTTP framing, authentication.
 
