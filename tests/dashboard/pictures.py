@@ -97,6 +97,11 @@ def playground_and_player(browser: Browser, out: Path) -> None:
         page.wait("the run", "document.querySelectorAll('#story li').length > 5")
         page.run("[...document.querySelectorAll('#story button')].find((it) => it.textContent.includes('elected leader of term 2')).click()")
         take(page, out / "player.png")
+        cluster.admin.run("quorate lesson figure-8 --without own-term --html", 1)
+        page.go(f"file://{cluster.admin.home}/figure-8.html")
+        page.wait("the lesson", "document.querySelector('#story .step')")
+        page.press("End")
+        take(page, out / "lesson.png")
 
 
 if __name__ == "__main__":

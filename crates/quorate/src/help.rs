@@ -31,7 +31,7 @@ Recovery     backup, restore, recover      survive lost data or a lost majority
              doctor, log, clock            check a host, its files or the time
 
 Development  bench, verify, check          measure speed; test consistency
-             sim, trace                    simulate faults; replay a run
+             lesson, sim, trace            learn; simulate faults; replay a run
              completions, man              set up a shell; write manual pages
 
 Examples and options: quorate help COMMAND. Also: help credentials, exit-codes";
@@ -53,6 +53,7 @@ const LOCAL: &[&str] = &[
     "import compare",
     "init",
     "join",
+    "lesson",
     "log entries",
     "log inspect",
     "log verify",

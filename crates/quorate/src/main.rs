@@ -156,6 +156,8 @@ enum Verb {
     /// Benchmark a running cluster
     #[command(subcommand)]
     Bench(tools::Bench),
+    /// Take a rule away from a protocol, and watch what breaks
+    Lesson(tools::Lesson),
     /// Run a scenario in the simulator
     #[command(subcommand)]
     Sim(tools::Sim),
@@ -191,7 +193,7 @@ impl Verb {
             Self::Restore(restore) => restore.is_local(),
             Self::Import(import) => import.is_local(),
             Self::Recover(_) | Self::Address(_) => true,
-            Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
+            Self::Lesson(_) | Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
             Self::Init(_) | Self::Join(_) | Self::Completions(_) | Self::Man(_) => true,
             _ => false,
         }
@@ -281,6 +283,7 @@ fn main() -> ExitCode {
             bench.run().inspect(|_| slow_build_note().into_iter().for_each(failure::print_message))
         }
         Verb::Sim(sim) => sim.run(option_env!("QUORATE_COMMIT")),
+        Verb::Lesson(lesson) => lesson.run(),
         Verb::Trace(trace) => trace.run(),
         Verb::Check(check) => check.run(),
         Verb::Verify(verify) => verify.run(),

@@ -217,6 +217,20 @@ fn only_the_listed_libraries_of_commands_depend_on_services() {
     assert_eq!(users, ["cli-cluster", "quorate"]);
 }
 
+/// A lesson defeats a protocol's rule from outside. No server may be able to do the same.
+#[test]
+fn only_the_command_of_the_lessons_depends_on_them() {
+    let crates = Workspace::load().crates;
+    let users_of = |used: &str| {
+        let users = crates.iter().filter(|(_, krate)| krate.uses.contains(used));
+        Vec::from_iter(users.map(|(name, _)| name.as_str()))
+    };
+    assert_eq!(users_of("lessons"), ["cli-tools"]);
+    assert_eq!(users_of("cli-tools"), ["cli-cluster", "quorate"]);
+    let in_guest = std::fs::read_to_string(Workspace::root().join("guest/Cargo.lock")).unwrap();
+    assert!(!in_guest.contains("quorate-lessons"), "quorate-guest depends on the lessons");
+}
+
 #[test]
 fn threads_and_permanent_tasks_are_supervised() {
     report(&supervision::complaints(&Workspace::load()));

@@ -1,13 +1,15 @@
-//! Commands that test and measure: `sim`, `trace`, `check`, `verify` and `bench`.
+//! Commands that test and measure: `lesson`, `sim`, `trace`, `check`, `verify` and `bench`.
 
 mod bench;
 mod check;
+mod lesson;
 mod player;
 mod sim;
 mod verify;
 
 pub use bench::Bench;
 pub use check::Check;
+pub use lesson::Lesson;
 pub use player::Trace;
 pub use sim::Sim;
 pub use verify::Verify;

@@ -1,6 +1,7 @@
 //! Tests that run the `quorate` binary.
 
 mod check;
+mod lesson;
 mod log;
 mod paths;
 mod up;

@@ -13,7 +13,7 @@ pub(crate) struct Workspace {
 
 pub(crate) struct Krate {
     folder: PathBuf,
-    /// The crate's workspace dependencies, excluding dev-dependencies.
+    /// The crate's workspace dependencies, excluding dev-dependencies and the crates in `guest/`.
     pub(crate) uses: BTreeSet<String>,
     /// The crate's external dependencies, excluding dev-dependencies.
     pub(crate) external: BTreeSet<String>,
@@ -83,8 +83,12 @@ impl Krate {
             Path::new(package["manifest_path"].as_str().expect("a package has a manifest"));
         let dependencies =
             package["dependencies"].as_array().expect("a package has a list of dependencies");
-        let names =
-            dependencies.iter().filter(|d| d["kind"].is_null()).filter_map(|d| d["name"].as_str());
+        let is_in_guest = |d: &&Value| {
+            let path = d["path"].as_str().map(Path::new);
+            path.and_then(Path::parent).is_some_and(|folder| folder.ends_with("guest"))
+        };
+        let names = dependencies.iter().filter(|d| d["kind"].is_null() && !is_in_guest(d));
+        let names = names.filter_map(|d| d["name"].as_str());
         let (ours, external): (Vec<_>, Vec<_>) =
             names.partition(|name| name.starts_with("quorate"));
         Self {

@@ -108,6 +108,7 @@ const ASSETS: &[Asset] = &[
     asset!("playground.js", "text/javascript"),
     asset!("player.html", "text/html"),
     asset!("player.css", "text/css"),
+    asset!("lesson.js", "text/javascript"),
     asset!("trace.js", "text/javascript"),
     asset!("diagram.js", "text/javascript"),
     asset!("player.js", "text/javascript"),

@@ -5,8 +5,8 @@ use super::assets;
 /// The tags around the embedded trace.
 const DATA: (&str, &str) = ("<script id=\"trace\" type=\"application/jsonl\">", "</script>");
 /// The player's modules, in dependency order.
-const SCRIPTS: [&str; 6] =
-    ["dom.js", "members.js", "logs.js", "trace.js", "diagram.js", "player.js"];
+const SCRIPTS: [&str; 7] =
+    ["dom.js", "members.js", "logs.js", "trace.js", "diagram.js", "lesson.js", "player.js"];
 const STYLES: [&str; 2] = ["style.css", "player.css"];
 /// A Content Security Policy that allows only inline scripts and styles.
 const POLICY: &str = "<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; script-src 'unsafe-inline'; \

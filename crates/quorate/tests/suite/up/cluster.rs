@@ -162,7 +162,7 @@ impl Cluster {
     fn comes_up(&mut self) -> bool {
         let mut came = false;
         until("the cluster serves", || {
-            came = self.stdout().contains("nodes serve");
+            came = self.stdout().contains(" data in ");
             came || self.up.child.try_wait().unwrap().is_some()
         });
         came

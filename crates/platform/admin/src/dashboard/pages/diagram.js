@@ -1,7 +1,7 @@
 // Draws a run as a space-time diagram: one lane per server, time from left to right, and messages between the lanes.
 // The player controls the visible range and the selection.
 
-import { CHAIN_ROLES, cutAt, firstAfter, parts } from "./trace.js";
+import { CHAIN_ROLES, cutAt, firstAfter, nameOf, parts } from "./trace.js";
 
 const [MARGIN, HEAD, LANE] = [74, 26, 92];
 const MESSAGES_MOST = 3500;
@@ -38,11 +38,12 @@ export class Diagram {
   }
 
   get margin() {
+    if (this.trace?.lesson) return Math.max(40, ...this.trace.nodes.map((node) => 16 + 9 * nameOf(this.trace, node).length));
     return this.width < 560 ? 40 : MARGIN;
   }
 
   get lane() {
-    return this.width < 560 ? 70 : LANE;
+    return this.width < 560 || this.trace?.lesson ? 70 : LANE;
   }
 
   /** `view` is `{ from, to, now, kinds, chosen }`. */
@@ -50,10 +51,12 @@ export class Diagram {
     Object.assign(this, { trace, view, colours });
     const height = HEAD + this.lane * trace.nodes.length + 8;
     this.pen = penOf(this.canvas, height);
-    this.drawScale(height);
+    if (trace.lesson) this.inside(() => this.drawSteps(height));
+    else this.drawScale(height);
     this.drawCuts();
     trace.nodes.forEach((node) => this.drawLane(node));
     this.inside(() => this.shown().forEach((message) => this.drawMessage(message)));
+    this.inside(() => this.shown().filter((message) => message.labelled).forEach((message) => this.drawLabel(message)));
     this.drawNow(height);
   }
 
@@ -102,6 +105,43 @@ export class Diagram {
     }
   }
 
+  /** A lesson has numbered steps instead of a time scale, and a mark where its two runs part. */
+  drawSteps(height) {
+    const { pen, colours, trace } = this;
+    pen.textAlign = "left";
+    pen.font = "650 12px system-ui, sans-serif";
+    trace.story.filter((item) => item.kind === "step").forEach((step, i) => {
+      pen.fillStyle = colours.line;
+      pen.fillRect(this.x(step.t), 2, 1, height);
+      pen.fillStyle = colours.soft;
+      pen.fillText(String(i + 1), this.x(step.t) + 4, 13);
+    });
+    for (const { t } of trace.story.filter((item) => item.kind === "parting")) {
+      pen.fillStyle = colours.warn;
+      for (let y = 18; y < height; y += 9) pen.fillRect(this.x(t) - 1, y, 2, 5);
+      pen.textAlign = this.x(t) > this.width - 110 ? "right" : "left";
+      pen.fillText(" the runs part ", this.x(t), 27);
+    }
+  }
+
+  /** Writes a message's text above the lower of its two lanes. */
+  drawLabel(message) {
+    const { pen, colours, view } = this;
+    const [left, right] = [this.x(message.at), this.x(message.arrives[0] ?? message.at + 3)];
+    pen.font = "500 11.5px system-ui, sans-serif";
+    const lines = [];
+    for (const word of message.about.split(" ")) {
+      if (lines.length && pen.measureText(`${lines.at(-1)} ${word}`).width < right - left - 4) lines.push(`${lines.pop()} ${word}`);
+      else lines.push(word);
+    }
+    const top = Math.max(this.y(message.from), this.y(message.to)) - this.lane / 2 - (lines.length - 1) * 6.5 + 8;
+    Object.assign(pen, { textAlign: "center", lineJoin: "round", lineWidth: 5, strokeStyle: colours.card, fillStyle: message.at > view.now ? colours.soft : colours.ink });
+    lines.forEach((line, i) => {
+      pen.strokeText(line, (left + right) / 2, top + i * 13, right - left);
+      pen.fillText(line, (left + right) / 2, top + i * 13, right - left);
+    });
+  }
+
   /** Draws a wall between partitioned servers. */
   drawCuts() {
     const { trace, view } = this;
@@ -115,14 +155,14 @@ export class Diagram {
 
   drawWalls(cut, from, to) {
     const { pen, colours, trace } = this;
-    const sides = parts(trace.nodes, cut);
+    const sides = parts(linkedNodes(trace, cut), cut);
     const sideOf = (node) => sides.findIndex((side) => side.includes(node));
     pen.save();
     pen.fillStyle = colours.bad;
     trace.nodes.forEach((node, i) => {
       const below = trace.nodes[i + 1];
       if (below === undefined) return;
-      const whole = sideOf(node) !== sideOf(below);
+      const whole = Math.min(sideOf(node), sideOf(below)) >= 0 && sideOf(node) !== sideOf(below);
       const one = cut.has(`${node}-${below}`) || cut.has(`${below}-${node}`);
       if (!whole && !one) return;
       const y = HEAD + this.lane * (i + 1);
@@ -154,7 +194,7 @@ export class Diagram {
     pen.fillStyle = colours.ink;
     pen.font = "700 15px system-ui, sans-serif";
     pen.textAlign = "left";
-    pen.fillText(`n${node}`, 6, y + 5);
+    pen.fillText(nameOf(this.trace, node), 6, y + 5);
   }
 
   drawSegment({ from, to, role, term }, y) {
@@ -180,6 +220,7 @@ export class Diagram {
   nameSegment(role, term, left, right, y) {
     const { pen, colours } = this;
     const plain = CHAIN_ROLES.includes(role) ? `${role.toLowerCase()}, epoch ${term}` : `term ${term}`;
+    if (this.trace.lesson && role !== "Leader") return;
     const words = { Leader: `leader, term ${term}`, Candidate: `candidate, term ${term}`, PreCandidate: "asking" }[role] ?? plain;
     pen.font = `${role === "Leader" ? "650" : "500"} 11.5px system-ui, sans-serif`;
     if (pen.measureText(words).width + 12 > right - left) return;
@@ -249,7 +290,7 @@ export class Diagram {
     const { trace, view } = this;
     const begin = firstAfter(trace.messages, view.from - trace.slowest, (message) => message.at);
     const end = firstAfter(trace.messages, view.to, (message) => message.at);
-    let seen = trace.messages.slice(begin, end).filter((message) => view.kinds.has(message.kind));
+    let seen = trace.messages.slice(begin, end).filter((message) => message.labelled || view.kinds.has(message.kind));
     for (const common of ["signs", "reads", "entries"]) {
       if (seen.length > MESSAGES_MOST) seen = seen.filter((message) => message.kind !== common);
     }
@@ -258,6 +299,7 @@ export class Diagram {
 
   inkOf(message) {
     const { colours } = this;
+    if (message.labelled && message.kind === "signs") return colours.ink;
     return { votes: colours.line3, entries: colours.accent, reads: colours.line2, signs: colours.soft }[message.kind];
   }
 
@@ -265,8 +307,8 @@ export class Diagram {
     const { pen, view } = this;
     const chosen = view.chosen === message;
     pen.strokeStyle = pen.fillStyle = this.inkOf(message);
-    pen.lineWidth = chosen ? 3.5 : message.kind === "votes" ? 2.2 : message.kind === "entries" ? 1.5 : 0.8;
-    const strength = message.kind === "signs" ? 0.4 : 0.85;
+    pen.lineWidth = chosen ? 3.5 : message.kind === "votes" ? 2.2 : message.kind === "entries" || message.labelled ? 1.5 : 0.8;
+    const strength = message.kind === "signs" && !message.labelled ? 0.4 : 0.85;
     pen.globalAlpha = chosen ? 1 : message.at > view.now ? strength * 0.38 : strength;
     if (message.arrives.length === 0) this.drawLost(message);
     for (const arrives of message.arrives) this.drawArrow(message, arrives);
@@ -282,7 +324,7 @@ export class Diagram {
     pen.lineTo(x2, y2);
     pen.stroke();
     pen.setLineDash([]);
-    if (message.kind !== "signs" || view.chosen === message) this.head(x1, y1, x2, y2);
+    if (message.kind !== "signs" || message.labelled || view.chosen === message) this.head(x1, y1, x2, y2);
     if (message.at <= view.now && view.now < arrives) this.drawFlying(message, arrives);
   }
 
@@ -320,15 +362,17 @@ export class Diagram {
   /** A message that never arrives ends between the lanes. */
   drawLost(message) {
     const { pen } = this;
-    const [x1, y1, x2, y2] = this.ends(message, message.at + Math.min(this.trace.slowest, (this.view.to - this.view.from) / 30));
-    const [x, y] = [(x1 + x2) / 2, (y1 + y2) / 2];
+    const [x1, y1, x2, y2] = this.ends(message, message.at + (message.labelled ? 3 : Math.min(this.trace.slowest, (this.view.to - this.view.from) / 30)));
+    // In a lesson, it ends just before its receiver, and not on another lane.
+    const share = this.trace.lesson ? 1 - (message.labelled ? 10 : 22) / Math.abs(y2 - y1) : 0.5;
+    const [x, y] = [x1 + share * (x2 - x1), y1 + share * (y2 - y1)];
     pen.setLineDash([3, 3]);
     pen.beginPath();
     pen.moveTo(x1, y1);
     pen.lineTo(x, y);
     pen.stroke();
     pen.setLineDash([]);
-    this.cross(x, y, message.kind === "signs" ? 2.5 : 4);
+    this.cross(x, y, message.kind === "signs" && !message.labelled ? 2.5 : 4);
   }
 
   drawNow(height) {
@@ -423,6 +467,11 @@ function drawWindow(pen, trace, view, x, colours) {
 export function linksAt(trace, t) {
   const cut = cutAt(trace, t);
   if (cut.size === 0) return "";
-  const sides = parts(trace.nodes, cut);
-  return sides.length > 1 ? sides.map((side) => side.map((node) => `n${node}`).join(" ")).join(" | ") : `${cut.size} links cut`;
+  const sides = parts(linkedNodes(trace, cut), cut);
+  return sides.length > 1 ? sides.map((side) => side.map((node) => nameOf(trace, node)).join(" ")).join(" | ") : `${cut.size} links cut`;
+}
+
+/** A lesson's client reaches both sides of a partition, but does not join them. */
+function linkedNodes(trace, cut) {
+  return trace.lesson ? trace.nodes.filter((node) => [...cut].some((link) => link.split("-").includes(String(node)))) : trace.nodes;
 }

@@ -3,7 +3,8 @@
 import { byId, make, say, termClass, whole } from "./dom.js";
 import { drawLogs } from "./logs.js";
 import { Diagram, drawOverview, linksAt, readColours } from "./diagram.js";
-import { firstAfter, readTrace, serverAt } from "./trace.js";
+import { introduceLesson, showValues } from "./lesson.js";
+import { firstAfter, nameOf, readTrace, serverAt } from "./trace.js";
 
 const KINDS = { votes: ["elections", "--line3"], entries: ["entries", "--accent"], reads: ["reads", "--line2"], signs: ["heartbeats and acknowledgements", "--soft"] };
 const CHAPTERS = { election: "elections", fault: "faults", change: "replaced entries", client: "clients", violation: "violations" };
@@ -11,6 +12,8 @@ const CHAPTERS = { election: "elections", fault: "faults", change: "replaced ent
 const PRESENT = 0.6;
 const LISTED_MOST = 300;
 const SPAN_FIRST = 500;
+/** In a lesson, a message takes 1 ms. These are its least width in pixels, and how many play in a second. */
+const [HOP_PIXELS, HOPS_A_SECOND] = [21, 4];
 
 const player = {
   trace: null, now: 0, span: SPAN_FIRST, playing: false, speed: 0.05, chosen: null, drawn: false, listed: "",
@@ -30,10 +33,20 @@ function play(text, name) {
   byId("welcome").hidden = true;
   byId("play").hidden = false;
   tellRun(trace, name);
+  document.body.classList.toggle("lesson", Boolean(trace.lesson));
+  say(byId("holdings"), trace.lesson ? "State" : "Logs");
   const first = trace.violation ?? trace.story.find((item) => item.kind === "election") ?? { t: 0 };
   byId("scrub").max = trace.end;
   player.span = spanFor(trace);
-  go(first.t);
+  if (trace.lesson) openLesson(trace);
+  else go(first.t);
+}
+
+/** Opens a lesson where its runs part, with as much around it as is legible. */
+function openLesson(trace) {
+  introduceLesson(trace);
+  player.span = Math.min(trace.end + 1, byId("diagram").clientWidth / HOP_PIXELS);
+  go(trace.story.find((item) => item.kind === "parting")?.t ?? trace.end);
 }
 
 /** A time range in which a typical message has a visible slope. */
@@ -75,7 +88,9 @@ function redrawSoon() {
 
 function view() {
   const { now, span, kinds, chosen } = player;
-  return { now, from: now - span * PRESENT, to: now + span * (1 - PRESENT), kinds, chosen };
+  const earliest = now - span * PRESENT;
+  const from = player.trace.lesson ? Math.max(0, Math.min(earliest, player.trace.end + 1 - span)) : earliest;
+  return { now, from, to: from + span, kinds, chosen };
 }
 
 function redraw() {
@@ -84,17 +99,25 @@ function redraw() {
   drawOverview(byId("overview"), trace, view(), colours);
   byId("scrub").value = now;
   byId("scrub").setAttribute("aria-valuetext", seconds(now));
-  say(byId("time"), `${(now / 1000).toFixed(4)}\u2009s`);
+  say(byId("time"), trace.lesson ? `step ${stepAt(now)} of ${stepAt(trace.end)}` : `${(now / 1000).toFixed(4)}\u2009s`);
   const servers = trace.nodes.map((node) => serverAt(trace, node, now));
-  byId("logs").replaceChildren(drawLogs(servers, servers.find((server) => server.group?.role === "leader") ?? null, byId("logs").clientWidth));
-  showServers(servers);
+  const logs = servers.filter((server) => !trace.lesson || trace.lives.get(server.id).writes.length > 0);
+  byId("logs").replaceChildren(logs.length ? drawLogs(logs, logs.find((server) => server.group?.role === "leader") ?? null, byId("logs").clientWidth) : "");
+  if (trace.lesson) showValues(trace, now);
+  else showServers(servers);
   const links = linksAt(trace, now);
   say(byId("links"), links ? `partition: ${links}` : "all links work");
   byId("diagram").setAttribute("aria-label", inSentences(servers, links));
   showStory();
 }
 
+/** The number of a lesson's step at a time. */
+function stepAt(t) {
+  return player.trace.story.filter((item) => item.kind === "step" && item.t <= t).length;
+}
+
 function inSentences(servers, links) {
+  if (player.trace.lesson) return `Messages between ${player.trace.nodes.map((node) => nameOf(player.trace, node)).join(", ")}. The story lists the events.`;
   const word = (server) => `n${server.id} ${server.down ? "is down" : `is ${server.group?.role ?? "not there"}, term ${server.last?.term ?? 0}`}`;
   return `At ${seconds(player.now)}: ${servers.map(word).join("; ")}. ${links ? `Partition: ${links}.` : "All links work."}`;
 }
@@ -118,7 +141,7 @@ function showServers(servers) {
 }
 
 function tale() {
-  return player.trace.story.filter((item) => player.chapters.has(item.kind));
+  return player.trace.story.filter((item) => player.trace.lesson || player.chapters.has(item.kind));
 }
 
 /** Lists the events around the current time. The list is rebuilt only when it changes. */
@@ -137,7 +160,7 @@ function showStory() {
 
 function line(item) {
   return make("li", {}, make("button", { type: "button", class: item.kind, click: () => go(item.t) },
-    make("time", { text: (item.t / 1000).toFixed(3) }), make("span", { text: item.text })));
+    make("time", { text: !player.trace.lesson ? (item.t / 1000).toFixed(3) : item.kind === "step" ? `${stepAt(item.t)}.` : "" }), make("span", { text: item.text })));
 }
 
 function mark(button, distance) {
@@ -157,7 +180,7 @@ function step(list, direction) {
   if (!target) return;
   pause();
   go(target.t);
-  if (target.text) say(byId("message"), `${seconds(target.t)}  ${target.text}`);
+  if (target.text && !player.trace.lesson) say(byId("message"), `${seconds(target.t)}  ${target.text}`);
 }
 
 function pause() {
@@ -180,7 +203,7 @@ function toggle() {
 function tick(before) {
   requestAnimationFrame((at) => {
     if (!player.playing) return;
-    go(player.now + Math.max(0, at - before) * player.speed);
+    go(player.now + Math.max(0, at - before) * (player.trace.lesson ? HOPS_A_SECOND / 1000 : player.speed));
     if (player.now >= player.trace.end) pause();
     else tick(at);
   });
@@ -226,6 +249,7 @@ function tip(event) {
 }
 
 function inOneLine(message) {
+  if (player.trace.lesson) return `${nameOf(player.trace, message.from)} → ${nameOf(player.trace, message.to)}: ${message.about}${message.got ? "" : " (lost)"}`;
   const fate = message.arrives.length === 0 ? "lost" : `arrives after ${(message.arrives[0] - message.at).toFixed(2)} ms${message.arrives.length > 1 ? ", and once more" : ""}${message.got ? "" : ", while the receiver is down"}`;
   return `n${message.from} → n${message.to}: ${message.about}; ${fate}`;
 }
@@ -255,7 +279,7 @@ function listenToDiagram(canvas) {
 function choose(event, canvas) {
   const box = canvas.getBoundingClientRect();
   player.chosen = diagram.messageAt(event.clientX - box.left, event.clientY - box.top);
-  say(byId("message"), player.chosen ? `${seconds(player.chosen.at)}  ${inOneLine(player.chosen)}` : "");
+  say(byId("message"), player.chosen ? `${player.trace.lesson ? "" : seconds(player.chosen.at)}  ${inOneLine(player.chosen)}` : "");
   if (player.chosen) redrawSoon();
   else go(diagram.time(event.clientX - box.left));
 }

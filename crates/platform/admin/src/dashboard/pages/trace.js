@@ -3,7 +3,7 @@
 
 /** Reads the JSON lines of a trace; unknown lines and kinds are skipped, as the format requires. */
 export function readTrace(text) {
-  const trace = { nodes: [], end: 0, events: [], messages: [], lives: new Map(), cuts: [], story: [], violation: null, undecided: null, skipped: 0, slowest: 1 };
+  const trace = { nodes: [], end: 0, events: [], messages: [], lives: new Map(), cuts: [], story: [], violation: null, undecided: null, skipped: 0, slowest: 1, names: new Map(), lesson: null, plot: null };
   const reader = { trace, cut: new Set(), sent: new Map(), batch: null };
   for (const line of text.split("\n")) {
     if (!line.trim()) continue;
@@ -12,7 +12,7 @@ export function readTrace(text) {
     else takeEvent(reader, event);
   }
   endBatch(reader);
-  trace.nodes.sort((a, b) => a - b);
+  if (!trace.lesson) trace.nodes.sort((a, b) => a - b);
   trace.end = Math.max(1, trace.end);
   trace.story.sort((a, b) => a.t - b.t);
   return trace;
@@ -31,7 +31,7 @@ function parseLine(line) {
 function lifeOf(trace, node) {
   if (!trace.lives.has(node)) {
     trace.nodes.push(node);
-    trace.lives.set(node, { states: [], logs: [], downs: [], stops: [], writes: [], segments: [] });
+    trace.lives.set(node, { states: [], logs: [], downs: [], stops: [], writes: [], segments: [], values: [] });
   }
   return trace.lives.get(node);
 }
@@ -53,10 +53,21 @@ const TAKE = {
   state: takeState, wrote: takeWrote, durable: () => {}, sent: takeSent, arrived: takeArrived, crashed: takeCrashed,
   restarted: takeRestarted, stopped: takeStopped, cut: takeLink, joined: takeLink, healed: takeHealed, said: takeSaid, violated: takeViolated,
   undecided: takeUndecided,
+  lesson: ({ trace }, event) => { trace.lesson = event; },
+  plot: ({ trace }, event) => { trace.plot = event; },
+  lane: ({ trace }, event) => trace.names.set(event.n, event.name),
+  value: (_, event, life) => life.values.push(event),
+  line: ({ trace }, { t, kind, text }) => trace.story.push({ t, kind, n: null, text }),
 };
 
+/** What a lane is called. Lessons name their servers and clients. */
+export function nameOf(trace, node) {
+  return trace.names.get(node) ?? `n${node}`;
+}
+
+/** A lesson brings its own narration. */
 function tell(trace, t, kind, n, text) {
-  trace.story.push({ t, kind, n: n ?? null, text });
+  if (!trace.lesson) trace.story.push({ t, kind, n: n ?? null, text });
 }
 
 function takeState({ trace }, event, life) {
@@ -129,7 +140,7 @@ export function kindOf(about) {
 function takeSent({ trace, sent }, event) {
   lifeOf(trace, event.to);
   const arrives = event.arrives.map((at) => at / 1e6);
-  const message = { id: event.id, from: event.n, to: event.to, at: event.t, arrives, about: event.about, kind: kindOf(event.about), got: false };
+  const message = { id: event.id, from: event.n, to: event.to, at: event.t, arrives, about: event.about, kind: kindOf(event.about), got: false, labelled: event.labelled };
   trace.messages.push(message);
   sent.set(event.id, message);
   trace.slowest = Math.max(trace.slowest, ...arrives.map((at) => at - event.t));
@@ -141,6 +152,7 @@ function takeArrived({ sent }, event) {
 }
 
 function takeCrashed({ trace }, event, life) {
+  if (life.downs.at(-1)?.to === Infinity) return;
   life.downs.push({ from: event.t, to: Infinity });
   const segment = life.segments.at(-1);
   if (segment) segment.to = Math.min(segment.to, event.t);
@@ -149,7 +161,8 @@ function takeCrashed({ trace }, event, life) {
 
 function takeRestarted({ trace }, event, life) {
   const down = life.downs.at(-1);
-  if (down) down.to = event.t;
+  if (down?.to !== Infinity) return;
+  down.to = event.t;
   const before = life.states.at(-1);
   if (before) life.segments.push({ from: event.t, to: Infinity, role: CHAIN_ROLES.includes(before.role) ? before.role : "Follower", term: before.term });
   tell(trace, event.t, "fault", event.n, `n${event.n} restarts from its disk`);

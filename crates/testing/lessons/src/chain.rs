@@ -1,0 +1,108 @@
+//! A read at the head of a chain, while the acknowledgement of a write is on its way.
+
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_scenarios::chain::OneRegister;
+use quorate_sim::TraceEventKind;
+
+use crate::register::History;
+use crate::stage::{A, B};
+use crate::story::{Story, Verdict};
+use crate::{Lesson, Plan, Rule, Variant};
+
+const SETTLE: Duration = Duration::from_millis(10);
+/// The middle repeats its acknowledgement within this many rounds of `SETTLE`.
+const RESEND_ROUNDS: u32 = 20;
+
+pub(crate) const CHAIN_READ: Lesson = Lesson {
+    name: "chain-read",
+    question: "Why does a replica ask the tail before a read?",
+    rule: Some(Rule {
+        name: "version-query",
+        statement: "a replica with a write in flight asks the tail which version is committed.",
+        code: ("may_answer", "crates/replication/chain/src/reading.rs"),
+        defeat: "the reader allows unlimited staleness, so the head asks no other replica.",
+    }),
+    plan: Plan::Function(chain_read),
+};
+
+fn chain_read(story: &mut Story, variant: Variant) -> Verdict {
+    let mut chain = OneRegister::start();
+    let [head, middle, tail] = chain.replicas()[..] else { return Err("no chain formed.".into()) };
+    for (id, name) in [(head, "head"), (middle, "middle"), (tail, "tail"), (A, "A"), (B, "B")] {
+        story.lane(id, name);
+    }
+    story.is_quiet = true;
+    run(story, &mut chain);
+    let mut history = History::default();
+    story
+        .step("A (client 1) writes 1. It goes down the chain, and its acknowledgement comes back.");
+    story.message(A, head, "write 1");
+    let (began, write) = (history.begin_write(A, 1), chain.write(head, 1));
+    run(story, &mut chain);
+    chain.reply(write).ok_or("the write is not acknowledged.")?;
+    story.message(head, A, "OK");
+    history.end_write(began);
+    story.step("A writes 2. The tail commits it, but the acknowledgement to the head is delayed.");
+    chain.cut(middle, head);
+    story.trace(TraceEventKind::Link { from: middle, to: head, cut: true });
+    story.message(A, head, "write 2");
+    let (began, write) = (history.begin_write(A, 2), chain.write(head, 2));
+    run(story, &mut chain);
+    story.table();
+    story.step("B (client 2) reads at the tail, and then at the head.");
+    let ticket = begin_read(story, &mut chain, tail, Duration::ZERO);
+    history.read(B, end_read(story, &chain, tail, ticket).ok_or("the tail does not answer.")?);
+    let staleness = if variant == Variant::With { Duration::ZERO } else { Duration::MAX };
+    if variant == Variant::Without {
+        story.defeat("B's next read accepts any staleness.");
+    }
+    let ticket = begin_read(story, &mut chain, head, staleness);
+    let early = end_read(story, &chain, head, ticket);
+    story.step("The acknowledgement arrives.");
+    chain.heal();
+    story.trace(TraceEventKind::Healed);
+    (0..RESEND_ROUNDS).for_each(|_| run(story, &mut chain));
+    let found = early.or_else(|| end_read(story, &chain, head, ticket));
+    history.read(B, found.ok_or("the head does not answer.")?);
+    chain.reply(write).ok_or("the write is not acknowledged.")?;
+    story.message(head, A, "OK");
+    history.end_write(began);
+    history.check(story)
+}
+
+fn begin_read(
+    story: &mut Story,
+    chain: &mut OneRegister,
+    node: NodeId,
+    staleness: Duration,
+) -> u64 {
+    story.message(B, node, "read");
+    let (ticket, before) = (chain.read(node, staleness), chain.trace().len());
+    run(story, chain);
+    for event in &chain.trace()[before..] {
+        if let TraceEventKind::Sent { from, to, about, .. } = &event.what
+            && about.contains("Version")
+        {
+            story.say(format!("{} → {}: {about}", story.name(*from), story.name(*to)));
+        }
+    }
+    ticket
+}
+
+fn end_read(story: &mut Story, chain: &OneRegister, node: NodeId, ticket: u64) -> Option<u64> {
+    let value = chain.reply(ticket)??;
+    story.message(node, B, format!("value {value}"));
+    Some(value)
+}
+
+fn run(story: &mut Story, chain: &mut OneRegister) {
+    chain.pass(SETTLE);
+    story.follow(chain.trace());
+    for node in chain.replicas() {
+        let (value, pending) = chain.state(node);
+        let value = value.map_or("no value".into(), |value| format!("value {value}"));
+        story.show(node, format!("{value}, writes in flight: {pending}"));
+    }
+}

@@ -1,0 +1,115 @@
+//! Raft's lessons. Each is a script for the runner of Raft's own golden tests.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `schedule` | runs a script, with a few more commands |
+//! | `narrator` | tells what the servers do, and answers their client |
+//! | `defeats` | changes what the servers get and send |
+//! | `facts` | the check |
+
+mod defeats;
+mod facts;
+mod narrator;
+mod schedule;
+
+pub(crate) use defeats::Defeat;
+pub use schedule::{Mistake, SCRIPT_BYTES_MAX};
+pub(crate) use schedule::{commands, run};
+
+use crate::{Lesson, Plan, Rule};
+
+pub(crate) const PARTITION: Lesson = Lesson {
+    name: "partition",
+    question: "Why a majority?",
+    rule: Some(Rule {
+        name: "majority",
+        statement: "a vote or a commit needs most of all voters, not of those in reach.",
+        code: ("quorum_value", "crates/replication/raft/src/membership.rs"),
+        defeat: "the driver gives each side of a partition its own list of voters.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/partition.txt"), Defeat::Majority),
+};
+
+pub(crate) const SPLIT_VOTE: Lesson = Lesson {
+    name: "split-vote",
+    question: "Why are election timeouts random?",
+    rule: Some(Rule {
+        name: "random-timeout",
+        statement: "each server draws its own timeout, so one of them campaigns first.",
+        code: ("campaign_again_later", "crates/replication/raft/src/candidate.rs"),
+        defeat: "the driver gives every server the same seed.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/split-vote.txt"), Defeat::RandomTimeout),
+};
+
+pub(crate) const DOUBLE_VOTE: Lesson = Lesson {
+    name: "double-vote",
+    question: "Why must a vote be on disk?",
+    rule: Some(Rule {
+        name: "saved-vote",
+        statement: "a server saves its vote before it sends it, and votes once in a term.",
+        code: ("handle_vote_request", "crates/replication/raft/src/candidate.rs"),
+        defeat: "the driver erases the vote from what a server recovers.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/double-vote.txt"), Defeat::SavedVote),
+};
+
+pub(crate) const ELECTION: Lesson = Lesson {
+    name: "election",
+    question: "Which server may lead?",
+    rule: Some(Rule {
+        name: "up-to-date",
+        statement: "a server votes only for a log that is at least as new as its own.",
+        code: ("is_up_to_date", "crates/replication/raft/src/candidate.rs"),
+        defeat: "the driver raises the last entry in each request for a vote.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/election.txt"), Defeat::UpToDate),
+};
+
+pub(crate) const CATCH_UP: Lesson = Lesson {
+    name: "catch-up",
+    question: "How do logs converge?",
+    rule: Some(Rule {
+        name: "previous-term",
+        statement: "a follower appends only after an entry that matches the leader's.",
+        code: ("append_entries", "crates/replication/raft/src/follower.rs"),
+        defeat: "the driver changes the previous entry's term to the one that the follower has.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/catch-up.txt"), Defeat::PreviousTerm),
+};
+
+pub(crate) const BACKTRACK: Lesson = Lesson {
+    name: "backtrack",
+    question: "How does a leader find where a log went wrong?",
+    rule: Some(Rule {
+        name: "hint",
+        statement: "a rejection names an entry that may match, so the leader skips whole terms.",
+        code: ("next_after", "crates/replication/raft/src/replication.rs"),
+        defeat: "the driver changes each hint, so that it goes back by one entry.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/backtrack.txt"), Defeat::Hint),
+};
+
+pub(crate) const FIGURE_8: Lesson = Lesson {
+    name: "figure-8",
+    question: "Is an entry safe once a majority has it?",
+    rule: Some(Rule {
+        name: "own-term",
+        statement: "a leader counts replicas only for an entry of its own term.",
+        code: ("advance_commit", "crates/replication/raft/src/leader.rs"),
+        defeat: "the driver answers the client once a majority has acknowledged the entry.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/figure-8.txt"), Defeat::OwnTerm),
+};
+
+pub(crate) const POWER_LOSS: Lesson = Lesson {
+    name: "power-loss",
+    question: "Why wait for the disk?",
+    rule: Some(Rule {
+        name: "sync",
+        statement: "a server acknowledges an entry only after its disk has synced it.",
+        code: ("pass", "crates/replication/contracts/src/gate.rs"),
+        defeat: "the driver sends every message at once, past the gate that holds it.",
+    }),
+    plan: Plan::Script(include_str!("../../scripts/power-loss.txt"), Defeat::Sync),
+};

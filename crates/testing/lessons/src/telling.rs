@@ -1,0 +1,115 @@
+//! A finished run, as text and as a trace for the player.
+
+use serde_json::json;
+
+use crate::story::{Line, LineKind, Story, Verdict};
+use crate::{Rule, Variant};
+
+/// The run of a lesson, and the verdict of its check.
+pub struct Telling {
+    /// The lesson's name and question.
+    pub title: String,
+    pub(crate) rule: Option<Rule>,
+    pub(crate) variant: Variant,
+    pub(crate) story: Story,
+    pub(crate) verdict: Verdict,
+}
+
+impl Telling {
+    /// Whether the check has accepted the outcome.
+    pub fn is_right(&self) -> bool {
+        self.verdict.is_ok()
+    }
+
+    /// The narration.
+    pub fn text(&self) -> String {
+        let mut lines = vec![self.title.clone()];
+        lines.extend(self.introduction());
+        lines.push(String::new());
+        let mut number = 0;
+        for Line { kind, text, .. } in &self.story.lines {
+            number += usize::from(*kind == LineKind::Step);
+            lines.push(match kind {
+                LineKind::Step => format!("{number}. {}", text.replace('\n', "\n   ")),
+                LineKind::Defeat => format!("   ! {text}"),
+                LineKind::Event | LineKind::Table => format!("     {text}"),
+            });
+        }
+        lines.push(String::new());
+        let (Ok(found) | Err(found)) = &self.verdict;
+        let label = self.label();
+        let labels = [label].into_iter().chain(std::iter::repeat(""));
+        let parts = found.lines().flat_map(wrap).zip(labels);
+        lines.extend(parts.map(|(part, first)| format!("{first:0$} {part}", label.len())));
+        lines.join("\n")
+    }
+
+    fn introduction(&self) -> Vec<String> {
+        let Some(Rule { name, statement, code: (function, file), defeat }) = self.rule else {
+            return Vec::new();
+        };
+        let mut lines =
+            vec![format!("Rule {name}: {statement}"), format!("Code: {function} in {file}")];
+        lines.extend((self.variant == Variant::Without).then(|| format!("Without it: {defeat}")));
+        lines
+    }
+
+    /// The picture, in JSON lines. It marks the first line that differs from the `other` run.
+    pub fn trace(&self, other: Option<&Self>) -> String {
+        let (Ok(found) | Err(found)) = &self.verdict;
+        let mut events = vec![json!({
+            "t": 0, "e": "lesson", "about": self.introduction(), "right": self.is_right(), "verdict": found,
+        })];
+        events.extend(self.story.events.iter().cloned());
+        for Line { at, kind, text, .. } in &self.story.lines {
+            let kind = match kind {
+                LineKind::Step => "step",
+                LineKind::Event => "event",
+                LineKind::Defeat => "defeat",
+                LineKind::Table => continue,
+            };
+            events.push(json!({"t": at, "e": "line", "kind": kind, "text": text}));
+        }
+        if let Some((at, text)) = other.and_then(|other| self.parting(other)) {
+            events.push(json!({"t": at, "e": "line", "kind": "parting", "text": text}));
+        }
+        let kind = if self.is_right() { "right" } else { "violation" };
+        let text = format!("{} {found}", self.label());
+        events.push(
+            json!({"t": self.story.now + 1_000_000, "e": "line", "kind": kind, "text": text}),
+        );
+        events.sort_by_key(|event| event["t"].as_u64());
+        events.iter().map(|event| format!("{event}\n")).collect()
+    }
+
+    /// When the runs part, and what the other one does there.
+    fn parting(&self, other: &Self) -> Option<(u64, String)> {
+        let [own, others] = [self, other].map(|run| {
+            Vec::from_iter(run.story.lines.iter().filter(|line| line.kind != LineKind::Table))
+        });
+        let shared = own.iter().zip(&others).take_while(|(a, b)| a.text == b.text).count();
+        let instead = others.get(shared).filter(|line| line.kind != LineKind::Step);
+        let instead = instead.map_or("nothing more happens in this step.", |line| &line.text);
+        let at = own.get(shared).map_or(self.story.now + 1_000, |line| line.began - 1_000);
+        let word = if other.variant == Variant::With { "With" } else { "Without" };
+        let rule = self.rule.or(other.rule)?.name;
+        let text = format!("The runs part here. {word} {rule}: {instead}");
+        (shared < own.len().max(others.len())).then_some((at, text))
+    }
+
+    fn label(&self) -> &'static str {
+        if self.is_right() { "Result:" } else { "WRONG:" }
+    }
+}
+
+/// Breaks a line of the verdict, so that it fits into 100 columns with its label.
+fn wrap(line: &str) -> Vec<String> {
+    let mut parts: Vec<String> = Vec::new();
+    for word in line.split(' ') {
+        match parts.last_mut().filter(|part| part.len() + word.len() < 90) {
+            Some(part) => *part += &format!(" {word}"),
+            None => parts.push(word.into()),
+        }
+    }
+    parts
+}
