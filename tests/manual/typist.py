@@ -65,14 +65,18 @@ class Typist(contextlib.ExitStack[bool | None]):
 
     def type_page(self, page: str) -> None:
         """Reports all outputs that differ from the page at its end."""
-        commands = list(commands_of_page(page))
+        commands = [dataclasses.replace(it, line=it.line.replace("cargo run --", "quorate")) for it in commands_of_page(page)]
         first = next((it.line for it in commands if not it.line.startswith(WITHOUT_CLUSTER)), None)
         if first and not first.startswith("quorate up"):
             self.start(self.terminal.cluster(config=CONFIG))
         differences = []
-        for command in commands:
-            with step(command.line):
-                differences.append(command.difference(self.type(self.prepare(command))))
+        try:
+            for command in commands:
+                with step(command.line):
+                    differences.append(command.difference(self.type(self.prepare(command))))
+        except AssertionError as error:
+            error.add_note("".join(differences))
+            raise
         if any(differences):
             pytest.fail("".join(differences), pytrace=False)
 
