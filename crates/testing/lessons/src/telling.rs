@@ -93,7 +93,12 @@ impl Telling {
         let at = own.get(shared).map_or(self.story.now + 1_000, |line| line.began - 1_000);
         let word = if other.variant == Variant::With { "With" } else { "Without" };
         let rule = self.rule.or(other.rule)?.name;
-        let text = format!("The runs part here. {word} {rule}: {instead}");
+        let mut text = "The runs part here.".to_string();
+        // A defeat may take effect only later.
+        let next = own[shared..].iter().find(|line| line.kind != LineKind::Defeat);
+        if next.is_none_or(|line| line.text != instead) {
+            text += &format!(" {word} {rule}: {instead}");
+        }
         (shared < own.len().max(others.len())).then_some((at, text))
     }
 

@@ -21,6 +21,7 @@ pub const COMMANDS: &str = include_str!("commands.txt");
 /// Limits that keep a mistaken script short and small.
 const SERVERS_MAX: u64 = 9;
 const NUMBER_MAX: u64 = 1_000_000;
+const WAIT_MS_MAX: u64 = 86_400_000;
 const GIVEN_ENTRIES_MAX: usize = 2_000;
 const IN_FLIGHT_MAX: usize = 10_000;
 
@@ -123,7 +124,8 @@ impl Runner {
             "deliver" => deliver(cluster, rest),
             "wait" => {
                 let servers = if rest.len() > 1 { nodes(&rest[1..])? } else { cluster.up() };
-                cluster.wait(Duration::from_millis(number(rest, 0)?), &servers)
+                let ms = parse_up_to(rest.first().ok_or("how long?")?, WAIT_MS_MAX)?;
+                cluster.wait(Duration::from_millis(ms), &servers)
             }
             "partition" => partition(cluster, rest),
             "cut" => cut(cluster, node(rest, 0)?, node(rest, 1)?),
@@ -462,8 +464,12 @@ fn number(rest: &[&str], at: usize) -> Result<u64, String> {
 
 /// Parses a number of at most a million.
 pub fn parse_number(word: &str) -> Result<u64, String> {
-    let number = word.parse().ok().filter(|number| *number <= NUMBER_MAX);
-    number.ok_or(format!("{word:.20} is no number from 0 to {NUMBER_MAX}"))
+    parse_up_to(word, NUMBER_MAX)
+}
+
+fn parse_up_to(word: &str, max: u64) -> Result<u64, String> {
+    let number = word.parse().ok().filter(|number| *number <= max);
+    number.ok_or(format!("{word:.20} is no number from 0 to {max}"))
 }
 
 /// Parses a list of terms. For example, `1,1,4*3` expands to 1 1 4 4 4.
