@@ -49,7 +49,9 @@ fn every_documented_command_parses() {
     for (path, text) in pages() {
         for line in commands(&text) {
             let parsed = Arguments::command().try_get_matches_from(words(line));
-            assert!(parsed.is_ok(), "{}: {line}\n{}", path.display(), parsed.unwrap_err());
+            // Clap returns the text of `--version` and `--help` as an error too.
+            let error = parsed.err().filter(clap::Error::use_stderr);
+            assert!(error.is_none(), "{}: {line}\n{}", path.display(), error.unwrap());
             taken += 1;
         }
     }
