@@ -23,6 +23,11 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.map(|path| (path.clone(), std::fs::read_to_string(path).unwrap())).collect()
 }
 
+/// Joins each line that ends with a backslash to the next.
+fn with_whole_lines(page: &str) -> String {
+    page.split("\\\n").map(str::trim_start).collect()
+}
+
 /// Returns the lines that run `quorate`. In a `console` block, a line without a prompt is output.
 fn commands(page: &str) -> impl Iterator<Item = &str> {
     let mut is_console = false;
@@ -45,16 +50,18 @@ fn words(line: &str) -> Vec<String> {
 
 #[test]
 fn every_documented_command_parses() {
-    let mut taken = 0;
+    let (mut taken, mut errors) = (0, Vec::new());
     for (path, text) in pages() {
-        for line in commands(&text) {
+        for line in commands(&with_whole_lines(&text)) {
             let parsed = Arguments::command().try_get_matches_from(words(line));
             // Clap returns the text of `--version` and `--help` as an error too.
-            let error = parsed.err().filter(clap::Error::use_stderr);
-            assert!(error.is_none(), "{}: {line}\n{}", path.display(), error.unwrap());
+            if let Some(error) = parsed.err().filter(clap::Error::use_stderr) {
+                errors.push(format!("{}: {line}\n{error}", path.display()));
+            }
             taken += 1;
         }
     }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
     assert!(taken > 30, "only {taken} commands were found");
 }
 
