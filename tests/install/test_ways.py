@@ -55,6 +55,11 @@ def check_it_serves(binary, voters=3):
         with RedisLoad(cluster, timeout_s=60):
             cluster.admin.redis(writer).set("greeting", "hello")
             assert cluster.admin.redis(reader).eval("return redis.call('GET', 'greeting')", 0) == b"hello"
+        cluster.admin.s3(writer).create_bucket(Bucket="greetings")
+        cluster.admin.s3(writer).put_object(Bucket="greetings", Key="english", Body=b"hello")
+        assert cluster.admin.s3(reader).get_object(Bucket="greetings", Key="english")["Body"].read() == b"hello"
+        cluster.admin.webhdfs(writer).put("/greeting", b"hello")
+        assert cluster.admin.webhdfs(reader).get("/greeting") == b"hello"
         dashboard = re.findall(r'(?:src|href)="(/[^"]+\.(?:js|css))"', writer.get("/"))
         assert dashboard and all(map(writer.get, dashboard))
         cluster.finish()
