@@ -134,6 +134,8 @@ impl Nodes {
         mut attempt: impl FnMut(&Address) -> Result<T, RequestError>,
     ) -> Result<T, Fault> {
         let mut last = None;
+        // What a node says explains more than the silence of another one that is tried later.
+        let mut explanation = None;
         let mut deadline = None;
         let mut quiet_until = Some(Instant::now() + QUIET_FOR);
         loop {
@@ -146,10 +148,14 @@ impl Nodes {
                 return Err(fault_of(request, &error));
             }
             let error = last.insert(error.naming(&node));
+            if matches!(error.status, Some(500..)) {
+                explanation = Some(error.clone());
+            }
+            let error = explanation.as_ref().unwrap_or(error).clone().after(Some(error));
             let now = Instant::now();
             lock(&self.all)[at].1 = now + AVOID_FOR;
             if now >= *deadline.get_or_insert(now + self.retry_for) {
-                return Err(fault_of(request, error));
+                return Err(fault_of(request, &error));
             }
             if quiet_until.take_if(|until| *until <= now).is_some() {
                 print_message(&format!("waiting for the cluster: {error}"));
