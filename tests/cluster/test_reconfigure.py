@@ -48,8 +48,8 @@ def start_new(node):
 
 
 def mode(node):
-    """None if the server names no mode, or is silent."""
-    with contextlib.suppress(TimeoutError):
+    """None if the server names no mode, is silent, or drops its connections because it leaves."""
+    with contextlib.suppress(TimeoutError, ConnectionResetError):
         return next(iter(re.findall(r"Mode: (\S+)", four_letter_word(node.cluster.admin, node, "srvr", timeout=3))), None)
 
 

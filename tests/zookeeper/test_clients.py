@@ -68,6 +68,13 @@ def test_curators_recipes_work(cluster):
     pass_cases(cluster.add_user("app", "zookeeper"), f"{java('java')} $CLIENT_JVMFLAGS Recipes", faults.killed)
 
 
+@pytest.mark.release
+@needs(installed("curator"))
+def test_curator_learns_the_servers_of_a_cluster_without_tls():
+    with LocalCluster() as cluster:
+        pass_cases(cluster.admin, f"{java('java')} Recipes", only="ensemble")
+
+
 @pytest.mark.parametrize(("command", "fault"), [
     pytest.param(CLIENTS / "c/basics", faults.killed, id="c", marks=needs(installed("c"))),
     pytest.param(CLIENTS / "c/basics", faults.frozen, id="c-frozen", marks=[long, needs(installed("c"))]),

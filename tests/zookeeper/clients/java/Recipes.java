@@ -121,11 +121,17 @@ public final class Recipes {
         }
     }
 
-    /** Curator replaces its connect string by what it reads in the configuration, and needs to understand it. */
+    /** Curator replaces its connect string by what it reads in the configuration, which has no TLS ports. */
     private static void ensemble() throws Exception {
         try (CuratorFramework client = client()) {
             int servers = hosts.split(",").length;
-            Cases.until("all servers are known", () -> client.getCurrentConfig().getAllMembers().size() == servers);
+            if (Boolean.getBoolean("zookeeper.client.secure")) {
+                String config = new String(client.getConfig().forEnsemble());
+                Cases.same(servers, config.split("participant").length - 1);
+                Cases.same(hosts, client.getZookeeperClient().getCurrentConnectionString());
+            } else {
+                Cases.until("all servers are known", () -> client.getCurrentConfig().getAllMembers().size() == servers);
+            }
         }
     }
 
