@@ -61,6 +61,11 @@ impl Hosts {
         self.ready.clear();
     }
 
+    /// Whether the cluster lacks this node. That is not known before the first list of nodes.
+    pub(crate) fn lacks(&self, node: NodeId) -> bool {
+        !self.nodes.is_empty() && !self.nodes.contains_key(&node)
+    }
+
     pub(crate) fn is_draining(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|it| it.is_draining)
     }

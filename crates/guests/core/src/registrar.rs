@@ -11,7 +11,7 @@ use quorate_contracts::{
 
 use crate::draining::Drains;
 use crate::hosts::{Guests, Hosts, NodeInfo};
-use crate::registry::{Command, Registry, Rejection};
+use crate::registry::{Action, Command, Registry, Rejection};
 use crate::remote::{Excerpt, Feeds};
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
@@ -75,8 +75,20 @@ impl Registrar {
         ServiceOutput::Propose(Proposal::encode(self.node, id, |data| data.raw(&command.encoded())))
     }
 
+    /// Whether a command would leave a guest only on removed nodes. Such a node can lose the link to
+    /// the other replica before its links to the voters, and must not win the race to continue alone.
+    fn would_strand(&self, command: &Command) -> bool {
+        let replicas = match &command.action {
+            Action::Change(_, members) => members.as_slice(),
+            Action::Recover(_, member) => std::slice::from_ref(member),
+            _ => &[],
+        };
+        !replicas.is_empty() && replicas.iter().all(|it| self.hosts.lacks(it.node))
+    }
+
     fn request(&mut self, request: Request, out: &mut Outputs) {
         match request {
+            Request::Propose(_, it) | Request::Forwarded(it) if self.would_strand(&it) => return,
             Request::Propose(id, command) => return out.push(self.propose(id, &command)),
             Request::Forwarded(command) => return out.push(self.propose(UNAWAITED, &command)),
             Request::CatchUp(id) => return out.push(ServiceOutput::ReadBarrier { id }),

@@ -157,6 +157,33 @@ fn a_deposed_leader_cannot_take_a_replica_from_a_worker() {
     assert_eq!(follower.voter(), Some(NodeId(1)));
 }
 
+/// The removal cuts the link between the replicas, so both try to continue alone.
+#[test]
+fn a_removed_node_cannot_take_a_guest_with_it() {
+    let mut leader = Leader::confirmed(1);
+    let [backup, spare, _] = leader.workers();
+    let replicas = |leader: &Leader| {
+        Vec::from_iter(leader.guest.record.view.members.iter().map(|member| member.node))
+    };
+    leader.set_view(&[LEADER, backup]);
+    let alone = leader.guest.record.primary().unwrap();
+    let others = (2..=33).map(|node| (NodeId(node), NodeInfo::default()));
+    leader.request(Request::Nodes(others.collect()));
+
+    let epoch = leader.guest.record.view.epoch;
+    for action in [Action::Change(epoch, vec![alone]), Action::Recover(epoch, alone)] {
+        let command = Command { name: "chat".into(), action };
+        let applied = leader.applied;
+        leader.request(Request::Propose(RequestId(1000), command.clone()));
+        leader.request(Request::Forwarded(command));
+        assert_eq!((leader.applied, replicas(&leader)), (applied, vec![LEADER, backup]));
+    }
+    for nodes in [&[LEADER, spare][..], &[spare]] {
+        leader.set_view(nodes);
+        assert_eq!(replicas(&leader), nodes);
+    }
+}
+
 #[test]
 fn a_draining_primary_hands_over_to_its_backup_and_then_stops_hosting() {
     let mut leader = Leader::confirmed(1);
