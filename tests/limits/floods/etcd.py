@@ -14,6 +14,8 @@ from tests.limits.caps import meter
 from .flood import flood, idle_connections, send_on_many
 
 NO_SPACE = "etcdserver: mvcc: database space exceeded"
+# Keys cannot fill the store, because another user has a prefix.
+SHARE_FULL = "the store is 90 % full.*quota_bytes"
 EVERYTHING = {"key": b64("\0"), "range_end": b64("\0")}
 DATA, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
 END_STREAM, END_HEADERS, INITIAL_WINDOW, ENHANCE_YOUR_CALM = 1, 4, 4, 11
@@ -154,23 +156,22 @@ def with_values(cluster: Nodes, clean_up: ExitStack) -> int:
     return first
 
 
-@flood("etcd", "large values", names=NO_SPACE, short=True)
+@flood("etcd", "large values", names=SHARE_FULL, short=True)
 def large_values(cluster: Nodes, clean_up: ExitStack) -> str:
     clean_up.callback(empty, cluster)
-    said = refusal(cluster, "kv/put", puts(lambda number: f"k{number}", 1_000, 1_000_000))
-    wait_until("the status to name the limit", lambda: any("_bytes` of `[etcd]`" in it.get("refused", "") for it in cluster[1].status()["writes"]))
-    return said
+    return refusal(cluster, "kv/put", puts(lambda number: f"k{number}", 1_000, 1_000_000))
 
 
-@flood("etcd", "small keys", names=NO_SPACE)
+@flood("etcd", "small keys", names=SHARE_FULL)
 def many_keys(cluster: Nodes, clean_up: ExitStack) -> str:
     clean_up.callback(empty, cluster)
     return refusal(cluster, "kv/txn", small_keys(10_000_000))
 
 
-@flood("etcd", "history", names=NO_SPACE)
+@flood("etcd", "history", names=SHARE_FULL)
 def history(cluster: Nodes, clean_up: ExitStack) -> str:
     clean_up.callback(empty, cluster)
+    cluster.quorate("config set etcd.compact_when_full false")
     return Grpc(cluster, clean_up).call_all("KV/Put", (field(1, b"key") + field(2, bytes(2_000)) for _ in range(500_000)), 256)
 
 
@@ -184,7 +185,9 @@ def leases(cluster: Nodes, clean_up: ExitStack) -> str:
         assert client.call_all("Lease/LeaseRevoke", (field(1, int(lease["ID"])) for lease in granted), 256) == "never refused"
 
     clean_up.callback(revoke)
-    return client.call_all("Lease/LeaseGrant", (field(1, 3_600) for _ in range(5_000_000)), 256)
+    said = client.call_all("Lease/LeaseGrant", (field(1, 3_600) for _ in range(5_000_000)), 256)
+    wait_until("the status to name the limit", lambda: any("_bytes` of `[etcd]`" in it.get("refused", "") for it in cluster[1].status()["writes"]))
+    return said
 
 
 @flood("etcd", "users and roles", names=NO_SPACE)
