@@ -7,7 +7,7 @@ import os
 import random
 import signal
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -58,6 +58,20 @@ def test_the_tasks_of_a_killed_worker_end_and_run_elsewhere(cluster, ann):
         cluster[2].wait_for_exit()
         wait_until("the end of the dead node's tasks", lambda: not task_processes(cluster[2]))
     assert job.attempts("map", node=2, state="output_lost") and job.attempts("reduce", node=2, state="lost")
+
+
+def test_the_tasks_of_a_voter_whose_disk_hangs_run_elsewhere():
+    """Its replica of the files falls behind, so its tasks would wait for it, while it still hears of the few changes of jobs."""
+    with Cluster(config=EAGER, prepare=slots(0, 1, 1), disks=True) as cluster:
+        ann = add_ann(cluster, INPUT)
+        with ExitStack() as fault, sort(ann) as job:
+            fault.enter_context(faults.hanging_disk(cluster[2]))
+            with ann.webhdfs(1) as files:
+                for number in range(500):
+                    files.call("PUT", f"/user/ann/{number}", "MKDIRS")
+        assert job.attempts("reduce", node=2, state="lost")
+        with step("it works again with its disk"), sort(ann):
+            pass
     cluster.start()
 
 

@@ -23,6 +23,9 @@ pub enum Request {
     LimitMemory(u64),
     /// A worker that is silent for this long counts as lost.
     WorkerTimeout(Duration),
+    /// The disk of this member's log has begun (true) or ceased to hang. Meanwhile its tasks could
+    /// wait for ever for its replica of the files, so it stays silent, and counts as lost.
+    DiskHangs(bool),
     /// The placement table has changed.
     Nodes(BTreeMap<NodeId, NodeInfo>),
     /// An event on the link to a node without Raft state.

@@ -59,6 +59,7 @@ pub struct Server {
     /// pending at a time, because each depends on the result of the previous one.
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
+    disk_hangs: bool,
     has_changes: bool,
     /// The earliest time at which a change starts another pass.
     next_pass_at: Time,
@@ -85,6 +86,7 @@ impl Server {
             scheduler: None,
             decision: None,
             heartbeat_at: None,
+            disk_hangs: false,
             has_changes: false,
             next_pass_at: Time::ZERO,
             memory_limit: None,
@@ -212,6 +214,9 @@ impl Server {
             self.heartbeat_at = None;
         } else if self.heartbeat_at.is_none_or(|at| at <= now) {
             self.heartbeat_at = Some(now + heartbeat::INTERVAL);
+            if self.disk_hangs {
+                return;
+            }
             let beat = self.worker.heartbeat(now, jobs.applied());
             let others = self.members.iter().filter(|to| **to != self.node);
             out.extend(others.map(|&to| ServiceOutput::Send { to, message: beat.clone() }));
@@ -295,6 +300,7 @@ impl Service for Server {
             }
             ServiceInput::Requested(Request::LimitMemory(bytes)) => self.memory_limit = Some(bytes),
             ServiceInput::Requested(Request::WorkerTimeout(after)) => self.workers.timeout = after,
+            ServiceInput::Requested(Request::DiskHangs(hangs)) => self.disk_hangs = hangs,
             ServiceInput::Requested(Request::Nodes(nodes)) => self.topology = Topology::new(nodes),
             ServiceInput::Requested(Request::Link(node, input)) => {
                 return self.link(now, node, input, jobs, out);
@@ -332,6 +338,7 @@ impl RaftService for Server {
             worker: self.worker.restarted(seed),
             feeds: self.feeds.restarted(),
             topology: self.topology.clone(),
+            disk_hangs: self.disk_hangs,
             memory_limit: self.memory_limit,
             distrusted: self.distrusted.clone(),
             ..Self::new(Config { node: self.node, session: seed, slots: 0, worker_timeout })

@@ -1,8 +1,9 @@
 //! Connects the coordinator's Raft group to the HTTP handlers, the worker's thread and the links.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_admin::ApiError;
 use quorate_contracts::GroupId;
@@ -12,6 +13,7 @@ use quorate_raft::{Outage, Replica};
 use quorate_runtime::budget::{DemandGauge, Meter};
 use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::cluster::users::UserWatch;
+use quorate_runtime::disk::DiskGauge;
 use quorate_runtime::groups::{GroupLink, GroupQueue, Inspect};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::{Mutex, Notify, oneshot};
@@ -24,6 +26,8 @@ use super::worker::{Command, LogRequest, WorkerThread};
 
 /// The coordinator's Raft group.
 pub(super) const GROUP: GroupId = GroupId(6);
+/// A shorter stall of the log's disk must not cost the node's map output.
+const HANGS_AFTER: Duration = Duration::from_secs(5);
 
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
@@ -62,6 +66,8 @@ pub(super) struct JobsAdapter {
     demand: DemandGauge,
     room: HandlerLimits,
     users: UserWatch,
+    disk: DiskGauge,
+    disk_hangs: Cell<bool>,
     /// Whether the group has been parked during the current outage.
     was_parked: bool,
     /// The status as of the last report outside an outage.
@@ -78,6 +84,7 @@ impl JobsAdapter {
         slots: Option<u32>,
         meters: Meters,
         users: UserWatch,
+        disk: DiskGauge,
     ) -> Self {
         let room = HandlerLimits { memory: meters.requests, listing: Arc::default() };
         Self {
@@ -91,6 +98,8 @@ impl JobsAdapter {
             demand: meters.demand,
             room,
             users,
+            disk,
+            disk_hangs: Cell::new(false),
             was_parked: false,
             status: RefCell::new(Status { slots, ..Status::default() }),
             activity: Arc::default(),
@@ -101,6 +110,10 @@ impl JobsAdapter {
 impl ClientAdapter<Server> for JobsAdapter {
     fn observe(&self, replica: &Replica<Server>) {
         self.demand.observe(replica, || (replica.machine().submitted() > 0).then_some(0));
+        let hangs = self.disk.busy_for() >= HANGS_AFTER;
+        if self.disk_hangs.replace(hangs) != hangs {
+            self.queue.push(Request::DiskHangs(hangs));
+        }
     }
 
     fn requests(&mut self, requests: &mut Vec<Request>) {

@@ -160,7 +160,9 @@ fn host(
         Request::Event(_, Event::Progress(_)) if for_worker.len() >= QUEUED_MAX => {}
         request => for_worker.push(request),
     }));
-    let adapter = JobsAdapter::new(queue, link, worker.clone(), slots, meters, node.users.clone());
+    let users = node.users.clone();
+    let disk = node.disk.clone();
+    let adapter = JobsAdapter::new(queue, link, worker.clone(), slots, meters, users, disk);
     if node.users.is_enforced() {
         let revocations = Revocations {
             inbox: node.inbox.clone(),
