@@ -58,6 +58,7 @@ def test_the_tasks_of_a_killed_worker_end_and_run_elsewhere(cluster, ann):
         cluster[2].wait_for_exit()
         wait_until("the end of the dead node's tasks", lambda: not task_processes(cluster[2]))
     assert job.attempts("map", node=2, state="output_lost") and job.attempts("reduce", node=2, state="lost")
+    cluster.start()
 
 
 def test_the_tasks_of_a_voter_whose_disk_hangs_run_elsewhere():
@@ -72,7 +73,6 @@ def test_the_tasks_of_a_voter_whose_disk_hangs_run_elsewhere():
         assert job.attempts("reduce", node=2, state="lost")
         with step("it works again with its disk"), sort(ann):
             pass
-    cluster.start()
 
 
 @pytest.mark.parametrize("fault", [faults.frozen, faults.cut])
