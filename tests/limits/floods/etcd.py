@@ -15,7 +15,7 @@ from .flood import flood, idle_connections, send_on_many
 
 NO_SPACE = "etcdserver: mvcc: database space exceeded"
 # Keys cannot fill the store, because another user has a prefix.
-SHARE_FULL = "the store is 90 % full.*quota_bytes"
+SHARE_FULL = "the rest is kept for prefixes that hold less.*quota_bytes"
 EVERYTHING = {"key": b64("\0"), "range_end": b64("\0")}
 DATA, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
 END_STREAM, END_HEADERS, INITIAL_WINDOW, ENHANCE_YOUR_CALM = 1, 4, 4, 11
