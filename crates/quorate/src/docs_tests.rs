@@ -50,7 +50,8 @@ fn words(line: &str) -> Vec<String> {
 
 #[test]
 fn every_documented_command_parses() {
-    let (mut taken, mut errors) = (0, Vec::new());
+    let mut taken = 0;
+    let mut errors = Vec::new();
     for (path, text) in pages() {
         for line in commands(&with_whole_lines(&text)) {
             let parsed = Arguments::command().try_get_matches_from(words(line));
