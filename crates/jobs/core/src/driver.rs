@@ -23,8 +23,8 @@ pub enum Request {
     LimitMemory(u64),
     /// A worker that is silent for this long counts as lost.
     WorkerTimeout(Duration),
-    /// The disk of this member's log has begun (true) or ceased to hang. Meanwhile its tasks could
-    /// wait for ever for its replica of the files, so it stays silent, and counts as lost.
+    /// Whether the disk of this member's log hangs. Its tasks would wait for its replica of the
+    /// files without a limit, so it sends no heartbeats meanwhile, and counts as lost.
     DiskHangs(bool),
     /// The placement table has changed.
     Nodes(BTreeMap<NodeId, NodeInfo>),

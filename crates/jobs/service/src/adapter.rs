@@ -3,7 +3,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_admin::ApiError;
 use quorate_contracts::GroupId;
@@ -26,8 +25,6 @@ use super::worker::{Command, LogRequest, WorkerThread};
 
 /// The coordinator's Raft group.
 pub(super) const GROUP: GroupId = GroupId(6);
-/// A shorter stall of the log's disk must not cost the node's map output.
-const HANGS_AFTER: Duration = Duration::from_secs(5);
 
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
@@ -110,7 +107,7 @@ impl JobsAdapter {
 impl ClientAdapter<Server> for JobsAdapter {
     fn observe(&self, replica: &Replica<Server>) {
         self.demand.observe(replica, || (replica.machine().submitted() > 0).then_some(0));
-        let hangs = self.disk.busy_for() >= HANGS_AFTER;
+        let hangs = self.disk.busy_for() >= DiskGauge::HANGS_AFTER;
         if self.disk_hangs.replace(hangs) != hangs {
             self.queue.push(Request::DiskHangs(hangs));
         }

@@ -1,6 +1,7 @@
 //! Nodes that are down or rejected, and the state of their disks and threads.
 
 use quorate_controller::Impairment;
+use quorate_runtime::disk::DiskGauge;
 use quorate_runtime::status::{
     DiskState, GroupStatus, NodeStatus, ServiceStatuses, bytes, duration, names,
 };
@@ -8,8 +9,7 @@ use quorate_runtime::threads::supervision::{FailureStatus, Restarts};
 
 use crate::health::{Cluster, Findings, Name, services_of};
 
-/// A write to the log hangs after this time. A loaded disk takes up to a few seconds.
-const HANGS_AFTER_MS: u64 = 5_000;
+const HANGS_AFTER_MS: u64 = DiskGauge::HANGS_AFTER.as_millis() as u64;
 /// The free space below which the log's disk is nearly full.
 const NEARLY_FULL_BYTES: u64 = 1 << 30;
 /// How long a failure is shown after its restart.

@@ -102,6 +102,9 @@ pub struct Files {
 }
 
 impl DiskGauge {
+    /// An append to the log hangs after this time. A loaded disk takes up to a few seconds.
+    pub const HANGS_AFTER: Duration = Duration::from_secs(5);
+
     /// The histogram of data sync latencies.
     pub fn syncs(&self) -> Histogram {
         *lock(&self.syncs)
