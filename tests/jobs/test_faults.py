@@ -71,8 +71,11 @@ def test_the_tasks_of_a_voter_whose_disk_hangs_run_elsewhere():
                 for number in range(500):
                     files.call("PUT", f"/user/ann/{number}", "MKDIRS")
         assert job.attempts("reduce", node=2, state="lost")
-        with step("it works again with its disk"), sort(ann):
-            pass
+        with step("it works again with its disk, and a stall of 4 s costs nothing"), sort(ann) as job, faults.hanging_disk(cluster[2]):
+            with ann.webhdfs(1) as files:
+                files.call("PUT", "/user/ann/stalled", "MKDIRS")
+            time.sleep(4)
+        assert not job.attempts("reduce", state="lost")
 
 
 @pytest.mark.parametrize("fault", [faults.frozen, faults.cut])

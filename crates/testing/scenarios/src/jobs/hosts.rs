@@ -60,6 +60,8 @@ pub(super) struct Hosts {
     pub(super) folders: BTreeMap<JobId, Folder>,
     /// A node on which tasks take ten times as long.
     pub(super) slow: Option<NodeId>,
+    /// A node on which no task makes progress or ends.
+    pub(super) hanging: Option<NodeId>,
     /// A node on which all tasks fail.
     pub(super) broken: Option<NodeId>,
     /// The node, if any, that cannot fetch map output from other nodes.
@@ -85,6 +87,7 @@ impl Hosts {
             programs,
             folders,
             slow,
+            hanging: None,
             broken,
             shuffle_blocked,
             fetch_failure_ppm,
@@ -116,8 +119,9 @@ impl Hosts {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let processes = self.nodes.values().flat_map(|host| host.processes.values());
-        let fetches = self.nodes.values().flat_map(|host| &host.fetches);
+        let hosts = self.nodes.iter().filter(|(node, _)| self.hanging != Some(**node));
+        let processes = hosts.clone().flat_map(|(_, host)| host.processes.values());
+        let fetches = hosts.flat_map(|(_, host)| &host.fetches);
         processes.map(|it| it.ends.min(it.reports)).chain(fetches.map(|it| it.ends)).min()
     }
 
@@ -184,6 +188,9 @@ impl Hosts {
 
     /// Runs the work that is due on a node.
     pub(super) fn advance(&mut self, now: Time, node: NodeId) {
+        if self.hanging == Some(node) {
+            return;
+        }
         let host = self.host(node);
         let fetches: Vec<_> = host.fetches.extract_if(.., |it| it.ends <= now).collect();
         let ended: Vec<_> = host.processes.extract_if(.., |_, it| it.ends <= now).collect();

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_jobs::Kind;
 use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus, Policy};
+use quorate_jobs::{Kind, Request};
 use quorate_sim::WorldOptions;
 
 use super::harness::Harness;
@@ -52,6 +52,7 @@ pub const CATALOGUE: &[Lab] = &[
     Lab("slow-worker", NINE, slow_worker),
     Lab("killed-leader", Members(&[0, 2, 2]), killed_leader),
     Lab("paused-worker", THREE, paused_worker),
+    Lab("hanging-disk", THREE, hanging_disk),
     Lab("photo-finish", THREE, photo_finish),
     Lab("lost-map-output", THREE, lost_map_output),
     Lab("failing-node", THREE, failing_node),
@@ -291,6 +292,28 @@ fn paused_worker(harness: &mut Harness) -> Outcome {
     harness.world.pause(NodeId(2), Duration::from_secs(30));
     let ms = harness.finish()?.elapsed_ms;
     harness.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
+}
+
+/// The tasks of a member whose disk hangs never end, though it can still talk. It may be the leader.
+fn hanging_disk(harness: &mut Harness) -> Outcome {
+    let mut program = Program::new(16, 8, (500, 500));
+    program.policy.timeout_ms = 0;
+    program.policy.reduce.backups = false;
+    for node in [NodeId(1), NodeId(2)] {
+        harness.begin(program.clone());
+        harness.reach(Kind::Reduce)?;
+        harness.hosts.hanging = Some(node);
+        harness.world.request(node, Request::DiskHangs(true))?;
+        harness.wait("every job ends", |harness| harness.is_done())?;
+        harness.hosts.hanging = None;
+        harness.world.request(node, Request::DiskHangs(false))?;
+        harness.finish()?;
+
+        let job = harness.job(program.clone())?;
+        let won = harness.count(&job, |it| it.node == node.0 && it.state == AttemptState::Won);
+        harness.expect("a member works again with its disk", won > 0, format!("{won} tasks"))?;
+    }
+    Ok(())
 }
 
 /// A slow map task and its backup finish at the same instant.
