@@ -63,6 +63,13 @@ def test_a_lost_rotation_spares_the_password_in_use(shared, admin):
         assert [with_token(shared, it).request("GET", "/roles").status for it in tokens] == statuses
 
 
+def test_commands_that_write_one_folder_at_once_leave_credentials_that_work(admin):
+    for name in (f"twin{number}" for number in range(5)):
+        for command in (f"add {name} --grant etcd", f"rotate {name}", f"renew {name}"):
+            admin.shell(f"for _ in 1 2 3 4; do quorate user {command} & done; wait")
+            assert validity(admin.but(name=name).with_folder(admin.home / name)) == VALID, command
+
+
 def test_a_running_command_follows_its_folder(shared, tmp_path):
     monitor, output = shared.add_user("monitor", "status"), tmp_path / "watched"
     with output.open("w") as file, monitor.spawn("quorate status --watch --json", stdout=file) as watch:

@@ -268,7 +268,7 @@ impl Issue {
                 (format!("rotate the credentials of {name}"), api::ROTATE.query("confirm=true"))
             }
         };
-        let held = rotation::held_token(cluster, path, name);
+        let held = rotation::held_token(cluster, Some(&folder));
         let body = with_grants(grants.unwrap_or_default());
         let body = UserRequest { days: Some(*days), token_sha256: held.clone(), ..body };
         let changed = change(cluster, &what, call.at(name).json(&body));

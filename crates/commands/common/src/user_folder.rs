@@ -1,9 +1,9 @@
 //! Writes a user's folder, which has all that the user's clients need.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use quorate_runtime::cluster::records::Issued;
@@ -11,16 +11,20 @@ pub use quorate_runtime::cluster::users::Secrets;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::failure::print_message;
+
 /// The file that marks a user's folder.
 const MARKER: &str = "user.json";
 const S3_ENVIRONMENT: &str = "s3.env";
 /// Any region works. Without one, a client fails or asks a cloud's metadata service.
 const S3_REGION: &str = "export AWS_REGION=us-east-1\nexport AWS_DEFAULT_REGION=us-east-1\n";
 
-/// A user's folder.
+/// A user's folder. Another command that opens it waits until this value is dropped, because it
+/// would end or overwrite the credentials that this one writes.
 pub struct UserFolder {
     path: PathBuf,
     name: String,
+    locked: File,
 }
 
 /// Where a cluster serves its clients, as `HOST:PORT`.
@@ -40,6 +44,17 @@ fn quoted(text: &str) -> String {
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
+}
+
+/// Opens a directory and waits for its lock. Goes on without one if the file system has none.
+fn lock(path: &Path) -> io::Result<File> {
+    let directory = File::open(path.join("."))?;
+    if let Err(TryLockError::WouldBlock) = directory.try_lock() {
+        print_message(&format!("waiting for another command that uses {}", path.display()));
+        directory.lock()?;
+    }
+    let is_same = directory.metadata()?.ino() == fs::metadata(path)?.ino();
+    if is_same { Ok(directory) } else { lock(path) }
 }
 
 /// The contents of [`MARKER`].
@@ -67,22 +82,34 @@ impl UserFolder {
 
     /// Makes the folder. One that exists must be empty, or this user's if `may_replace`.
     pub fn create(path: &Path, name: &str, may_replace: bool) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        let locked = loop {
+            DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+            match lock(path) {
+                // A command that has failed removes the empty folder that it made.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                locked => break locked?,
+            }
+        };
         let is_own = may_replace && Self::owner(path).is_some_and(|owner| owner == name);
         if !is_own && fs::read_dir(path)?.next().is_some() {
             return Err(io::Error::other("the folder is not empty"));
         }
-        Ok(Self { path: path.canonicalize()?, name: name.into() })
+        Ok(Self { path: path.canonicalize()?, name: name.into(), locked })
     }
 
-    /// Opens the folder of this user, and reads its token.
-    pub fn open(path: &Path, name: &str) -> io::Result<(Self, String)> {
+    /// Opens the folder of this user.
+    pub fn open(path: &Path, name: &str) -> io::Result<Self> {
+        let locked = lock(path)?;
         fs::read(path.join(MARKER))?;
         if Self::owner(path).is_none_or(|owner| owner != name) {
             return Err(io::Error::other(format!("this is not a folder of {name}")));
         }
-        let token = fs::read_to_string(path.join("token"))?.trim().to_owned();
-        Ok((Self { path: path.canonicalize()?, name: name.into() }, token))
+        Ok(Self { path: path.canonicalize()?, name: name.into(), locked })
+    }
+
+    /// Reads the user's token.
+    pub fn token(&self) -> io::Result<String> {
+        Ok(fs::read_to_string(self.path.join("token"))?.trim().to_owned())
     }
 
     /// The folder's absolute path.
@@ -101,7 +128,7 @@ impl UserFolder {
             quoted(secret_key)
         );
         self.replace(S3_ENVIRONMENT, &self.s3_environment(&keys, ports))?;
-        File::open(&self.path)?.sync_all()
+        self.locked.sync_all()
     }
 
     /// Like [`Self::write`], but keeps the token and the S3 keys.
@@ -118,7 +145,7 @@ impl UserFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
-        File::open(&self.path)?.sync_all()
+        self.locked.sync_all()
     }
 
     fn write_certificate(
@@ -222,6 +249,7 @@ mod tests {
         secrets["expires_unix_s"] = 1.into();
         let folder = UserFolder::create(&path, "ann", false).unwrap();
         folder.write(&serde_json::from_value(secrets).unwrap(), &Ports::default()).unwrap();
+        drop(folder);
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", r#". "$1/env"; echo "$REDISCLI_AUTH"; cat "$ETCDCTL_KEY""#, "sh"]);
         assert_eq!(shell.arg(&path).output().unwrap().stdout, b"a-token\na-key");

@@ -19,7 +19,8 @@ impl Issue {
         let Self { name, days, .. } = self;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));
         let what = format!("renew the certificate of {name}");
-        let (folder, token) = UserFolder::open(path, name).map_err(|error| {
+        let opened = UserFolder::open(path, name).and_then(|it| Ok((it.token()?, it)));
+        let (token, folder) = opened.map_err(|error| {
             let help = format!(
                 "name the user's folder with --to; if it is lost, `quorate user rotate {name}` writes a new one"
             );

@@ -15,9 +15,9 @@ use super::{Described, Issue, Output, change};
 
 /// The digest of the token in a user's folder, which shows that this credential has reached a disk.
 /// It is empty without a folder, and for older builds, since some refuse the field.
-pub(super) fn held_token(cluster: &Connection, path: &Path, name: &str) -> String {
-    let folder = UserFolder::open(path, name).ok().filter(|_| cluster.confirms_rotations);
-    folder.map(|(_, token)| digest(token.as_bytes())).unwrap_or_default()
+pub(super) fn held_token(cluster: &Connection, folder: Option<&UserFolder>) -> String {
+    let token = folder.filter(|_| cluster.confirms_rotations).and_then(|it| it.token().ok());
+    token.map(|token| digest(token.as_bytes())).unwrap_or_default()
 }
 
 /// Says that the credential `id` is on disk. If no answer comes, the old and the new one both work,
@@ -69,7 +69,8 @@ impl Issue {
     pub(super) fn finish(&self, cluster: &Connection) -> Output {
         let name = &self.name;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));
-        let held = held_token(cluster, path, name);
+        let folder = UserFolder::open(path, name).ok();
+        let held = held_token(cluster, folder.as_ref());
         let user = keep(cluster, name, UserRequest { token_sha256: held, ..Default::default() })?;
         Ok((json!(user), format!("only the newest credentials of {name} are valid")))
     }
