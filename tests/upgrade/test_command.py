@@ -2,10 +2,12 @@
 
 import os
 import shutil
+import subprocess
+from contextlib import ExitStack
 
 import pytest
 
-from tests.harness import QUORATE, Cluster, faults
+from tests.harness import QUORATE, Cluster, eventually, expect_error, faults
 
 pytestmark = pytest.mark.long
 
@@ -57,3 +59,19 @@ def test_an_upgrade_stops_no_node_while_another_is_missing(fault):
             cluster.quorate("zk create /greeting hello")
         cluster.wait_until_healthy()
         assert restarted(cluster, before) == ([cluster[3]] if fault is faults.killed else [])
+
+
+@pytest.mark.release
+def test_the_command_learns_the_end_although_the_node_that_it_asked_is_replaced():
+    """That node keeps answering with what it knew when it was cut off."""
+    expect_error("rejected by a member.*was removed")
+    with Cluster(workers=1) as cluster, ExitStack() as fault:
+        admins = ",".join(node.address("admin") for node in cluster)
+        with faults.killed(cluster[4]):
+            command = cluster.admin.spawn(f"quorate restart --only 2 --timeout 40 --admin {admins}", stderr=subprocess.PIPE)
+            assert "n4 does not answer" in command.stderr.readline()
+            fault.enter_context(faults.partitioned(cluster[1]))
+            new = cluster.new_node()
+            eventually(lambda: cluster.join("voter", "--replace 1", node=new, wait=False))
+        _, errors = command.communicate(timeout=120)
+        assert command.returncode == 1 and "cause: with fewer than three voters" in errors, errors

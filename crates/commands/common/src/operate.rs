@@ -65,7 +65,7 @@ impl Subject {
         what: &str,
         help: &str,
     ) -> Result<R, Failure> {
-        Self::send_to(choose(self.cluster.addresses()?, Some(self.id()), what)?, call, what, help)
+        Self::send_to(choose(&self.cluster.addresses()?, Some(self.id()), what)?, call, what, help)
     }
 
     /// Like [`Self::send`], for a request that a worker cannot answer.
@@ -110,19 +110,19 @@ pub fn send_to_cluster<R: DeserializeOwned>(
     what: &str,
     help: &str,
 ) -> Result<R, Failure> {
-    Subject::send_to(choose(nodes.addresses()?, None, what)?, call, what, help)
+    Subject::send_to(choose(&nodes.addresses()?, None, what)?, call, what, help)
 }
 
 /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
 /// be about to restart.
-fn choose(
-    addresses: Vec<Address>,
+pub fn choose(
+    addresses: &[Address],
     subject: Option<NodeId>,
     what: &str,
 ) -> Result<Address, Failure> {
     let mut fallback = None;
     let mut errors = Vec::new();
-    for address in admin::silent_last(&addresses) {
+    for address in admin::silent_last(addresses) {
         let status = request::send::<NodeStatus<Services>>(
             &address,
             &api::NODE_STATUS.read_as(),

@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_cli::admin::{Address, silent_last};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::operate::choose;
 use quorate_cli::request::WithJson;
 use quorate_cli::waiting::LoginWatch;
 use quorate_contracts::NodeId;
@@ -114,17 +115,11 @@ impl Shown {
     }
 }
 
-/// Asks the members in turn, until one knows this restart or a later one.
+/// Asks a member that is in touch with the cluster. It must know this restart or a later one.
 fn progress_of(admins: &[Address], id: u64) -> Result<RestartProgress, Failure> {
-    let mut worst = Failure::new(Kind::Unknown, WHAT, "no node knows the restart yet", "wait");
-    for admin in &silent_last(admins) {
-        match request(admin, api::RESTART_PROGRESS, WHAT) {
-            Ok(progress) if progress.restart.as_ref().is_some_and(|it| it.id >= id) => {
-                return Ok(progress);
-            }
-            Err(failure) if !worst.is_failed_login() => worst = failure,
-            _ => {}
-        }
+    let progress = request(&choose(admins, None, WHAT)?, api::RESTART_PROGRESS, WHAT)?;
+    match progress.restart.as_ref().is_some_and(|it| it.id >= id) {
+        true => Ok(progress),
+        false => Err(Failure::new(Kind::Unknown, WHAT, "no node knows the restart yet", "wait")),
     }
-    Err(worst)
 }
