@@ -38,6 +38,21 @@ def test_recipes_outlast_a_leader_and_a_follower(cluster):
         fail(load, faults.killed, follower_of(cluster))
 
 
+@pytest.mark.release
+def test_a_watcher_leaves_a_follower_whose_disk_hangs():
+    with Cluster(disks=True) as cluster:
+        leader, follower, events = cluster.leader(), follower_of(cluster), []
+        with cluster.admin.zookeeper(follower, leader) as watcher, cluster.admin.zookeeper(leader) as writer:
+            session = watcher.client_id
+            watcher.DataWatch("/ready", lambda data, _: events.append(data))
+            with faults.hanging_disk(follower, follower.data_dir / "log"):
+                for number in range(500):
+                    writer.create(f"/{number}")
+                writer.create("/ready", b"yes")
+                wait_until("the watcher's event", lambda: b"yes" in events)
+            assert watcher.client_id == session
+
+
 @pytest.mark.parametrize("rounds", [pytest.param(1, marks=pytest.mark.release), pytest.param(10, marks=pytest.mark.long)])
 def test_recipes_outlast_each_server_in_turn(cluster, scaled, rounds):
     failures = itertools.cycle(faults.HOST_FAILURES)

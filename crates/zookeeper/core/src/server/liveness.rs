@@ -3,7 +3,7 @@
 //! Every server reports its active sessions to the leader, which expires sessions that have been
 //! inactive for longer than their timeout. A new leader grants every session a full timeout. A
 //! server that loses contact with the leader disconnects its clients while they still have time to
-//! reconnect elsewhere.
+//! reconnect elsewhere. So does a follower that cannot apply what is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +19,10 @@ use crate::tree::Tree;
 /// this limit gives the server time to handle queued pings before sessions expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
+/// How long a follower may apply nothing although it is behind, as when its disk hangs. This is
+/// ZooKeeper's default `syncLimit`.
+const STALL_MAX: Duration = Duration::from_secs(10);
+
 /// The time to propose and replicate one command.
 const PROPOSE_NS: u64 = 10_000;
 
@@ -29,6 +33,8 @@ pub(super) struct Liveness {
     touched: BTreeSet<SessionId>,
     /// The time at which this server last received an acknowledgement from a leader.
     acknowledged: Time,
+    /// When this server last applied an entry or was known to be up to date, on the session clock.
+    progressed: Time,
     /// The clock used for session timeouts. Long process pauses are not counted.
     steady: Time,
     last: Time,
@@ -62,6 +68,10 @@ impl Liveness {
     /// Records that a session was active on this server.
     pub(super) fn touch(&mut self, session: SessionId) {
         self.touched.insert(session);
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        self.progressed = self.steady;
     }
 
     /// Whether the leader has been unreachable for half the session timeout of this client.
@@ -187,6 +197,19 @@ impl Server {
         if let Some(to) = self.leader {
             let sessions = std::mem::take(&mut self.liveness.touched).into_iter().collect();
             step.out.push(ServiceOutput::Send { to, message: ServerMessage::Touched { sessions } });
+        }
+    }
+
+    /// Disconnects the clients of a follower that has stalled. Its answers to their pings would keep
+    /// them waiting for ever. A read barrier tells a stall from an idle ensemble.
+    pub(super) fn check_progress(&mut self, step: &mut Step) {
+        let stall = self.liveness.steady.since(self.liveness.progressed);
+        if self.leads() || self.leader.is_none() || self.sessions.is_empty() {
+            self.liveness.note_progress();
+        } else if stall > STALL_MAX {
+            self.close_where(|connection| connection.session().is_some(), step);
+        } else if stall > STALL_MAX / 2 {
+            step.out.push(ServiceOutput::ReadBarrier { id: self.new_request() });
         }
     }
 

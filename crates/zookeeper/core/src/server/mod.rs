@@ -436,10 +436,15 @@ impl Server {
         self.leader == Some(self.config.node)
     }
 
-    /// Encodes a command as a proposal with a new id.
-    fn new_proposal<'a>(&mut self, body: impl FnOnce(RequestId) -> Body<'a>) -> Proposal {
+    fn new_request(&mut self) -> RequestId {
         let id = self.next_request;
         self.next_request = id.next();
+        id
+    }
+
+    /// Encodes a command as a proposal with a new id.
+    fn new_proposal<'a>(&mut self, body: impl FnOnce(RequestId) -> Body<'a>) -> Proposal {
+        let id = self.new_request();
         let command = Command { unix_ms: self.unix_ms, body: body(id) };
         let proposal = Proposal::encode(self.config.node, id, |out| command.encode(out));
         self.statistics.proposals.add(proposal.len());
@@ -609,6 +614,7 @@ impl Service for Server {
             ServiceInput::Wake | ServiceInput::WallClock { .. } => {}
             ServiceInput::Requested(request) => self.handle_request(request, step),
             ServiceInput::Applied { at, id, outcome, events } => {
+                self.liveness.note_progress();
                 self.in_flight.get_mut().applied(at.term);
                 self.replies.events += events.len();
                 self.dispatch_events(events, step);

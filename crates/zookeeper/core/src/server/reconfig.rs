@@ -78,8 +78,7 @@ impl Server {
         match judged {
             Err(error) => self.reply_error(connection, header, error, step),
             Ok(wanted) => {
-                let id = self.next_request;
-                self.next_request = id.next();
+                let id = self.new_request();
                 self.reconfiguring.insert(id, connection);
                 let reconfiguring = Reconfiguring { id, header, arrived, version: None };
                 self.with(connection, |c| c.begin_reconfiguring(reconfiguring));

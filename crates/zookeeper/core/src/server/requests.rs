@@ -138,8 +138,7 @@ impl Server {
     }
 
     pub(super) fn start_barrier(&mut self, connection: ConnectionId, step: &mut Step) -> RequestId {
-        let id = self.next_request;
-        self.next_request = id.next();
+        let id = self.new_request();
         self.barriers.insert(id, connection);
         step.out.push(ServiceOutput::ReadBarrier { id });
         id
@@ -147,6 +146,7 @@ impl Server {
 
     /// Answers the reads that were waiting only for this barrier.
     pub(super) fn handle_read_ready(&mut self, id: RequestId, step: &mut Step) {
+        self.liveness.note_progress();
         let Some(connection) = self.barriers.remove(&id) else { return };
         if !self.connections.contains_key(&connection) {
             let bytes = Bytes::from_static(b"up to date");

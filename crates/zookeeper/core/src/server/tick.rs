@@ -21,6 +21,7 @@ impl Server {
         let due = self.scan_connections(step.now);
         self.report_touched(step);
         due.timed_out.into_iter().for_each(|connection| self.close(connection, step));
+        self.check_progress(step);
         self.reclaim_reply_memory(&due.unconfirmed, step);
         if self.leads() {
             self.expire_silent(step);

@@ -46,6 +46,8 @@ pub(crate) struct Bench {
     pub(crate) keep_proposals: bool,
     /// Whether to drop client writes.
     pub(crate) lossy: bool,
+    /// The server that applies nothing.
+    pub(crate) hanging: Option<usize>,
     /// Whether server 0 sees each proposal before it is appended, as a leader does.
     pub(crate) admits: bool,
 }
@@ -126,6 +128,7 @@ impl Bench {
             reconfigures: Vec::new(),
             keep_proposals: false,
             lossy: false,
+            hanging: None,
             admits: false,
         }
     }
@@ -270,7 +273,9 @@ impl Bench {
 
     /// Applies the log on one server.
     pub(crate) fn apply(&mut self, at: usize) {
-        while let Some(proposal) = self.log.get(self.servers[at].applied).cloned() {
+        while self.hanging != Some(at)
+            && let Some(proposal) = self.log.get(self.servers[at].applied).cloned()
+        {
             let site = &mut self.servers[at];
             site.applied += 1;
             let index = LogIndex(site.applied as u64);
@@ -297,9 +302,16 @@ impl Bench {
         }
     }
 
-    /// Advances time on all servers in steps of 250 ms.
+    /// Advances time on all servers in steps of 250 ms. A barrier from one of these steps passes in
+    /// the next, if its server is up to date.
     pub(crate) fn pass(&mut self, millis: u64) {
+        let earlier = self.barriers.len();
         for _ in 0..millis / 250 {
+            for (at, id) in self.barriers.split_off(earlier) {
+                if self.servers[at].applied == self.log.len() {
+                    self.step(at, ServiceInput::ReadReady { id });
+                }
+            }
             self.now += std::time::Duration::from_millis(250);
             let unix_ms = (self.now.as_nanos() / 1_000_000) as i64;
             for at in 0..self.servers.len() {

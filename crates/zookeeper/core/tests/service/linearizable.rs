@@ -69,14 +69,14 @@ fn a_refused_barrier_is_retried() {
     bench.read(client, 1, opcode::EXISTS, "/", false);
     bench.end_barrier(false);
     assert_eq!(bench.barriers.len(), 0);
-    bench.pass(500);
+    bench.pass(250);
     assert_eq!(bench.barriers.len(), 1);
     bench.end_barrier(true);
     assert_eq!(bench.transcript(client), ["1 ok"]);
     bench.read(client, 2, opcode::EXISTS, "/", false);
     bench.hang_up(client);
     bench.end_barrier(false);
-    bench.pass(500);
+    bench.pass(250);
     assert_eq!(bench.barriers.len(), 0);
 }
 

@@ -241,6 +241,30 @@ fn a_session_paused_by_backpressure_does_not_expire() {
     assert_eq!(bench.transcript(client).len(), 10);
 }
 
+/// ZK-11: a follower that cannot apply what is committed disconnects its clients, and their sessions
+/// go on elsewhere. Neither an idle ensemble nor a short stall costs a connection.
+#[test]
+fn a_stalled_follower_disconnects_its_clients() {
+    for (has_write, stall_s, is_closed) in [(false, 30, false), (true, 4, false), (true, 11, true)]
+    {
+        let mut bench = Bench::new(2);
+        let (writer, _) = bench.client(0);
+        let (client, session) = bench.client(1);
+        bench.hanging = Some(1);
+        if has_write {
+            assert_eq!(bench.run(writer, 1, &create("/a", CreateMode::Persistent)), "1 ok");
+        }
+        for _ in 0..stall_s {
+            bench.ask(writer, -2, opcode::PING, |_| {});
+            bench.ask(client, -2, opcode::PING, |_| {});
+            bench.pass(1_000);
+        }
+        assert_eq!(bench.is_closed(client), is_closed, "{stall_s} s, with a write: {has_write}");
+        let moved = bench.open(0);
+        bench.join(moved, &again(&session)).expect("the session is alive");
+    }
+}
+
 /// ZK-11: if a session reattaches with a shorter timeout, the new timeout applies immediately.
 #[test]
 fn a_shorter_timeout_takes_effect_on_reconnect() {
