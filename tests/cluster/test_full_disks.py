@@ -7,7 +7,7 @@ import random
 import pytest
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError, ThrottledOpError
 
-from tests.harness import MIB, Cluster, eventually, faults, step, tools, wait_until
+from tests.harness import MIB, Cluster, Refused, eventually, faults, step, tools, wait_until
 from tests.harness.browser import Browser
 from tests.harness.verdict import Log
 from tests.zookeeper import wire
@@ -123,3 +123,20 @@ def test_full_disks_refuse_writes_and_lose_nothing():
                 assert {writer.write() for _ in range(100)} == {"done"}
             assert set(session.get_children("/app")) - writer.names["unknown"] == writer.names["done"]
         wait_for_same_znodes(cluster)
+
+
+@pytest.mark.release
+def test_a_draining_voter_does_not_keep_handing_the_files_to_a_full_one():
+    with Cluster(disks=True) as cluster, cluster.admin.webhdfs(1) as files:
+        files.call("PUT", "/before", "MKDIRS")
+        lead(cluster[3])
+        cluster.quorate("node drain 2 --no-wait")
+
+        def is_led_with_room():
+            with contextlib.suppress(Refused):
+                files.call("PUT", f"/{random.randbytes(8).hex()}", "MKDIRS")
+            return cluster[1].groups()["files"]["role"] == "leader"
+
+        with faults.full_disk(cluster[3]):
+            wait_until("the lead of n1", is_led_with_room)
+            eventually(lambda: files.call("PUT", "/after", "MKDIRS"), Refused)

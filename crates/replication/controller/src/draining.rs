@@ -1,7 +1,7 @@
 //! Decides when a draining node can go, and keeps Raft leadership away from it. The services move
 //! their own data and work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{LogIndex, NodeId};
 use quorate_roster::{Change, Edit, Placement, Role, TableEdit};
@@ -103,14 +103,21 @@ impl DrainProgress {
 /// The voter to which a draining leader hands a group. `followers` are the group's connected voters,
 /// with the ends of their logs. The leader still stands for election, because it may be the only
 /// voter that can win.
+///
+/// The voters take turns, which `tried` records, because one with a full disk hands the group back.
 pub fn successor(
     placement: &Placement,
     leader: NodeId,
     followers: impl Iterator<Item = (NodeId, LogIndex)>,
+    tried: &mut BTreeSet<NodeId>,
 ) -> Option<NodeId> {
     let fit =
         followers.filter(|(id, _)| placement.is_draining(leader) && !placement.is_draining(*id));
-    fit.max_by_key(|(_, matched)| *matched).map(|(id, _)| id)
+    let (next, _) = fit.max_by_key(|(id, matched)| (!tried.contains(id), *matched))?;
+    if !tried.insert(next) {
+        *tried = BTreeSet::from([next]);
+    }
+    Some(next)
 }
 
 #[cfg(test)]
@@ -120,6 +127,24 @@ mod tests {
     use quorate_roster::{Member, NodeRow, Roster, Table};
 
     use super::*;
+
+    #[test]
+    fn a_group_that_comes_back_goes_to_another_voter() {
+        let mut table = Table::default();
+        for draining in [1, 5] {
+            table
+                .nodes
+                .insert(NodeId(draining), NodeRow { is_draining: true, ..NodeRow::default() });
+        }
+        let placement = Placement { roster: Roster::default(), table: Arc::new(table) };
+        let followers =
+            [(2, 7), (3, 9), (4, 8), (5, 9)].map(|(id, end)| (NodeId(id), LogIndex(end)));
+        let mut tried = BTreeSet::new();
+        for expected in [3, 4, 2, 3, 4] {
+            let next = successor(&placement, NodeId(1), followers.into_iter(), &mut tried);
+            assert_eq!(next, Some(NodeId(expected)));
+        }
+    }
 
     #[test]
     fn a_node_is_drained_once_a_majority_knows_that_nothing_is_left() {

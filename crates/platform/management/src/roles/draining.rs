@@ -1,8 +1,9 @@
 //! Finds out what a draining node still holds, and hands its leaderships over.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_contracts::{LogIndex, NodeId};
+use quorate_contracts::{GroupId, LogIndex, NodeId};
 use quorate_controller::draining::{Counts, DrainProgress, Holdings, successor};
 
 use super::{Request, Roles};
@@ -43,7 +44,10 @@ impl Roles {
     }
 
     /// Hands each group that this node leads to another voter, if this node is draining.
-    pub(super) async fn give_up_leadership(&self) -> Option<()> {
+    pub(super) async fn give_up_leadership(
+        &self,
+        tried: &mut BTreeMap<GroupId, BTreeSet<NodeId>>,
+    ) -> Option<()> {
         let client = &self.node.client;
         let placement = Some(self.placement()).filter(|it| it.is_draining(client.own))?;
         let connected = client.members.heard();
@@ -51,7 +55,8 @@ impl Roles {
             let voters = group.followers.iter().filter(|it| group.voters.contains(&it.id));
             let followers = voters.map(|it| (it.id, LogIndex(it.matched)));
             let followers = followers.filter(|(id, _)| connected.contains(id));
-            if let Some(successor) = successor(&placement, client.own, followers) {
+            let tried = tried.entry(group.id).or_default();
+            if let Some(successor) = successor(&placement, client.own, followers, tried) {
                 _ = lead(&client.inbox, group.id, successor).await;
             }
         }

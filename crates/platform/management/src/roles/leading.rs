@@ -1,5 +1,6 @@
 //! Each member's round. On the system group's leader, it carries out the controller's steps.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,12 +38,13 @@ impl Roles {
         self.node.level.reached(Feature::Workers).await;
         let mut controller = Controller::new(BUILD_LEVEL);
         let mut pause = ROUND_MIN;
+        let mut successors = BTreeMap::new();
         spawn_local(self.clone().warn_if_alone());
         loop {
             tokio::time::sleep(pause).await;
             pause = (pause * 5 / 4).min(ROUND);
             self.record_silences();
-            self.give_up_leadership().await;
+            self.give_up_leadership(&mut successors).await;
             self.pass_on_hold().await;
             self.find_moved_members().await;
             self.lead(&mut controller).await;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_contracts::{Incarnation, NodeId, Time, WireFormat, wire_format};
+use quorate_contracts::{GroupId, Incarnation, NodeId, Time, WireFormat, wire_format};
 use quorate_controller::joining::Applicant;
 use quorate_controller::rotation::Issuers;
 use quorate_controller::{Controller, RunId, Silences};
@@ -82,6 +82,8 @@ pub(super) struct Process {
     pub(super) holds_level: bool,
     pub(super) silences: Silences,
     pub(super) controller: Controller,
+    /// The voters to which it has handed each group.
+    pub(super) successors: BTreeMap<GroupId, BTreeSet<NodeId>>,
     /// When it ends, after it has agreed to restart.
     pub(super) stops_at: Option<Time>,
     /// The earliest time for its next attempt at a chore, by the chore's name.
@@ -162,6 +164,7 @@ impl Host {
             holds_level: self.has_hold_file && self.installed >= CONTROLLER,
             silences: Silences::default(),
             controller: Controller::new(self.installed),
+            successors: BTreeMap::new(),
             stops_at: None,
             retries: BTreeMap::new(),
         });

@@ -76,7 +76,11 @@ impl Site {
             let followers = raft.followers().into_iter().map(|it| (it.node, it.matched));
             let fit =
                 |(id, _): &(NodeId, _)| raft.membership().is_voter(*id) && self.hears(node, *id);
-            if let Some(to) = successor(&self.hosts[&node].placement, node, followers.filter(fit)) {
+            let followers = Vec::from_iter(followers.filter(fit));
+            let host = self.host(node);
+            let Some(process) = &mut host.process else { continue };
+            let tried = process.successors.entry(group).or_default();
+            if let Some(to) = successor(&host.placement, node, followers.into_iter(), tried) {
                 self.cluster.transfer_in(group, node, Some(to))?;
             }
         }
