@@ -37,6 +37,8 @@ class Site:
         self.removed: list[Node] = []
         self.failures: list[Failure] = []
         self.departures: list[Departure] = []
+        # The moments at which a rolling restart has stopped a node.
+        self.restarts: list[Departure] = []
         self._version = 0
         self._connections: dict[Node, Http] = {}
 
@@ -52,7 +54,10 @@ class Site:
         return [node for node in self.cluster if node.id in self.roles]
 
     def refresh(self) -> None:
-        """Follows the changes of roles, which the cluster also makes by itself."""
+        """Follows the restarts and the changes of roles, which the cluster also makes by itself."""
+        for node in self.nodes:
+            if node.log.read().count("restarting at an operator's request") > sum(it.node is node for it in self.restarts):
+                self.restarts.append(Departure(node, time.monotonic(), time.monotonic()))
         for node in filter(lambda it: it.is_well, self.having("voter")):
             with contextlib.suppress(OSError, Refused):
                 found = self._ask(node, "/roles")

@@ -153,7 +153,7 @@ class Run:
         self.at(until, heal)
 
     def check(self) -> None:
-        since, due = time.monotonic(), services_due(self.site.failures, self.site.departures)
+        since, due = time.monotonic(), services_due(self.site.failures, self.site.departures + self.site.restarts)
         for load in self.loads:
             if load.service in due:
                 load.wait_for_progress(since=since)
