@@ -174,8 +174,13 @@ impl Peers {
             );
         }
         self.quiet_s = 0;
+        self.connect(addresses(roster), members);
+    }
+
+    /// Dials these members and accepts their connections, besides the present ones.
+    pub(crate) fn connect(&self, more: BTreeMap<NodeId, String>, members: &Members) {
         let mut dialled = members.addresses();
-        dialled.extend(addresses(roster));
+        dialled.extend(more);
         self.known.allow(dialled.keys().copied());
         members.dial(dialled);
     }
