@@ -42,11 +42,16 @@ def test_a_busy_group_has_its_own_connections_and_opens_them_again_after_a_cut()
         with node.host.enter():
             return len(run("ss", "-Htn", "state", "established", f"dport = :{node.port('member')}").stdout.splitlines())
 
+    def busy_leader():
+        """A connection that does not open in time is tried again later."""
+        load(cluster, LARGE_VALUES + " --rate 10", 1)
+        leader = cluster.leader("kv")
+        assert connections(leader) == 4
+        return leader
+
     with Cluster(init="--services etcd") as cluster:
         for _ in range(2):
-            eventually(lambda: load(cluster, LARGE_VALUES + " --rate 10", 1))
-            leader = cluster.leader("kv")
-            assert connections(leader) == 4
+            leader = eventually(busy_leader)
             with faults.cut(leader):
                 wait_until("the others have dropped the leader", lambda leader=leader: all(leader.id not in it.status()["hears"] for it in cluster.others(leader)))
             cluster.wait_until_healthy()
