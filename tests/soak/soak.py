@@ -73,6 +73,7 @@ def assert_no_jobs(cluster: Cluster) -> None:
 class Run:
     def __init__(self, site: Site, loads: Loads) -> None:
         self.site, self.cluster, self.loads, self.operator = site, site.cluster, loads, Operator(site)
+        self.clocks_ahead_s: dict[Node, int] = {}
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
 
@@ -84,6 +85,10 @@ class Run:
         def follow() -> None:
             while not has_ended:
                 self.site.refresh()
+                voters = self.site.having("voter")
+                # With fewer than three voters, one wrong clock can set the cluster's time.
+                if len(voters) < 3 and any(self.clocks_ahead_s.get(node) for node in voters):
+                    expect_error("the cluster's time has jumped")
                 time.sleep(1)
 
         following = background(follow)
@@ -131,6 +136,7 @@ class Run:
 
     def set_clock(self, node: Node, ahead_s: int) -> None:
         self.site.note(f"CLOCK of {node}: {ahead_s:+d} s")
+        self.clocks_ahead_s[node] = ahead_s
         faults.set_clock(node, ahead_s)
 
     def fail(self, kind: str, node: Node, until: float, is_checked: bool) -> None:
