@@ -294,7 +294,7 @@ fn paused_worker(harness: &mut Harness) -> Outcome {
     harness.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
 }
 
-/// The tasks of a member whose disk hangs never end, though it can still talk. It may be the leader.
+/// A disk hang blocks the tasks of a reachable node: first the leader, then a follower.
 fn hanging_disk(harness: &mut Harness) -> Outcome {
     let mut program = Program::new(16, 8, (500, 500));
     program.policy.timeout_ms = 0;

@@ -19,8 +19,8 @@ use crate::tree::Tree;
 /// this limit gives the server time to handle queued pings before sessions expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
-/// How long a follower may apply nothing although it is behind, as when its disk hangs. This is
-/// ZooKeeper's default `syncLimit`.
+/// How long a lagging follower may go without applying an entry, as during a disk hang. This is
+/// the `syncLimit` of ZooKeeper's sample configuration.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The time to propose and replicate one command.
