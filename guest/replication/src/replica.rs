@@ -221,9 +221,10 @@ impl Replica {
 
     /// Sends heartbeats, detects silent links, and retries pending work.
     pub fn tick(&mut self) {
+        let is_only_replica = self.is_in_view() && self.cx.record.backup().is_none();
         let cx = &mut self.cx;
         cx.journal.tick();
-        if cx.journal.is_stuck() && cx.record.backup().is_some() {
+        if cx.journal.is_stuck() && !is_only_replica {
             return self.halt(Some("the disk has not completed a write for 30 s".into()));
         }
         let silent = cx.links.extract_if(.., |_, link| link.silence.tick());

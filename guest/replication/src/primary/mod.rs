@@ -26,7 +26,8 @@ const DIGEST_INTERVAL: Duration = Duration::from_millis(100);
 const RECRUIT_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay after a failed capture.
 const RECAPTURE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the backup role is reserved for the target node of a move.
+/// How long the backup role is reserved for the target node of a move, or withheld from a node that
+/// has failed to copy the state.
 const RESERVATION: Duration = Duration::from_secs(1);
 /// How long a new backup waits for a guest that is blocked in a write where it cannot be captured.
 /// After that, the connections with full windows are reset.
@@ -39,6 +40,8 @@ pub(crate) struct Primary {
     /// The turn count of the latest output that has left the gate.
     released: u64,
     partner: Option<Partner>,
+    /// The node that was copying the state when the last epoch ended. Its disk may be broken.
+    failed_partner: Option<NodeId>,
     /// The entry of the running turn. It is sent together with the turn's output.
     running: Option<Entry>,
     paused_at: Time,
@@ -94,7 +97,9 @@ impl Primary {
         self.sessions.clear();
         self.gate = Gate::default();
         self.epoch_at = cx.now;
+        self.failed_partner = None;
         if let Some(partner) = self.partner.take_if(|it| Some(it.member) != cx.record.backup()) {
+            self.failed_partner = partner.is_copying().then_some(partner.member.node);
             cx.close(partner.link);
         }
         self.recruit(cx);
@@ -110,7 +115,8 @@ impl Primary {
     pub(crate) fn receive(&mut self, cx: &mut Context, link: LinkId, node: NodeId, body: Body) {
         let logged = self.logged(cx);
         let is_target = cx.record.target == Some(node);
-        let is_reserved = cx.record.target.is_some() && cx.now < self.epoch_at + RESERVATION;
+        let prefers_others = cx.record.target.is_some() || self.failed_partner == Some(node);
+        let is_reserved = prefers_others && cx.now < self.epoch_at + RESERVATION;
         match (&mut self.partner, body) {
             (Some(partner), Body::Ack(ack)) if partner.link == link => {
                 partner.acknowledged(cx, ack, logged, self.released);

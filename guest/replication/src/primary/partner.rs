@@ -65,6 +65,10 @@ impl Partner {
         self.stage == Stage::Chosen
     }
 
+    pub(super) fn is_copying(&self) -> bool {
+        self.stage == Stage::Copying
+    }
+
     /// Why the partner is not in the view yet.
     pub(super) fn describe(&self) -> String {
         let node = self.member.node;

@@ -105,6 +105,20 @@ fn a_single_failure_keeps_the_connections() {
 }
 
 #[test]
+fn a_new_backup_whose_disk_hangs_gives_way_to_another() {
+    for_seeds(10, |seed| {
+        let (mut world, pair) = serving(seed, [Always, Everysec][seed as usize % 2]);
+        let spare = NODES.into_iter().find(|node| !pair.contains(node)).expect("there are three");
+        world.disk(spare).hangs_until_ms = u64::MAX;
+        world.kill(pair[1], true);
+        world.down_until_ms.insert(pair[1], world.network.now_ms + 10_000);
+        world.run(20_000);
+        assert_eq!(world.protected(), pair);
+        world.finish();
+    });
+}
+
+#[test]
 fn an_orderly_stop_leaves_nothing_to_replay() {
     for_seeds(20, |seed| {
         let (mut world, pair) = serving(seed, Everysec);
