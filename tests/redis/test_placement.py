@@ -1,6 +1,7 @@
 """The chain on three voters and three workers: where it starts, how it moves, and that it loses no write meanwhile."""
 
 import shutil
+import time
 import tomllib
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from tests.harness import Cluster, ManualCluster, faults, step, wait_until
 from tests.workloads import RedisLoad
 
-from .chains import connect, has_files, start_chain, wait_for_chain
+from .chains import connect, create_instance, has_files, settled, start_chain, wait_for_chain
 
 # Voters 1 and 2 share a rack, so one replica goes to a worker.
 RACKS = "aabccd"
@@ -68,6 +69,19 @@ def test_replicas_are_placed_replaced_and_drained(cluster, fault):
             cluster.quorate(f"node drain {drained}")
             assert drained not in cluster[1].status()["redis"]["placed"]
             check_records(load, wait_for_placement(cluster, 3, lambda ids: drained not in ids))
+
+
+@pytest.mark.release
+def test_a_replica_may_be_placed_again_while_it_leaves(cluster):
+    """No node may log an error for that. The pauses look for the moment."""
+    create_instance(cluster, "shop", "--maxmemory 16M --replicas 6")
+    with cluster.admin.http("admin", cluster[1]) as admin, RedisLoad(cluster, instance="shop", nodes=cluster, pause_s=0):
+        for pause_ms in range(0, 40, 2):
+            settled(cluster, "shop")
+            admin.request("PATCH", "/redis/instances/shop", {"replicas": 5}).ok()
+            time.sleep(pause_ms / 1000)
+            admin.request("PATCH", "/redis/instances/shop", {"replicas": 6}).ok()
+            time.sleep(0.5)
 
 
 @pytest.mark.release

@@ -154,7 +154,8 @@ async fn run<F: ChainAdapter>(
         match EventLoop::new(waker.clone()).run(&mut process).await? {
             End::Ahead => process = process.start_over()?,
             End::Retired => break process.driver.env().node.send(&Report::Retired, Vec::new()),
-            End::Stopped => break,
+            End::Stopped if process.is_stopping => break,
+            End::Stopped => break process.driver.env().node.send(&Report::PlacedAgain, Vec::new()),
         }
     }
     // The kernel frees the state much faster.

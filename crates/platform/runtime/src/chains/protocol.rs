@@ -133,12 +133,14 @@ pub(super) enum Report {
     Failed(String),
     /// The process exits because its replica has left for good. The node deletes its files.
     Retired,
+    /// The process exits because its replica was placed on this node again after it had begun to leave.
+    PlacedAgain,
 }
 
 wire_format!(enum Report {
     1 => Ask(ask), 2 => Change(change), 3 => Status { memory_limit, status },
     4 => LongRound { millis, is_working }, 5 => Backup { number, error }, 6 => Failed(reason),
-    7 => Retired, 8 => BackupBegun(number),
+    7 => Retired, 8 => BackupBegun(number), 9 => PlacedAgain,
 });
 
 impl Report {

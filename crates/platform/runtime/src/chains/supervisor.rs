@@ -81,9 +81,10 @@ pub(super) struct State {
     pub(super) listeners: Vec<Rc<OwnedFd>>,
     /// Whether the service has named instances. The node then accepts all clients itself.
     shares_ports: bool,
-    /// The epoch in which the replica was last told to step down, and whether its process still is.
+    /// The epoch in which the replica was last told to step down.
     stepped_down_in: Option<Epoch>,
-    is_stepping_down: bool,
+    /// Whether the process stops because of the placement, which is no fault.
+    is_restart_planned: bool,
     /// Whether the chain's instance is gone.
     is_abandoned: bool,
     /// The nodes that the replica connects to.
@@ -261,7 +262,7 @@ impl Supervisor {
                 chain = self.chain,
                 "the head steps down, because this node has more heads than others"
             );
-            self.state.borrow_mut().is_stepping_down = true;
+            self.state.borrow_mut().is_restart_planned = true;
             self.send(&NodeMessage::Stop);
         }
     }
@@ -402,7 +403,7 @@ impl Supervisor {
         match ended.exit {
             Exit::Retired => self.record_retirement(),
             _ if self.state.borrow().is_abandoned => self.forget_process(),
-            Exit::Graceful if self.state.borrow().is_stepping_down => self.forget_process(),
+            Exit::Graceful if self.state.borrow().is_restart_planned => self.forget_process(),
             Exit::Graceful | Exit::Failed => self.record_end(ended, delay),
         }
         // Even without a delay, the removal of the replica is sent before the next process starts.
@@ -485,7 +486,7 @@ impl Supervisor {
     fn introduce(&self, link: Rc<Link>, marker: Rc<OwnedFd>, pid: Option<u32>) {
         let accepts = self.accepts();
         let mut state = self.state.borrow_mut();
-        state.is_stepping_down = false;
+        state.is_restart_planned = false;
         state.time = cluster_time();
         state.time.iter().for_each(|time| link.send(&NodeMessage::Time(*time), Vec::new()));
         for (peers, copies) in &state.certificates {
@@ -526,6 +527,7 @@ impl Supervisor {
                 return self.judge_round(Duration::from_millis(millis), is_working);
             }
             Report::Retired => {}
+            Report::PlacedAgain => self.state.borrow_mut().is_restart_planned = true,
             Report::BackupBegun(number) => {
                 self.state.borrow().backups.get(&number)?.has_begun.set(true)
             }
