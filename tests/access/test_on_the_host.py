@@ -74,6 +74,18 @@ def test_a_folder_outlives_the_host_that_it_names(tmp_path, fault):
             eventually(lambda: user.quorate("invite"))
 
 
+def test_a_folder_outlives_a_single_voter():
+    with Cluster(1, 1) as cluster:
+        ann = cluster.add_user("ann", "etcd")
+        ann.quorate("kv put key value")
+        cluster.quorate("node promote 2")
+        cluster[2].is_worker = False
+        cluster.wait_for_members()
+        eventually(lambda: cluster.quorate("node remove 1"))
+        cluster.forget(cluster[1])
+        assert "value" in ann.quorate("kv get key")
+
+
 @pytest.mark.needs(OPENSSL)
 def test_the_token_replaces_a_bad_certificate():
     with Cluster(1) as cluster:

@@ -12,6 +12,9 @@ use super::{Target, USER_FILE, is_reachable};
 use crate::admin::Address;
 use crate::user_folder::UserFile;
 
+/// Other nodes make up for missing voters. A cluster with fewer is being changed, and may lose all of them.
+const ADDRESSES_MIN: usize = 3;
+
 /// Records the voters that `via` has reported. A folder that cannot be written stays as it is.
 pub(crate) fn learn_voters<S>(via: &Address, cluster: &ClusterStatus<NodeStatus<S>>) {
     if let Ok(Some(Target { folder: Some(folder), .. })) = Target::in_use() {
@@ -38,7 +41,11 @@ fn addresses<S>(
         (!is_up(**id), !member.admin.as_ref().is_some_and(|it| via.is(it)))
     });
     let reported = voters.iter().filter_map(|(_, member)| member.admin.as_ref());
-    let reported: Vec<_> = reported.filter(|admin| is_reachable(via, admin)).collect();
+    let mut reported: Vec<_> = reported.filter(|admin| is_reachable(via, admin)).collect();
+    let learners = cluster.members.values().filter(|it| !it.votes).map(|it| &it.admin);
+    let others = learners.chain(cluster.workers.values().map(|it| &it.admin)).flatten();
+    let missing = ADDRESSES_MIN.saturating_sub(reported.len());
+    reported.extend(others.filter(|admin| is_reachable(via, admin)).take(missing));
 
     let members = cluster.members.values().map(|it| &it.admin);
     let mut nodes = members.chain(cluster.workers.values().map(|it| &it.admin)).flatten();
