@@ -57,6 +57,22 @@ def test_writes_and_events_happen_exactly_once(cluster, scaled, rounds):
         wait_until("100 acknowledged writes", lambda: len(load.stored) > 100)
 
 
+@release
+def test_a_watch_that_requires_a_leader_ends_on_a_follower_whose_disk_hangs():
+    with Cluster(init="--services etcd", disks=True) as cluster:
+        leader = agreed_leader(cluster)
+        follower = cluster.others(leader)[0]
+        with cluster.admin.etcd(follower) as watcher, cluster.admin.etcd(leader) as writer:
+            watcher.headers["Grpc-Metadata-hasleader"] = "true"
+            messages = watcher.watch(key=b64("ready"))
+            assert next(messages)["result"]["created"]
+            with faults.hanging_disk(follower, follower.data_dir / "log"):
+                for number in range(500):
+                    writer.put(str(number), "x")
+                writer.put("ready", "yes")
+                assert "no leader" in str(next(messages))
+
+
 def fail_leader_unnoticed(cluster, fault, with_go):
     """Returns the seconds of the longest call."""
     leader = agreed_leader(cluster)

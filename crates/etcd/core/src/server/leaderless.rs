@@ -4,23 +4,36 @@
 //! normal election, the server therefore keeps streams open, accepts new streams and delays calls.
 //! If there is still no leader after [`TIMEOUT`], this server is probably partitioned from the
 //! cluster. It then rejects streams and calls, so that clients fail over to another server.
+//!
+//! A follower that cannot apply what is committed is of no more use to a watch, so it ends these too.
 
 use std::time::Duration;
 
-use quorate_contracts::Time;
+use quorate_contracts::{ServiceOutput, Time};
 
 use super::call::{CallId, ClientReply, Context, Request};
-use super::{Server, Step};
+use super::{Server, Step, TICK};
 use crate::Refusal;
 
 /// How long clients wait for a leader. This is three times etcd's election timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a follower may apply nothing although it is behind, as when its disk hangs.
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The time at which the leader was lost, and the calls that are waiting for a new leader.
 #[derive(Debug, Default)]
 pub(super) struct Leaderless {
     since: Option<Time>,
     calls: Vec<(CallId, Context, Request)>,
+    /// The time since this server has applied an entry or was known to be up to date. It is counted in
+    /// ticks, so a pause of the process is no stall.
+    stall: Duration,
+}
+
+impl Leaderless {
+    pub(super) fn note_progress(&mut self) {
+        self.stall = Duration::ZERO;
+    }
 }
 
 impl Server {
@@ -68,10 +81,31 @@ impl Server {
         for (call, ..) in self.leaderless.calls.drain(..) {
             step.answer(call, Err(Refusal::NoLeader));
         }
+        self.end_leaderless_watches(step);
+        self.end_leaderless_keep_alives(step);
+    }
+
+    /// Ends the watches that require a leader if this follower has stalled. A read barrier tells a
+    /// stall from an idle cluster.
+    pub(super) fn check_progress(&mut self, step: &mut Step<'_>) {
+        self.leaderless.stall += TICK;
+        if self.leaderless.stall <= STALL_MAX / 2 {
+            return;
+        }
+        let follows = self.leader.is_some() && !self.leads();
+        if !follows || self.watch_registry.requiring_leader().is_empty() {
+            self.leaderless.note_progress();
+        } else if self.leaderless.stall > STALL_MAX {
+            self.end_leaderless_watches(step);
+        } else {
+            step.out.push(ServiceOutput::ReadBarrier { id: self.new_request() });
+        }
+    }
+
+    fn end_leaderless_watches(&mut self, step: &mut Step<'_>) {
         for stream in self.watch_registry.requiring_leader() {
             self.watch_registry.close(stream);
             step.reply(ClientReply::End { stream, refusal: Refusal::NoLeader });
         }
-        self.end_leaderless_keep_alives(step);
     }
 }

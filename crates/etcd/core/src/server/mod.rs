@@ -12,7 +12,7 @@
 //! | `pacing` | reads that wait for time or memory |
 //! | `round` | the work of one round, and pauses after long rounds |
 //! | `applied` | turns outcomes into replies |
-//! | `leaderless` | clients that require a leader while there is none |
+//! | `leaderless` | clients that require a leader while there is none, or this follower has stalled |
 //! | `watch` | ordered, atomic, resumable watches |
 //! | `time`, `leases` | expiry and keep-alives |
 //! | `history` | automatic compaction |
@@ -243,9 +243,14 @@ impl Server {
         now + Duration::from_millis(self.config.call_timeout_ms)
     }
 
-    fn proposal(&mut self, limits: Option<Limits>, command: &Command) -> (RequestId, Proposal) {
+    fn new_request(&mut self) -> RequestId {
         let id = self.next_request;
         self.next_request = id.next();
+        id
+    }
+
+    fn proposal(&mut self, limits: Option<Limits>, command: &Command) -> (RequestId, Proposal) {
+        let id = self.new_request();
         // The limits, the tag and a short user name take the rest.
         let bytes = command.body.protobuf_bytes() + 96;
         let proposal = Proposal::encode_sized(self.config.node, id, bytes, |out| {
@@ -268,6 +273,7 @@ impl Server {
         self.notify_progress(step);
         self.answer_compacted(step);
         self.end_leaderless(step);
+        self.check_progress(step);
     }
 
     fn leader_changed(&mut self, leader: Option<NodeId>, term: Term, step: &mut Step<'_>) {
@@ -284,8 +290,7 @@ impl Server {
     /// Requests a barrier if any work is waiting for one.
     fn send_barrier(&mut self, out: &mut Outputs) {
         if self.leader.is_some() && self.barriers.wants_one() {
-            let id = self.next_request;
-            self.next_request = id.next();
+            let id = self.new_request();
             self.barriers.sent(id);
             out.push(ServiceOutput::ReadBarrier { id });
         }
@@ -335,6 +340,7 @@ impl Service for Server {
             ServiceInput::WallClock { .. } | ServiceInput::Members { .. } => {}
             ServiceInput::Requested(request) => self.requested(request, step),
             ServiceInput::Applied { id, outcome, events, .. } => {
+                self.leaderless.note_progress();
                 self.applied(id, outcome, events, step)
             }
             ServiceInput::Restored => {
@@ -347,7 +353,10 @@ impl Service for Server {
                 // revoked some of them.
                 self.passwords.void(None);
             }
-            ServiceInput::ReadReady { id } => self.barrier_passed(id, step),
+            ServiceInput::ReadReady { id } => {
+                self.leaderless.note_progress();
+                self.barrier_passed(id, step)
+            }
             ServiceInput::ReadRefused { id, .. } => self.barriers.refused(id),
             ServiceInput::Refused { id, reason } => {
                 self.answer_load(Some(id), None, step);

@@ -1,5 +1,6 @@
 //! Tests of watch ordering, atomicity, resumption and slow consumers.
 
+use quorate_contracts::NodeId;
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
@@ -292,4 +293,23 @@ fn a_stream_that_requires_a_leader_ends_without_one() {
     assert_eq!(fixture.server.watches(), 1);
     fixture.pass(Duration::from_secs(3));
     assert_eq!(fixture.server.watches(), 0);
+}
+
+/// KV-2: a follower whose barriers never pass is behind. An idle one keeps its watches.
+#[test]
+fn a_stream_that_requires_a_leader_ends_on_a_stalled_follower() {
+    let mut fixture = Fixture::new();
+    fixture.elect(Some(NodeId(2)), 2);
+    for (stream, requires_leader) in [(1, true), (2, false)] {
+        fixture.open_watches(stream, Context { requires_leader, ..Default::default() });
+        fixture.watch(stream, prefix("a"));
+    }
+    fixture.pass(Duration::from_secs(60));
+    fixture.barriers = Some(Vec::new());
+    fixture.pass(Duration::from_secs(4));
+    assert_eq!(fixture.server.watches(), 2);
+    fixture.pass(Duration::from_secs(7));
+    assert_eq!(fixture.server.watches(), 1);
+    let ended = ClientReply::End { stream: StreamId(1), refusal: Refusal::NoLeader };
+    assert!(fixture.replies.contains(&ended));
 }
