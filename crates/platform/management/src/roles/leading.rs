@@ -46,7 +46,7 @@ impl Roles {
             self.record_silences();
             self.give_up_leadership(&mut successors).await;
             self.pass_on_hold().await;
-            self.find_callers().await;
+            self.find_moved_members().await;
             self.lead(&mut controller).await;
         }
     }
@@ -131,24 +131,20 @@ impl Roles {
         }
     }
 
-    /// Asks for the address of each node that calls, but that this one cannot answer, because it has
-    /// moved or joined meanwhile. If it leads, this node would never receive the roster that says so.
-    async fn find_callers(&self) -> Option<()> {
+    /// Asks for the address of a member that is heard but not reached. If it has moved and leads, this
+    /// node cannot answer it, and so would never receive the roster with that address.
+    async fn find_moved_members(&self) -> Option<()> {
         let client = &self.node.client;
         let Progress { roster, heard, moved, .. } = self.node.membership.now().await.ok()?;
-        let callers = &moved | &client.members.applicants();
-        callers.first()?;
-        let reports = self.ask(&heard - &callers, &Request::RosterReport, TIMEOUT).await;
-        let version = |body: &_| RosterReport::from_bytes(body).ok().map(|it| it.version);
-        let versions = reports.iter().filter_map(|(node, body)| Some((version(body)?, *node)));
-        let (_, witness) = versions.max().filter(|(newest, _)| *newest > roster.version)?;
-        for caller in callers {
-            let Some(to) = client.ask_address(witness, caller).await else { continue };
-            match roster.members.get(&caller).map(|member| member.address.clone()) {
-                Some(from) => _ = self.node.moves.update(|it| it.insert(caller, Move { from, to })),
-                None => self.node.membership.connect(caller, to),
-            }
-        }
+        let witnesses = &heard - &moved;
+        let moved = moved.into_iter().find(|it| roster.members.contains_key(it))?;
+        let reports = self.ask(witnesses, &Request::RosterReport, TIMEOUT).await;
+        let is_newer =
+            |body: &_| RosterReport::from_bytes(body).is_ok_and(|it| it.version > roster.version);
+        let (witness, _) = reports.into_iter().find(|(_, body)| is_newer(body))?;
+        let to = client.ask_address(witness, moved).await?;
+        let from = roster.members[&moved].address.clone();
+        self.node.moves.update(|moves| moves.insert(moved, Move { from, to }));
         Some(())
     }
 

@@ -228,9 +228,6 @@ impl Host {
                 }
             }
             Incoming::Roster(roster) => self.take_roster(roster),
-            Incoming::Newcomer(node, address) => {
-                self.peers.connect(BTreeMap::from([(node, address)]), &self.shared.members);
-            }
             Incoming::Table(table) => self.peers.take_table(table),
             Incoming::AddedGroups(added) => self.node.begin(self.now, &added, &mut self.shared),
             Incoming::Confirmed(roster) => {

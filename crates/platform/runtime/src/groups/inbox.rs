@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, Export, GroupId, NodeId};
+use quorate_contracts::{EntryId, Export, GroupId};
 use quorate_raft::Skips;
 use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
@@ -25,8 +25,6 @@ pub enum Incoming {
     Roster(Roster),
     /// The system group has confirmed that this member list is the newest.
     Confirmed(Roster),
-    /// Another member's newer list has this member and its address, which this node's list lacks.
-    Newcomer(NodeId, String),
     /// The placement table has changed.
     Table(Arc<Table>),
     /// Groups that were added by an upgrade have started.

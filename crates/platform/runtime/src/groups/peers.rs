@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::catalog::Catalog;
 use crate::config::MemberAddress;
 use crate::disk::DataDir;
-use crate::members::{KnownMembers, Members};
+use crate::members::{Introduction, KnownMembers, Members};
 use crate::status::NodeStatus;
 use crate::threads::event_loop::RequestQueue;
 
@@ -178,7 +178,7 @@ impl Peers {
     }
 
     /// Dials these members and accepts their connections, besides the present ones.
-    pub(crate) fn connect(&self, more: BTreeMap<NodeId, String>, members: &Members) {
+    fn connect(&self, more: BTreeMap<NodeId, String>, members: &Members) {
         let mut dialled = members.addresses();
         dialled.extend(more);
         self.known.allow(dialled.keys().copied());
@@ -259,11 +259,17 @@ impl Peers {
         self.ask_for(change);
     }
 
-    /// Disconnects removed members after a grace period. A removed node itself keeps dialling, because
-    /// only the others know whether their groups still need its vote. This method is called once a second.
+    /// Connects to newcomers, and disconnects removed members after a grace period. A removed node itself
+    /// keeps dialling, because only the others know whether their groups still need its vote. This method is
+    /// called once a second.
     pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
         let roster = tracker.roster();
         let convergence = tracker.convergence();
+        members.set_introduction(Introduction::of(self.node, roster));
+        let newcomers = self.known.take_newcomers();
+        if !newcomers.is_empty() {
+            self.connect(newcomers, members);
+        }
         let wiped = self.known.wiped();
         for member in wiped.iter().filter(|it| !self.wiped.contains(it)) {
             tracing::warn!(

@@ -269,7 +269,7 @@ fn check_identity(
     let lane = Lane(hello[LANE_AT]);
     let is_for_members = matches!(lane, Lane::CONTROL | Lane::GROUP);
     match lane {
-        Lane::LINK => return Ok(from),
+        Lane::LINK | Lane::INTRODUCTION => return Ok(from),
         _ if !is_for_members && members.is_worker(from, incarnation) => return Ok(from),
         _ if !members.contains(from) => {
             members.record_applicant(from);

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::frame_progress::FrameProgress;
 use super::handshake::{self, Refused};
+use super::introduction::Introduction;
 use super::keepalive::Keepalive;
 use super::{
     Certified, HELLO_TIMEOUT, KEEPALIVE_GROUP, KEEPALIVES, KnownMembers, Lane, Lanes, MemberAuth,
@@ -170,6 +171,9 @@ impl Acceptor {
                 let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
                 // Only the control connection says whether the member is silent.
                 frames.await.or_else(|it| if let Refused::Mute(_) = it { Ok(()) } else { Err(it) })
+            }
+            Ok((channel, (node, Lane::INTRODUCTION))) => {
+                Introduction::receive(&channel).await.map(|it| self.members.introduce(node, it))
             }
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),

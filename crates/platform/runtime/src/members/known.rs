@@ -10,6 +10,8 @@ use quorate_contracts::{Incarnation, NodeId};
 use quorate_roster::{Placement, Records, Role, Roster, Table};
 use tokio::sync::watch;
 
+use super::Introduction;
+
 /// The roster and the placement table, as far as this node knows them. Any thread can read them and
 /// wait for a change. The table is empty for a moment after the node has started.
 pub type PlacementWatch = watch::Receiver<Placement>;
@@ -35,6 +37,8 @@ pub struct KnownMembers {
     breaks: Rc<RefCell<BTreeMap<NodeId, Vec<Instant>>>>,
     /// When each node of this cluster that is no member last tried to connect.
     applicants: Rc<RefCell<BTreeMap<NodeId, Instant>>>,
+    /// The members that have joined after this node's roster, and their addresses.
+    newcomers: Rc<RefCell<BTreeMap<NodeId, String>>>,
 }
 
 impl KnownMembers {
@@ -102,6 +106,17 @@ impl KnownMembers {
             .collect()
     }
 
+    pub(super) fn introduce(&self, node: NodeId, introduction: Introduction) {
+        let address = introduction.address_after(&self.placement.borrow().roster);
+        let address = address.filter(|_| !self.contains(node));
+        self.newcomers.borrow_mut().extend(address.map(|it| (node, it)));
+    }
+
+    /// The nodes that have introduced themselves since the last call, and their addresses.
+    pub(crate) fn take_newcomers(&self) -> BTreeMap<NodeId, String> {
+        self.newcomers.take()
+    }
+
     pub(super) fn record_directory(&self, member: NodeId, directory: Incarnation) {
         self.directories.borrow_mut().insert(member, directory);
     }
@@ -129,6 +144,7 @@ impl KnownMembers {
 
     /// Replaces the member list.
     pub fn list(&self, roster: &Roster) {
+        self.newcomers.take();
         self.placement.send_modify(|placement| placement.roster.clone_from(roster));
     }
 

@@ -19,6 +19,8 @@ pub struct Lane(pub u8);
 impl Lane {
     /// The connection that carries the Raft groups' messages.
     pub(crate) const CONTROL: Self = Self(0);
+    /// A newcomer's introduction.
+    pub(super) const INTRODUCTION: Self = Self(u8::MAX - 2);
     /// A busy group's own connection.
     pub(super) const GROUP: Self = Self(u8::MAX - 1);
     /// The connection that a worker opens to a voter.

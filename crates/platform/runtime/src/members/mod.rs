@@ -20,6 +20,7 @@
 //! | `credentials` | what a child process needs to connect in its node's name |
 //! | `certified` | refuses revoked certificates, also on open connections |
 //! | `inbound` | incoming connections |
+//! | `introduction` | tells a member that has missed this node's join where it is |
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
 //! | `group_connection` | a busy group's own connection |
@@ -35,6 +36,7 @@ mod frame_progress;
 mod group_connection;
 mod handshake;
 mod inbound;
+mod introduction;
 mod keepalive;
 mod known;
 mod lanes;
@@ -76,6 +78,7 @@ pub(crate) use credentials::Credentials;
 pub use handshake::Secret;
 pub(crate) use inbound::MemberEvents;
 pub use inbound::{Acceptor, Inbound, MemberEvent};
+pub(crate) use introduction::Introduction;
 pub use known::{KnownMembers, PlacementWatch};
 pub(crate) use lanes::listen_on_lane;
 pub use lanes::{Lane, Lanes};
@@ -135,6 +138,7 @@ pub struct Members {
     connections: Connections,
     /// Starts the keepalives, so that a node without members has no timer for them.
     has_dialled: Rc<Notify>,
+    introduction: Rc<RefCell<Option<Introduction>>>,
     packets_sent: Rc<Cell<u64>>,
     traffic: Traffic,
 }
@@ -195,6 +199,7 @@ impl Members {
             backlog_bytes: BACKLOG_BYTES_MAX,
             connections,
             has_dialled,
+            introduction: Rc::default(),
             packets_sent,
             traffic,
         }
@@ -221,6 +226,11 @@ impl Members {
         }
     }
 
+    /// Sets what this node tells a member that refuses it without a reason.
+    pub(crate) fn set_introduction(&self, introduction: Option<Introduction>) {
+        self.introduction.replace(introduction);
+    }
+
     fn outbound(&self, to: NodeId, address: String) -> Rc<Outbound> {
         self.has_dialled.notify_one();
         let outbound = Rc::new(Outbound {
@@ -228,7 +238,8 @@ impl Members {
             backlog_bytes: self.backlog_bytes,
             ..Outbound::default()
         });
-        let dialler = Dialler { connector: self.connector.clone(), to, address };
+        let introduction = self.introduction.clone();
+        let dialler = Dialler { connector: self.connector.clone(), to, address, introduction };
         let random = Random::new(self.seed ^ to.0);
         let dialled = outbound.clone();
         spawn_essential("connection to a member", async move {
@@ -451,6 +462,7 @@ struct Dialler {
     connector: Connector,
     to: NodeId,
     address: String,
+    introduction: Rc<RefCell<Option<Introduction>>>,
 }
 
 impl Dialler {
@@ -465,11 +477,14 @@ impl Dialler {
                 Ok(channel) => {
                     logged = None;
                     let begun = Instant::now();
-                    if let Some(reason) = use_until_closed(Rc::new(channel), outbound).await {
-                        self.report(outbound, reason);
+                    let rejection = use_until_closed(Rc::new(channel), outbound).await;
+                    let lasted = begun.elapsed();
+                    refused = if lasted < REFUSED_WITHIN { refused + 1 } else { 0 };
+                    match rejection {
+                        Some(reason) => self.report(outbound, reason),
+                        None if lasted < HELLO_TIMEOUT => self.introduce().await,
+                        None => {}
                     }
-                    let at_once = begun.elapsed() < REFUSED_WITHIN;
-                    refused = if at_once { refused + 1 } else { 0 };
                 }
                 Err(error)
                     if error.kind() == io::ErrorKind::ConnectionRefused
@@ -491,6 +506,11 @@ impl Dialler {
             let backoff = 1 << refused.min(REFUSALS_MAX);
             tokio::time::sleep(Duration::from_millis(backoff * random.between(20, 100))).await;
         }
+    }
+
+    async fn introduce(&self) {
+        let Some(introduction) = self.introduction.borrow().clone() else { return };
+        introduction.send(&self.connector, self.to, &self.address).await;
     }
 
     /// Records a rejection, and logs it unless the reason is the same as last time.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, GroupId, NodeId};
+use quorate_contracts::{EntryId, GroupId};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{
@@ -173,11 +173,6 @@ impl MembershipHandle {
     /// Changes records. Call this only on a member, at `Feature::UsersAndObjects`.
     pub async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
         self.propose(Change { from: None, edit: Edit::Records(edits) }).await.map(drop)
-    }
-
-    /// Connects to a member that has joined after this node's roster.
-    pub fn connect(&self, newcomer: NodeId, address: String) {
-        self.inbox.push(Incoming::Newcomer(newcomer, address));
     }
 
     /// Returns the roster's version, and whether this node has seen every group commit it.
