@@ -1,8 +1,12 @@
 """A voter that was down while another one joined does not know the newcomer."""
 
+import select
+import socket
+import struct
+
 import pytest
 
-from tests.harness import Cluster, eventually, faults, wait_until
+from tests.harness import PATIENCE_S, Cluster, ManualCluster, eventually, faults, wait_until
 
 from .groups import lead
 
@@ -38,3 +42,20 @@ def test_it_forms_a_majority_with_the_newcomer(fault):
         eventually(lambda: cluster.quorate("zk create /both"))
         stays.start()
         cluster.wait_until_healthy()
+
+
+def test_only_a_member_without_a_leader_believes_an_introduction():
+    with ManualCluster() as cluster, socket.create_server(("127.0.0.1", 0)) as newcomer:
+        node, address = cluster[1], b"127.0.0.1:%d" % newcomer.getsockname()[1]
+
+        def is_dialled():
+            hello = b"QRTM" + struct.pack(">BxxBQQQQ", 253, 1, int(cluster.id, 16), 4, 1, node.id)
+            with socket.create_connection((node.host.address, node.port("member")), PATIENCE_S) as connection:
+                connection.sendall(hello + struct.pack(">QI", 100, len(address)) + address)
+                assert connection.recv(1) == b""
+            return select.select([newcomer], [], [], 3)[0]
+
+        cluster.leader("system")
+        assert not is_dialled()
+        with faults.killed(*cluster.others(node)):
+            wait_until("a connection to the newcomer", is_dialled)

@@ -362,6 +362,8 @@ impl Host {
         ];
         sample_waits(&mut self.bulk_waits, sums);
         self.peers.second(self.node.tracker(), &self.shared.members);
+        let is_led = self.node.group(GroupId::SYSTEM).is_some_and(|it| it.is_led());
+        self.peers.admit_newcomers(is_led, &self.shared.members);
     }
 
     fn pass_on_time_step(&mut self) {

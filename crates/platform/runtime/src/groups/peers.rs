@@ -259,17 +259,21 @@ impl Peers {
         self.ask_for(change);
     }
 
-    /// Connects to newcomers, and disconnects removed members after a grace period. A removed node itself
-    /// keeps dialling, because only the others know whether their groups still need its vote. This method is
-    /// called once a second.
+    /// Connects to the nodes that have introduced themselves. Their word is not needed if the system
+    /// group has a leader, which sends the roster.
+    pub(crate) fn admit_newcomers(&self, is_led: bool, members: &Members) {
+        let newcomers = self.known.take_newcomers();
+        if !is_led && !newcomers.is_empty() {
+            self.connect(newcomers, members);
+        }
+    }
+
+    /// Disconnects removed members after a grace period. A removed node itself keeps dialling, because
+    /// only the others know whether their groups still need its vote. This method is called once a second.
     pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
         let roster = tracker.roster();
         let convergence = tracker.convergence();
         members.set_introduction(Introduction::of(self.node, roster));
-        let newcomers = self.known.take_newcomers();
-        if !newcomers.is_empty() {
-            self.connect(newcomers, members);
-        }
         let wiped = self.known.wiped();
         for member in wiped.iter().filter(|it| !self.wiped.contains(it)) {
             tracing::warn!(
