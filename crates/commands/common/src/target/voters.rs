@@ -12,7 +12,7 @@ use super::{Target, USER_FILE, is_reachable};
 use crate::admin::Address;
 use crate::user_folder::UserFile;
 
-/// Other nodes make up for missing voters. A cluster with fewer is being changed, and may lose all of them.
+/// With fewer voters than this, learners and workers fill the list, in case all voters are replaced.
 const ADDRESSES_MIN: usize = 3;
 
 /// Records the voters that `via` has reported. A folder that cannot be written stays as it is.

@@ -5,7 +5,7 @@
 //! If there is still no leader after [`TIMEOUT`], this server is probably partitioned from the
 //! cluster. It then rejects streams and calls, so that clients fail over to another server.
 //!
-//! A follower that cannot apply what is committed is of no more use to a watch, so it ends these too.
+//! A follower that has stopped applying committed entries also closes the watch streams that require a leader.
 
 use std::time::Duration;
 

@@ -259,8 +259,8 @@ impl Peers {
         self.ask_for(change);
     }
 
-    /// Connects to the nodes that have introduced themselves. Their word is not needed if the system
-    /// group has a leader, which sends the roster.
+    /// Connects to the nodes that have introduced themselves. They are ignored if the system group
+    /// has a leader, because the leader sends the roster.
     pub(crate) fn admit_newcomers(&self, is_led: bool, members: &Members) {
         let newcomers = self.known.take_newcomers();
         if !is_led && !newcomers.is_empty() {

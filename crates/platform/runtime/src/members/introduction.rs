@@ -1,7 +1,7 @@
-//! How a member makes itself known to one that was down while it joined.
+//! Sends a new member's address to a member that was down during the join.
 //!
-//! That one refuses the newcomer's connections and does not know its address. If the newcomer leads,
-//! or if the two are the only majority, it would never receive the roster that lists the newcomer.
+//! The stale member refuses the newcomer's connections and cannot dial it. Without this message, it would
+//! never receive the new roster if the newcomer leads, or if the two are the only majority.
 //!
 //! ```text
 //! roster version 8 | bytes 4 | the newcomer's address
@@ -19,7 +19,7 @@ use crate::net::Channel;
 const HEAD_BYTES: usize = 12;
 const ADDRESS_BYTES_MAX: usize = 512;
 
-/// A node's word that the roster of this version lists it at this address.
+/// The sender's roster version, and its own address in that roster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Introduction {
     version: RosterVersion,
@@ -35,7 +35,7 @@ impl Introduction {
         (roster.version > RosterVersion(0)).then_some(Self { version: roster.version, address })
     }
 
-    /// The sender's address, unless it was removed before `roster`.
+    /// The sender's address, if its roster is newer than `roster`.
     pub(crate) fn address_after(self, roster: &Roster) -> Option<String> {
         (self.version > roster.version).then_some(self.address)
     }

@@ -295,7 +295,7 @@ fn a_stream_that_requires_a_leader_ends_without_one() {
     assert_eq!(fixture.server.watches(), 0);
 }
 
-/// KV-2: a follower whose barriers never pass is behind. An idle one keeps its watches.
+/// KV-2: a stalled follower closes the watch streams that require a leader. An idle follower keeps them open.
 #[test]
 fn a_stream_that_requires_a_leader_ends_on_a_stalled_follower() {
     let mut fixture = Fixture::new();
