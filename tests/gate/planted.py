@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.snapshots import falsify
-from tests.harness import Cluster, Refused, User, background, expect_error, processes, tools, wait_until
+from tests.harness import Cluster, Refused, User, background, expect_error, faults, processes, tools, wait_until
 from tests.workloads import Client, EtcdLoad, RedisLoad
 
 # As crates/platform/runtime/src/threads/supervision/panics.rs logs it. The shipped binary has no switch for a panic; tests/containment builds one that has.
@@ -94,7 +94,9 @@ def test_digest_mismatch(cluster: Cluster, tmp_path: Path) -> None:
     cluster.quorate(f"backup --admin {node.address('admin')} --to {tmp_path}/takes-snapshots --unencrypted-secrets")
     node.kill()
     assert sum(falsify(file, "good" * 8, "evil" * 8) for file in node.data_dir.glob("log/*.snap"))
-    node.start()
+    # The test ends before the node has heard from a leader.
+    with faults.cut(node):
+        node.start()
 
 
 def test_undeclared_error_line(single: Cluster) -> None:

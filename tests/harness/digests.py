@@ -13,24 +13,51 @@ INTERVAL_KEY, INTERVAL_MS = "digest_interval_ms", 500
 PATIENCE_S = 1800
 
 
-def replicas(nodes: list[Node]) -> dict[str, list[tuple[Node, Any]]]:
-    """The replicas that can take part in a comparison, by group. A test may end while others are down, or lock its administrator out."""
-    found = defaultdict(list)
+def statuses(nodes: list[Node]) -> dict[Node, dict[str, Any]]:
+    """Each node's replicas of groups and chains, by name. A test may lock its administrator out of a node."""
+    found = {}
     for node in nodes:
         with contextlib.suppress(Unknown, Refused):
             status = node.status(timeout=10)
-            for group in status.get("groups", []):
-                if "digests" in group and not group.get("outage") and node.id in group["voters"] and group["leader"] in [it.id for it in nodes]:
-                    found[group["name"]].append((node, group))
+            found[node] = {
+                group["name"]: group | {"is_ready": not group.get("outage") and node.id in group["voters"] and group["leader"] in [it.id for it in nodes]}
+                for group in status.get("groups", [])
+                if "digests" in group
+            }
             redis = status.get("redis") or {}
             for chain in (redis, *redis.get("instances", [])):
-                if chain.get("state") == "serving" and chain.get("digests") and "placed" in chain:
-                    found[chain.get("chain", "redis")].append((node, chain | {"voters": chain["placed"]}))
-    return {name: members for name, members in found.items() if len(members) > max(1, len(members[0][1]["voters"]) // 2)}
+                if chain.get("digests") and "placed" in chain:
+                    found[node][chain.get("chain", "redis")] = chain | {"voters": chain["placed"], "is_ready": chain.get("state") == "serving"}
+    return found
+
+
+def is_enough(count: int, replica: Any) -> bool:
+    return count > max(1, len(replica["voters"]) // 2)
+
+
+def replicas(nodes: list[Node]) -> dict[str, list[tuple[Node, Any]]]:
+    """The replicas that can take part in a comparison, by group. A test may end while others are down."""
+    found = defaultdict(list)
+    for node, held in statuses(nodes).items():
+        for name, it in held.items():
+            if it["is_ready"]:
+                found[name].append((node, it))
+    return {name: members for name, members in found.items() if is_enough(len(members), members[0][1])}
+
+
+def check_that_all_take_part(nodes: list[Node]) -> None:
+    """On a node that has just started or come back, no group knows its leader, and no chain serves."""
+    known = statuses(nodes)
+    for name, replica in (it for held in known.values() for it in held.items()):
+        voters = {node: held.get(name, {}) for node, held in known.items() if node.id in replica["voters"]}
+        able = [node for node, it in voters.items() if not it.get("outage")]
+        absent = [node for node in able if not voters[node].get("is_ready")]
+        assert not (absent and is_enough(len(able), replica)), f"{absent} cannot compare {name}, although they have no fault"
 
 
 def wait_for_comparison(nodes: list[Node]) -> None:
-    goals = {name: min(it["applied"] for _, it in members) for name, members in replicas(nodes).items()}
+    eventually(lambda: check_that_all_take_part(nodes))
+    goals = {name: max(it["applied"] for _, it in members) for name, members in replicas(nodes).items()}
 
     def check() -> None:
         for name, members in replicas(nodes).items():
