@@ -37,6 +37,9 @@ pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
 pub const BACKUP_FINISHED: &str = "finished";
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 const LEAD_TIMEOUT: Duration = Duration::from_secs(4);
+/// A group without a known leader is checked this often, for about the longest election timeout.
+const LEADER_CHECKS: usize = 20;
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The status of a cluster, as one node sees it. `N` is the status of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -187,7 +190,13 @@ impl MemberClient {
         let asked: Vec<_> = led_by_others
             .map(|GroupStatus { id, name, leader, .. }| {
                 let client = self.clone();
-                let handed = async move { client.hand_over(id, leader, to).await };
+                let handed = async move {
+                    match wait_for_leader(&client.inbox, id, leader).await {
+                        None => Err("no leader is known; try again in a moment".to_owned()),
+                        Some(leader) if leader == to => Ok(()),
+                        Some(leader) => client.hand_over(id, leader, to).await,
+                    }
+                };
                 (name, spawn_local(handed))
             })
             .collect();
@@ -220,7 +229,7 @@ impl MemberClient {
             for voter in (&self.members.roster().voters() & &up).into_iter().filter(|it| *it != to)
             {
                 let client = self.clone();
-                let ask = async move { client.hand_over(group, Some(voter), to).await };
+                let ask = async move { client.hand_over(group, voter, to).await };
                 asked.push(spawn_local(tokio::time::timeout(STATUS_TIMEOUT, ask)));
             }
         }
@@ -230,13 +239,7 @@ impl MemberClient {
     }
 
     /// Asks a group's leader to transfer leadership.
-    async fn hand_over(
-        &self,
-        group: GroupId,
-        leader: Option<NodeId>,
-        to: NodeId,
-    ) -> Result<(), String> {
-        let leader = leader.ok_or("no leader is known; try again in a moment")?;
+    async fn hand_over(&self, group: GroupId, leader: NodeId, to: NodeId) -> Result<(), String> {
         if leader == self.own {
             return calls::lead(&self.inbox, group, to).await.map(drop);
         }
@@ -295,6 +298,19 @@ impl MemberClient {
     }
 }
 
+/// A healthy node forgets its leader for a moment: during an election, or when a connection closes.
+async fn wait_for_leader(inbox: &Inbox, group: GroupId, known: Option<NodeId>) -> Option<NodeId> {
+    let mut leader = known;
+    for _ in 0..LEADER_CHECKS {
+        if leader.is_some() {
+            break;
+        }
+        tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+        leader = inbox.status().await?.groups.iter().find(|it| it.id == group)?.leader;
+    }
+    leader
+}
+
 fn explain(member: NodeId, failure: Failure) -> String {
     match failure {
         Failure::Refused(reason) => format!("the request was not sent: {reason}"),
@@ -314,7 +330,37 @@ fn explain(member: NodeId, failure: Failure) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use quorate_runtime::groups::Incoming;
+    use tokio::sync::Notify;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_transfer_waits_a_while_for_a_leader() {
+        let (group, n2) = (GroupId(5), Some(NodeId(2)));
+        // The leader at first, the check from which the status names it, and the result.
+        for (known, named_from, found) in
+            [(n2, usize::MAX, n2), (None, 3, n2), (None, usize::MAX, None)]
+        {
+            let waker = Arc::new(Notify::new());
+            let inbox = Inbox::new(waker.clone());
+            let node = async {
+                for check in 1.. {
+                    waker.notified().await;
+                    let Some(Incoming::Status(answer)) = inbox.take().pop_front() else { break };
+                    let leader = n2.filter(|_| check >= named_from);
+                    let groups = vec![GroupStatus { id: group, leader, ..Default::default() }];
+                    _ = answer.send(NodeStatus { groups, ..Default::default() });
+                }
+            };
+            tokio::select! {
+                leader = wait_for_leader(&inbox, group, known) => assert_eq!(leader, found),
+                () = node => panic!("it asked for something other than the status"),
+            }
+        }
+    }
 
     /// The addresses shown come from the member list, and are reachable from other hosts.
     #[test]
