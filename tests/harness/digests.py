@@ -48,7 +48,9 @@ def replicas(nodes: list[Node]) -> dict[str, list[tuple[Node, Any]]]:
 def check_that_all_take_part(nodes: list[Node]) -> None:
     """On a node that has just started or come back, no group knows its leader, and no chain serves."""
     known = statuses(nodes)
-    for name, replica in (it for held in known.values() for it in held.items()):
+    for name in {name for held in known.values() for name in held}:
+        # A node that was removed while it was away still counts itself as a voter.
+        replica = max((held[name] for held in known.values() if name in held), key=lambda it: it.get("applied", 0))
         voters = {node: held.get(name, {}) for node, held in known.items() if node.id in replica["voters"]}
         able = [node for node, it in voters.items() if not it.get("outage")]
         absent = [node for node in able if not voters[node].get("is_ready")]
