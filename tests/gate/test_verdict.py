@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.harness import ROOT, run, verdict
+from tests.harness import ROOT, digests, eventually, faults, run, verdict
 
 REASONS = {
     "exception_in_a_bare_thread": "Exception in thread",
@@ -42,6 +42,17 @@ def test_it_is_red(complaints, planted):
 
 def test_a_declared_error_line_is_green(complaints):
     assert complaints["declared_error_line"] == []
+
+
+def test_a_replica_that_does_not_rejoin_is_named(cluster):
+    """In planted.py, this would take all of the harness's patience."""
+
+    def is_named():
+        with pytest.raises(AssertionError, match=r"\[n3\] cannot compare"):
+            digests.check_that_all_take_part(list(cluster))
+
+    with faults.partitioned(cluster[3]):
+        eventually(is_named, pytest.fail.Exception, AssertionError)
 
 
 def test_the_verdict_knows_the_words_of_the_nodes_panic_hook():
