@@ -53,6 +53,7 @@ def test_a_node_checks_its_file_before_a_restart(shared, admin):
 
 
 def test_a_leader_takes_the_unused_groups_too(shared, admin):
+    admin.fails("quorate node lead 9", "has no node 9", code=1)
     admin.quorate("node lead 2")
     wait_until("the transfers", lambda: "already" in admin.run("quorate node lead 2").stdout)
     retry(admin.redis().set, "first", "use")

@@ -177,7 +177,11 @@ impl MemberClient {
     /// Transfers the leadership of every group to a member, and returns a message that describes
     /// the outcome.
     pub async fn lead(&self, to: NodeId) -> Result<String, String> {
-        if self.members.placement().is_draining(to) {
+        let placement = self.members.placement();
+        if placement.role(to).is_none() {
+            return Err(format!("the cluster has no node {}", to.0));
+        }
+        if placement.is_draining(to) {
             return Err(format!("{to} is draining"));
         }
         let status = self.inbox.status().await.ok_or("the node is stopping")?;
