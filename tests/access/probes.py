@@ -82,8 +82,8 @@ def framed(packet: bytes) -> bytes:
 CONNECT, PING = framed(struct.pack(">iqiqi16x", 0, 0, 40_000, 0, 16)), framed(struct.pack(">ii", -2, 11))
 
 
-def session(user: User) -> Any:
-    connection = user.socket("zookeeper")
+def session(user: User, at: int | None = None) -> Any:
+    connection = user.socket("zookeeper", at)
     assert ask(connection, CONNECT)
     return connection
 

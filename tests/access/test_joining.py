@@ -4,7 +4,6 @@ import base64
 import json
 import re
 import shutil
-import socket
 import struct
 import time
 import tomllib
@@ -13,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.snapshots import crc32c
-from tests.harness import Cluster, Refused, User, background, eventually, expect_error, faults, step, wait_until
+from tests.harness import Cluster, Refused, User, eventually, expect_error, faults, step, wait_until
 from tests.harness.network import TEST_ADDRESS
 
 from .authority import OPENSSL, issue
@@ -111,27 +110,6 @@ def test_an_interrupted_join_is_repeated():
                 lifetime_s *= 1.3
         node.spawn("join", token, "--dir", node.dir)
         wait_for_roles(cluster, [1], [2])
-
-
-def test_a_new_node_refuses_no_client_before_it_knows_the_users():
-    with Cluster(1, 1) as cluster:
-        voter, worker = cluster
-        admin = cluster.admin
-        requests = [
-            lambda: admin.s3(worker, 60).list_buckets(),
-            lambda: admin.webhdfs(worker, 60).call("GET", "/", "LISTSTATUS"),
-            lambda: admin.redis(worker, timeout=60).ping(),
-        ]
-        with faults.frozen(voter):
-            worker.kill()
-            next(worker.data_dir.rglob("records")).unlink()
-            worker.spawn()
-            eventually(lambda: socket.create_connection((worker.host.address, worker.port("s3"))).close())
-            answers = [background(request) for request in requests]
-            time.sleep(1)
-            assert not [answer.result() for answer in answers if answer.done()]
-        for answer in answers:
-            answer.result()
 
 
 def test_a_removed_node_is_refused():

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use quorate_runtime::cluster::users::Lobby;
+use quorate_runtime::cluster::users::{Lobby, UserWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::tasks::spawn_essential;
@@ -25,6 +25,7 @@ pub(super) struct Handlers {
     pub(super) apis: Vec<(Remote<Api>, Jobs<Api>)>,
     pub(super) has_connection_threads: bool,
     pub(super) names_users: bool,
+    pub(super) users: UserWatch,
     pub(super) lobby: Option<Lobby>,
     /// Completes when the node stops accepting clients.
     pub(super) closed: oneshot::Receiver<()>,
@@ -51,6 +52,7 @@ impl Handlers {
         spawn_essential("etcd's port", async move {
             let accept = async {
                 serving.notified().await;
+                self.users.ready().await;
                 listen::accept(apis, port, self.names_users, self.lobby).await;
             };
             tokio::select! {

@@ -186,6 +186,7 @@ fn start(
         apis: apis.iter().cloned().zip(jobs).collect(),
         has_connection_threads: threads > 0,
         names_users: config.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_needed()),
+        users: node.users.clone(),
         // A token must not travel without TLS.
         lobby: config.needs_tls().then(|| Lobby::new(budget.connections_max)),
         closed,

@@ -155,7 +155,12 @@ pub(crate) async fn authorize(
     }
     let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
-    let login = access.login(request.headers(), origin.as_deref());
+    let mut login = access.login(request.headers(), origin.as_deref());
+    // A known user does not wait, and so can look at a node that reaches no majority.
+    if let (Some(users), None) = (users, &login) {
+        users.caught_up().await;
+        login = access.login(request.headers(), origin.as_deref());
+    }
     let mut caller = login
         .as_ref()
         .map(|it| Caller::of(&it.user))

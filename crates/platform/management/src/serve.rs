@@ -274,7 +274,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
     let records = ClusterRecords::new(known.watch_records());
     let lending = Lending::start(&budgets, &records.0, known.watch(), own);
-    let users = UserWatch::new(config, records.0.clone());
+    let users = UserWatch::new(config, records.0.clone(), known.watch_records_are_usable());
     let mut node = OpenContext {
         config,
         own,
@@ -333,6 +333,7 @@ fn start(
     let known = opened.known;
     let incarnation = random_u64()? | 1;
     known.list(&roster);
+    spawn_local(records::fall_back(known.clone()));
     let calls = inbox.requests(CALLS);
     let client = MemberClient {
         own,

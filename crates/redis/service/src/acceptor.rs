@@ -150,10 +150,7 @@ struct Acceptor {
 
 impl Acceptor {
     async fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>) {
-        // A new node has no users until a voter sends them, and would refuse valid credentials.
-        self.users
-            .wait_for(|users| !self.users.is_enforced() || users.iter().next().is_some())
-            .await;
+        self.users.ready().await;
         let serve = |accepted| drop(spawn_local(self.clone().serve(accepted, kind)));
         port.clone_when_possible().await.accept(serve).await;
     }

@@ -48,7 +48,8 @@ pub enum RegistrarReply {
     RosterChanged(Roster),
     /// The placement table has changed.
     Table(Arc<Table>),
-    /// The records have changed.
+    /// The records have changed. They reflect every change that was acknowledged before the
+    /// registrar started, so a node that replays its log never acts on earlier users or settings.
     Records(Arc<Records>),
     /// A group was added. The value lists all groups added so far, including those that were
     /// reported earlier.
@@ -86,6 +87,17 @@ pub struct Registrar {
     announced_initial_members: usize,
     announced_table: LogIndex,
     announced_records: u64,
+    catch_up: CatchUp,
+}
+
+/// Finds out when the replica has applied all that was acknowledged before its start.
+#[derive(Debug, Default)]
+struct CatchUp {
+    /// The id of every read barrier with that purpose.
+    barrier: Option<RequestId>,
+    /// When to repeat the barrier, while records wait for it.
+    again_at: Option<Time>,
+    is_done: bool,
 }
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
@@ -103,6 +115,7 @@ impl Registrar {
             announced_initial_members: 0,
             announced_table: LogIndex(0),
             announced_records: 0,
+            catch_up: CatchUp::default(),
         }
     }
 
@@ -132,7 +145,20 @@ impl Registrar {
         ServiceOutput::Propose(Proposal::encode(by, id, |out| command.encode(out)))
     }
 
+    fn ask_if_caught_up(&mut self, now: Time, out: &mut Outputs) {
+        let id = self.catch_up.barrier.unwrap_or_else(|| self.next_id());
+        self.catch_up = CatchUp { barrier: Some(id), again_at: Some(now + AGAIN), is_done: false };
+        out.push(ServiceOutput::ReadBarrier { id });
+    }
+
+    fn finish_catching_up(&mut self) {
+        self.catch_up = CatchUp { again_at: None, is_done: true, ..self.catch_up };
+    }
+
     fn wake(&mut self, now: Time, out: &mut Outputs) {
+        if self.catch_up.again_at.is_some_and(|at| at <= now) {
+            self.ask_if_caught_up(now, out);
+        }
         for (_, late) in self.pending.extract_if(.., |_, pending| pending.until <= now) {
             let outcome = Err(NotChanged::Unknown);
             let reply = RegistrarReply::Changed { ticket: late.ticket, outcome };
@@ -157,7 +183,7 @@ impl Registrar {
     }
 
     /// Notifies the node of a new roster, a new table, new records or new groups.
-    fn announce_changes(&mut self, registry: &Registry, out: &mut Outputs) {
+    fn announce_changes(&mut self, now: Time, registry: &Registry, out: &mut Outputs) {
         if registry.roster() != self.announced.as_ref() {
             self.announced = registry.roster().cloned();
             let changed = self.announced.clone().map(RegistrarReply::RosterChanged);
@@ -168,8 +194,12 @@ impl Registrar {
             out.push(ServiceOutput::Reply(RegistrarReply::Table(registry.table().clone())));
         }
         if registry.records().version() != self.announced_records {
-            self.announced_records = registry.records().version();
-            out.push(ServiceOutput::Reply(RegistrarReply::Records(registry.records().clone())));
+            if self.catch_up.is_done {
+                self.announced_records = registry.records().version();
+                out.push(ServiceOutput::Reply(RegistrarReply::Records(registry.records().clone())));
+            } else if self.catch_up.barrier.is_none() {
+                self.ask_if_caught_up(now, out);
+            }
         }
         // Groups are never removed, so comparing the number of groups is enough to detect a change.
         if registry.initial_members().len() != self.announced_initial_members {
@@ -188,7 +218,9 @@ impl Service for Registrar {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let first = self.pending.values().map(|pending| pending.again_at.min(pending.until)).min();
-        first.map(|at| (at, "retry a membership change"))
+        let change = first.map(|at| (at, "retry a membership change"));
+        let barrier = self.catch_up.again_at.map(|at| (at, "ask again if the records are current"));
+        change.into_iter().chain(barrier).min()
     }
 
     fn step(
@@ -203,10 +235,20 @@ impl Service for Registrar {
             ServiceInput::Requested(request) => self.handle_request(now, request, out),
             // Report the roster first, so that it is in effect when the caller gets the result.
             ServiceInput::Applied { id, outcome, .. } => {
-                self.announce_changes(registry, out);
+                if id.is_some_and(|id| self.pending.contains_key(&id)) {
+                    self.finish_catching_up();
+                }
+                self.announce_changes(now, registry, out);
                 self.answer_change(id, outcome, out);
             }
-            ServiceInput::Restored => self.announce_changes(registry, out),
+            ServiceInput::Restored => self.announce_changes(now, registry, out),
+            ServiceInput::Leader { leader: Some(_), .. } if self.catch_up.again_at.is_some() => {
+                self.ask_if_caught_up(now, out);
+            }
+            ServiceInput::ReadReady { id } if self.catch_up.barrier == Some(id) => {
+                self.finish_catching_up();
+                self.announce_changes(now, registry, out);
+            }
             ServiceInput::ReadReady { .. } => {
                 let confirmed = RegistrarReply::Confirmed(registry.roster().cloned());
                 out.push(ServiceOutput::Reply(confirmed));
@@ -233,7 +275,7 @@ mod tests {
     use quorate_contracts::{EntryId, LogIndex, StateMachine, Term};
 
     use super::*;
-    use crate::{Edit, Member, RosterVersion};
+    use crate::{Edit, Member, RosterVersion, Section};
 
     fn joins(id: u64) -> Change {
         let member = Member { votes: false, address: format!("h{id}:1"), ..Member::default() };
@@ -247,6 +289,7 @@ mod tests {
         registry: Registry,
         now: Time,
         index: u64,
+        barriers: Vec<RequestId>,
     }
 
     impl Fixture {
@@ -254,7 +297,8 @@ mod tests {
             let founder = Member { votes: true, address: "h1:1".into(), ..Member::default() };
             let base = List::from([(NodeId(1), founder)]);
             let registrar = Registrar::new(NodeId(1), base, RequestId(0));
-            Self { registrar, registry: Registry::default(), now: Time::ZERO, index: 0 }
+            let (registry, barriers) = Default::default();
+            Self { registrar, registry, now: Time::ZERO, index: 0, barriers }
         }
 
         fn step(
@@ -269,7 +313,8 @@ mod tests {
                 match output {
                     ServiceOutput::Propose(proposal) => proposals.push(proposal),
                     ServiceOutput::Reply(reply) => replies.push(reply),
-                    ServiceOutput::ReadBarrier { .. } | ServiceOutput::Send { .. } => {}
+                    ServiceOutput::ReadBarrier { id } => self.barriers.push(id),
+                    ServiceOutput::Send { .. } => {}
                 }
             }
             (proposals, replies)
@@ -288,6 +333,12 @@ mod tests {
             let at = EntryId::new(index, Term(1));
             let id = Some(proposal.id());
             self.step(ServiceInput::Applied { at, id, outcome, events: &events }).1
+        }
+
+        /// Returns the proposal that would add a user.
+        fn add_user(&mut self, name: &str) -> Proposal {
+            let edit = Edit::Records(vec![self.registry.records().put(Section::USERS, name, "{}")]);
+            self.ask(7, Change { from: None, edit }).remove(0)
         }
 
         fn pass(&mut self, duration: Duration) -> (Vec<Proposal>, Vec<RegistrarReply>) {
@@ -314,6 +365,42 @@ mod tests {
         assert_eq!((changed.version, changed.members.len()), (RosterVersion(1), 2));
         assert_eq!(fixture.commit(&again[0]), [], "the lost one arrives late");
         assert_eq!(fixture.pass(TIMEOUT), (vec![], vec![]));
+    }
+
+    /// A node that has applied a log with two users, and does not know yet whether that is all.
+    fn replaying() -> Fixture {
+        let mut earlier_run = Fixture::new();
+        let mut fixture = Fixture::new();
+        for name in ["ann", "bob"] {
+            let proposal = earlier_run.add_user(name);
+            earlier_run.commit(&proposal);
+            assert_eq!(fixture.commit(&proposal), [], "the records with {name} may be old");
+        }
+        fixture
+    }
+
+    #[test]
+    fn records_wait_for_a_barrier_which_is_repeated() {
+        let mut fixture = replaying();
+        assert_eq!(fixture.barriers.len(), 1);
+        assert_eq!(fixture.registrar.deadline().map(|(at, _)| at), Some(Time::ZERO + AGAIN));
+        fixture.pass(AGAIN);
+        fixture.step(ServiceInput::Leader { leader: Some(NodeId(2)), term: Term(2) });
+        let [first, _, last] = fixture.barriers[..] else { panic!("{:?}", fixture.barriers) };
+        let records = RegistrarReply::Records(fixture.registry.records().clone());
+        assert_eq!(fixture.step(ServiceInput::ReadReady { id: last }).1, [records]);
+        assert_eq!(fixture.step(ServiceInput::ReadReady { id: first }).1, [], "no `Confirmed`");
+        assert_eq!(fixture.registrar.deadline(), None);
+    }
+
+    #[test]
+    fn the_result_of_an_own_change_follows_its_records_without_a_barrier() {
+        let mut fixture = replaying();
+        let proposal = fixture.add_user("eve");
+        let replies = fixture.commit(&proposal);
+        use RegistrarReply::{Changed, Records};
+        assert!(matches!(replies[..], [Records(_), Changed { .. }]), "{replies:?}");
+        assert_eq!(fixture.registrar.deadline(), None);
     }
 
     /// If a change gets no response, it times out and its outcome is reported as unknown.

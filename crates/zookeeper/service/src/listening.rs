@@ -46,8 +46,10 @@ impl Ports {
             queues.push(adapter);
         }
         let dispatcher = Dispatcher::new(self.limits, queues, &self.users, self.lobby);
-        let acceptor =
-            spawn_essential("ZooKeeper's ports", accept(dispatcher, serving, self.ports));
+        let acceptor = spawn_essential(
+            "ZooKeeper's ports",
+            accept(dispatcher, serving, self.users, self.ports),
+        );
         let listening = Rc::new(Listening { acceptor, relays: relays.clone() });
         spawn_essential("ZooKeeper's shutdown", self.jobs.serve(listening));
         relays
@@ -68,8 +70,14 @@ fn start_relay(
     (relay, queue)
 }
 
-async fn accept(dispatcher: Dispatcher, serving: Rc<Notify>, ports: Vec<(Port, bool)>) {
+async fn accept(
+    dispatcher: Dispatcher,
+    serving: Rc<Notify>,
+    users: UserWatch,
+    ports: Vec<(Port, bool)>,
+) {
     serving.notified().await;
+    users.ready().await;
     let dispatcher = &dispatcher;
     let accept =
         |(port, has_tls): (Port, bool)| port.accept(move |new| dispatcher.dispatch(new, has_tls));

@@ -98,13 +98,6 @@ impl Access {
         Self { authenticates: self.authenticates || users.is_some(), users, ..self }
     }
 
-    /// A new node has no users until a voter sends them, and would refuse valid credentials.
-    pub(super) async fn wait_for_users(&self) {
-        if let Some(users) = &self.users {
-            users.wait_for(|users| users.iter().next().is_some()).await;
-        }
-    }
-
     /// Like [`Self::identify`] for a cluster with users. Also returns the user, whose scope applies.
     pub(super) fn identify_user(
         &self,

@@ -60,7 +60,9 @@ pub(crate) async fn accept(api: Rc<Api>, mut port: Port, protocol: Protocol) {
     port.options.send_buffer_bytes = api.budget.limits.send_buffer_bytes;
     let mut closing = api.data_path.shared.closing.subscribe();
     let serve = async {
-        api.access.wait_for_users().await;
+        if let Some(users) = &api.access.users {
+            users.ready().await;
+        }
         port.accept(|new| drop(spawn_local(Connection::new(&api, &protocol).serve(new)))).await;
     };
     tokio::select! {

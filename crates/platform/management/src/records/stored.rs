@@ -10,11 +10,14 @@ use bytes::Bytes;
 use quorate_contracts::WireFormat;
 use quorate_runtime::cluster::records::Records;
 use quorate_runtime::disk::write_privately;
+use quorate_runtime::members::KnownMembers;
 use quorate_runtime::threads::tasks::spawn_blocking;
 use tokio::sync::watch;
 
 const VERSION: u8 = 1;
 const RETRY: Duration = Duration::from_secs(1);
+/// How long a starting node's clients wait for newer records than the stored ones.
+const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Reads the stored records. A damaged file counts as empty, because the cluster sends them again.
 pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
@@ -32,6 +35,12 @@ pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
         return Ok(records.shared());
     }
     Ok(records)
+}
+
+/// Lets a node that reaches no majority serve with the stored records.
+pub(crate) async fn fall_back(known: KnownMembers) {
+    tokio::time::sleep(CATCH_UP).await;
+    known.use_records();
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Option<Records> {

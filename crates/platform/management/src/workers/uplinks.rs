@@ -134,6 +134,7 @@ impl Uplinks {
                 if let Some(records) = self.known.records().updated(update) {
                     self.known.offer_records(Arc::new(records));
                 }
+                self.known.use_records();
             }
             Ok(Control::Refused(reason)) => self.record_refusal(connection.peer, reason),
             Ok(_) | Err(_) => connection.close(),

@@ -345,6 +345,7 @@ impl Chain {
         if node.users.is_enforced() {
             let watch = node.users.clone();
             let chain = self.clone();
+            chain.supervisor.set_awaits_users(true);
             keep_running("chain users", move || users::share(watch.clone(), chain.clone()));
         }
         let chain = self.clone();

@@ -81,6 +81,8 @@ pub(super) struct State {
     pub(super) listeners: Vec<Rc<OwnedFd>>,
     /// Whether the service has named instances. The node then accepts all clients itself.
     shares_ports: bool,
+    /// Whether clients must wait, because the node has just started and may have old users.
+    awaits_users: bool,
     /// The epoch in which the replica was last told to step down.
     stepped_down_in: Option<Epoch>,
     /// Whether the process stops because of the placement, which is no fault.
@@ -244,9 +246,15 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn set_awaits_users(&self, awaits_users: bool) {
+        self.state.borrow_mut().awaits_users = awaits_users;
+        self.send(&NodeMessage::Accept(self.accepts()));
+    }
+
     /// Whether the process accepts the clients on the ports.
     pub(super) fn accepts(&self) -> bool {
-        self.route.borrow().is_local && !self.state.borrow().shares_ports
+        let State { shares_ports, awaits_users, .. } = *self.state.borrow();
+        self.route.borrow().is_local && !shares_ports && !awaits_users
     }
 
     /// Restarts the process gracefully if it is the head of the view with this epoch. It then joins

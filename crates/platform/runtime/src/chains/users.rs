@@ -14,8 +14,10 @@ use crate::cluster::users::{User, UserWatch, Users};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Passes the users to the processes, now and whenever they change.
+/// Passes the users to the processes, now and whenever they change. The service's own process accepts
+/// clients once it has current ones.
 pub(super) async fn share(watch: UserWatch, chain: Chain) {
+    let mut is_ready = false;
     loop {
         let users = watch.current();
         match write(&users).map(Rc::new) {
@@ -26,7 +28,11 @@ pub(super) async fn share(watch: UserWatch, chain: Chain) {
                 continue;
             }
         }
-        watch.wait_for(|now| !Arc::ptr_eq(now, &users)).await;
+        chain.supervisor.set_awaits_users(!is_ready);
+        tokio::select! {
+            () = watch.ready(), if !is_ready => is_ready = true,
+            () = watch.wait_for(|now| !Arc::ptr_eq(now, &users)) => {}
+        }
     }
 }
 

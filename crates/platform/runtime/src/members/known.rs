@@ -29,6 +29,8 @@ pub struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
     records: watch::Sender<Arc<Records>>,
+    /// Whether clients may be judged by the records. At first, those are only the stored copy.
+    records_are_usable: watch::Sender<bool>,
     /// The data directory with which each member that has joined later last connected.
     directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
@@ -153,12 +155,22 @@ impl KnownMembers {
         self.placement.send_modify(|placement| placement.table = table);
     }
 
-    /// Takes records, unless they are older than the known ones. That happens while a restarted
-    /// member replays its log. At the same version, a former worker gains the members' sections.
+    /// Takes records, unless they are older than the known ones. At the same version, a former worker
+    /// gains the members' sections.
     pub fn offer_records(&self, records: Arc<Records>) {
         if records.version() >= self.records().version() {
             self.records.send_replace(records);
         }
+    }
+
+    /// Ends the clients' wait: the cluster has sent its records, or has had enough time to.
+    pub fn use_records(&self) {
+        self.records_are_usable.send_replace(true);
+    }
+
+    /// Reports the first call of [`Self::use_records`].
+    pub fn watch_records_are_usable(&self) -> watch::Receiver<bool> {
+        self.records_are_usable.subscribe()
     }
 
     /// The newest known records.

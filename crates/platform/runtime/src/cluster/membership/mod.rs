@@ -262,7 +262,10 @@ impl ClientAdapter<Registrar> for Registry {
         match reply {
             RegistrarReply::RosterChanged(roster) => self.inbox.push(Incoming::Roster(roster)),
             RegistrarReply::Table(table) => self.inbox.push(Incoming::Table(table)),
-            RegistrarReply::Records(records) => self.known.offer_records(records),
+            RegistrarReply::Records(records) => {
+                self.known.offer_records(records);
+                self.known.use_records();
+            }
             RegistrarReply::AddedGroups(added) => self.inbox.push(Incoming::AddedGroups(added)),
             RegistrarReply::Confirmed(Some(roster)) => {
                 self.inbox.push(Incoming::Confirmed(roster));

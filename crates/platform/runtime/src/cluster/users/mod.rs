@@ -13,6 +13,8 @@ pub use lobby::{Eviction, Lobby, Seat};
 pub use quorate_roster::users::*;
 pub use refusals::{Refusal, Refusals};
 
+use tokio::sync::watch;
+
 use crate::cluster::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
 use crate::config::NodeConfig;
 pub use crate::config::credential_file::{CredentialFile, listed_user, parse_credentials};
@@ -23,6 +25,7 @@ use crate::threads::sync::lock;
 #[derive(Clone)]
 pub struct UserWatch {
     records: ClusterRecords,
+    records_are_usable: watch::Receiver<bool>,
     is_enforced: bool,
     /// The users, and the version of the section that they were read from.
     parsed: Arc<Mutex<(u64, Arc<Users>)>>,
@@ -41,11 +44,16 @@ pub enum Entry {
 }
 
 impl UserWatch {
-    /// Follows the users among these records.
-    pub fn new(config: &NodeConfig, records: ClusterRecords) -> Self {
+    /// Follows the users among these records. Clients wait until `records_are_usable`.
+    pub fn new(
+        config: &NodeConfig,
+        records: ClusterRecords,
+        records_are_usable: watch::Receiver<bool>,
+    ) -> Self {
         let audit = Audit::new(config.managed.then_some(&config.data_dir));
         Self {
             records,
+            records_are_usable,
             is_enforced: config.managed,
             parsed: Arc::default(),
             audit,
@@ -90,6 +98,20 @@ impl UserWatch {
             *parsed = (version, Arc::new(read_users(&records)));
         }
         parsed.1.clone()
+    }
+
+    /// Waits until a starting node has heard of the latest users, but only for a few seconds.
+    pub async fn caught_up(&self) {
+        if self.is_enforced {
+            _ = self.records_are_usable.clone().wait_for(|are_usable| *are_usable).await;
+        }
+    }
+
+    /// Completes when a port may accept clients, who would not retry a refused credential. A node
+    /// that knows no user at all waits for as long as it takes.
+    pub async fn ready(&self) {
+        self.caught_up().await;
+        self.wait_for(|users| !self.is_enforced || users.iter().next().is_some()).await;
     }
 
     /// Admits a connection by its certificate in DER, if that is a user's with this grant. One without
