@@ -52,7 +52,8 @@ def test_a_cache_borrows_memory_and_returns_it(voters):
     with Cluster(voters, config=FEW_DIGESTS) as cluster:
         with step("the hosts shrink, and their larger claims end"):
             restart_small(cluster)
-            wait_until("small shares", lambda: has_plain_shares(cluster) and free_bytes(cluster) > MEMORY_BYTES // 4)
+            # The promise grows as the services declare that they are unused. It is above 0.3 only after the last.
+            wait_until("small shares", lambda: has_plain_shares(cluster) and free_bytes(cluster) > MEMORY_BYTES * 0.3)
             assert "Memory left for any one of: " in eventually(lambda: cluster.quorate("status"))
 
         with step("the cache gets what the status has promised"):
