@@ -89,6 +89,19 @@ def test_an_impostor_learns_no_secret(shared, tmp_path, offered):
     assert heard and all(it.startswith("GET /authority") and secret not in it for it in heard)
 
 
+def test_a_worker_does_not_deny_a_shared_secret(tmp_path):
+    """Of hosts that start together, each is a worker for a moment, and the others ask it too."""
+    secret, wrong = tmp_path / "secret", tmp_path / "wrong"
+    secret.write_text("s" * 32)
+    wrong.write_text("w" * 32)
+    with Cluster(1, 1, init=f"--secret-file {secret}") as cluster:
+        voter, worker = (it.address("admin") for it in cluster)
+        node = cluster.new_node()
+        assert f"ask a voter: {voter}" in prepare(node, f"join --secret-file {secret} --via {worker} --timeout 1s", 69).stderr
+        assert "the secret was not sent" in refusal(node, f"join --secret-file {wrong} --via {worker},{voter}")
+        assert "has joined as node 3" in prepare(node, f"join --secret-file {secret} --via {worker},{voter}").stdout
+
+
 def test_an_interrupted_join_is_repeated():
     with Cluster(1, compare_digests=False) as cluster:
         token, node = cluster.invite(), cluster.new_node()

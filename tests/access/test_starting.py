@@ -68,6 +68,20 @@ def test_a_node_that_was_away_waits_for_the_changes(id):
         ask_from_the_start(node, user, former)
 
 
+def test_a_voter_that_was_away_waits_for_new_tokens():
+    with Cluster(3) as cluster:
+        node, known = cluster[3], cluster.admin.json("invite --list")
+        node.stop()
+        cluster.invite()
+        (token,) = (it for it in cluster.admin.json("invite --list") if it not in known)
+        with faults.frozen(cluster[1]), faults.frozen(cluster[2]):
+            node.spawn()
+            wait_for_port(node)
+            answer = background(lambda: cluster.admin.request("GET", f"/authority?token={token['id']}", at=node).ok().json())
+            time.sleep(0.5)
+        assert answer.result()["proof"]
+
+
 def test_the_survivor_of_a_recovery_uses_no_earlier_users():
     with Cluster(3) as cluster:
         former, node = cluster.add_user("former", "s3"), cluster[1]

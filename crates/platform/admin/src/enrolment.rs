@@ -64,8 +64,11 @@ async fn revoke(State(admin): Admin, Path(id): Path<String>) -> Answer<Revoked> 
 }
 
 async fn authority(State(admin): Admin, RawQuery(query): RawQuery) -> Answer<PublicAuthority> {
-    let token = query.as_deref().and_then(|query| query.strip_prefix("token="));
-    match describe_authority(&admin.records().current(), token) {
+    if let Some(id) = query.as_deref().and_then(|query| query.strip_prefix("token=")) {
+        let id = id.to_owned();
+        return run(admin, async move |node| node.authority_for(&id).await).await;
+    }
+    match describe_authority(&admin.records().current(), None) {
         Some(answer) => Ok(Json(answer)),
         None => run(admin, async |_| Err(EnrolError::Unavailable("try again".into()))).await,
     }

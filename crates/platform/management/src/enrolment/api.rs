@@ -19,7 +19,7 @@ admin_routes! {
     INVITE = POST "/invitations", Grant(MEMBERS), Change, Terms => NewToken;
     /// Revokes a token.
     REVOKE = DELETE "/invitations/{id}", Grant(MEMBERS), Change, () => Revoked;
-    /// The cluster's CAs. `?token=ID` adds a proof for the holder of that token.
+    /// The cluster's CAs. On a voter, `?token=ID` adds a proof for the holder of that token.
     AUTHORITY = GET "/authority", Nothing, Read, () => PublicAuthority;
     /// Creates new CAs. `own` may hold an operator's certificates and key.
     ROTATE = POST "/authority/rotate", Grant(ADMIN), Change, RotateRequest => Generation;

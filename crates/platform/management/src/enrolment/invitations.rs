@@ -6,7 +6,7 @@ use quorate_runtime::cluster::records::{RecordError, Records, Section};
 
 use super::api::{ListedToken, NewToken, PublicAuthority, Revoked};
 use super::token::prove;
-use super::{EnrolError, Enrolment, Terms, Token, unix_s};
+use super::{EnrolError, Enrolment, Terms, Token, not_ready, unix_s};
 use crate::authority::Trust;
 
 /// The number of voters that a token names.
@@ -21,6 +21,14 @@ pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Publ
 }
 
 impl Enrolment {
+    /// The first answer to a host that joins. That host gives up if its token seems unknown, so a
+    /// worker, which has no tokens, does not answer, and a starting voter first catches up.
+    pub async fn authority_for(&self, token: &str) -> Result<PublicAuthority, EnrolError> {
+        self.reporter.client().users.caught_up().await;
+        let (records, _) = self.authority()?;
+        describe_authority(&records, Some(token)).ok_or_else(not_ready)
+    }
+
     /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
     pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<NewToken, EnrolError> {
         let inviter = inviter.filter(|_| self.roles.node.level.has(Feature::Safeguards));
