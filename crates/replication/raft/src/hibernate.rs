@@ -29,7 +29,7 @@
 //! A hibernating follower rejects vote requests as if it had just heard from its leader.
 //!
 //! A delayed `Hibernate` message can arrive after the leader has died and the driver has reported
-//! the lost connection. To cover this case, a hibernating follower that rejects a vote request also
+//! the lost connection. To cover this case, a hibernating follower that gets a vote request also
 //! wakes up and sends `Awake` to its leader. If the leader does not respond, the election timeout
 //! fires as usual. The driver therefore affects only how quickly failover happens.
 //!
@@ -283,7 +283,8 @@ impl Raft {
     }
 
     /// If another voter starts an election, wakes this follower and checks that the leader is
-    /// alive. The other voter may have detected that the leader failed.
+    /// alive. The other voter may have detected that the leader failed. It may also be the former
+    /// leader itself, which has restarted unnoticed and cannot hear the votes.
     pub(crate) fn wake_on_campaign(
         &mut self,
         now: Time,
@@ -292,7 +293,7 @@ impl Raft {
         out: &mut Outputs,
     ) {
         let asks = matches!(body, Body::RequestVote { .. });
-        if asks && self.leader != Some(from) && self.membership().is_voter(from) {
+        if asks && self.membership().is_voter(from) {
             self.wake_leader(now, out);
         }
     }
