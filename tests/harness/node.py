@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import tomli_w
 
 from . import processes
-from .http import Unknown
+from .http import Refused, Unknown
 from .network import PORTS, Host
 from .verdict import Log
 from .waiting import PATIENCE_S, wait_until
@@ -101,7 +101,8 @@ class Node:
             try:
                 with self.host.enter():
                     return bool(self.cluster.admin.request("GET", "/health", at=self, timeout=5))
-            except Unknown:
+            # A node that reboots with a wrong clock refuses certificates until it has the cluster's time.
+            except (Refused, Unknown):
                 return False
 
         wait_until(f"an answer from {self}", answers)
