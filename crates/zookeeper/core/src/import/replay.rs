@@ -47,7 +47,7 @@ impl ImportedTree {
             kind::CREATE_SESSION => {
                 self.sessions.insert(header.session, input.int()?);
             }
-            kind::CLOSE_SESSION => self.replay_close(header),
+            kind::CLOSE_SESSION => self.replay_close(header, input),
             kind::ERROR | opcode::CHECK => {}
             _ => return Err(BadPacket("a transaction of an unknown type")),
         }
@@ -160,8 +160,14 @@ impl ImportedTree {
         Ok(())
     }
 
-    fn replay_close(&mut self, header: Header) {
+    /// Deletes a session and its ephemeral znodes. Since ZooKeeper 3.6, the transaction lists them. A fuzzy snapshot may
+    /// lack them already, and then only that list says which parents changed.
+    fn replay_close(&mut self, header: Header, input: &mut JuteReader<'_>) {
         self.sessions.remove(&header.session);
+        // A server that writes no list ends the record here, or goes on with a digest of the tree.
+        for path in input.strs().unwrap_or_default() {
+            self.replay_delete(header, path);
+        }
         for path in self.ephemerals.remove(&header.session).unwrap_or_default() {
             self.replay_delete(header, &path);
         }

@@ -198,6 +198,71 @@ fn a_fuzzy_snapshot_is_repaired_by_the_log() {
     assert_eq!(fuzzy, exact);
 }
 
+/// ZK-19: a snapshot starts at one transaction, and is written while the server applies others. In each case below, the
+/// first znodes come from the start, and the rest from a later state.
+#[test]
+fn every_fuzzy_snapshot_of_a_history_is_repaired_by_the_log() {
+    let close = |paths: &[&str]| {
+        record(|out| {
+            out.count(paths.len());
+            paths.iter().for_each(|path| out.str(path));
+        })
+    };
+    let history = [
+        (0x77, 0x11, 1, create("/a", b"", false, 4)),
+        (0x77, 0x12, 1, create("/a/x", b"1", false, 1)),
+        (0x88, 0x13, 1, create("/a/lock", b"", true, 2)),
+        (0x77, 0x14, 5, set("/a/x", b"2", 1)),
+        (0x77, 0x15, 2, delete("/a/x")),
+        (0x77, 0x16, 1, create("/a/x", b"3", false, 3)),
+        (0x77, 0x17, 1, create("/a/x/y", b"", false, 1)),
+        (0x88, 0x18, -11, close(&["/a/lock"])),
+        (0x99, 0x19, 1, create("/a/lock", b"", true, 4)),
+        (0x99, 0x1a, -11, close(&["/a/lock"])),
+    ];
+    let replayed = |mut tree: ImportedTree, count: usize| {
+        read_log(tree.replayed, &log(&history[..count]), &mut tree).expect("it is whole");
+        tree
+    };
+    let empty = read_snapshot(Zxid(0x10), &snapshot(|_| {})).expect("it is whole");
+    let states: Vec<_> = (0..=history.len()).map(|count| replayed(empty.clone(), count)).collect();
+    for (start, early) in states.iter().enumerate() {
+        for (end, late) in states.iter().enumerate().skip(start) {
+            for written in 0..early.znodes.len() {
+                let mut fuzzy = early.clone();
+                for path in early.znodes.keys().skip(written) {
+                    fuzzy.remove(path);
+                    if let Some(znode) = late.znodes.get(path) {
+                        fuzzy.insert(path.clone(), znode.clone());
+                    }
+                }
+                let case = format!("{written} znodes of state {start}, the rest of state {end}");
+                assert_eq!(replayed(fuzzy, end).znodes, late.znodes, "{case}");
+            }
+        }
+    }
+}
+
+/// ZooKeeper 3.5 does not list a closed session's ephemerals, nor does a later server with `closeSessionTxn.enabled=false`.
+/// A digest of the tree may stand in place of the list.
+#[test]
+fn a_session_is_closed_without_a_list_of_its_ephemerals() {
+    let digest = |value: i64| {
+        record(|out| {
+            out.int(2);
+            out.long(value);
+        })
+    };
+    for body in [Vec::new(), digest(0x1_9c86_c0fe), digest(0)] {
+        let log = log(&[(0x77, 0x11, 1, create("/e", b"", true, 4)), (0x77, 0x12, -11, body)]);
+        let mut tree = read_snapshot(Zxid(0x10), &snapshot(|_| {})).expect("it is whole");
+        read_log(Zxid(0x10), &log, &mut tree).expect("it is whole");
+        let paths: Vec<&str> = tree.znodes.keys().map(String::as_str).collect();
+        assert_eq!(paths, ["/", "/zookeeper", "/zookeeper/quota"]);
+        assert_eq!(tree.znodes["/"].stat.pzxid, Zxid(0x12));
+    }
+}
+
 /// Covers successful and failed multis, containers, TTLs, ACLs and the ephemerals of a closed session.
 #[test]
 fn every_type_of_transaction_is_replayed() {
