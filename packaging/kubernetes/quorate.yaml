@@ -86,7 +86,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: quorate
-          image: quorate:0.2.0
+          image: quorate:0.3.0
           command: [sh, /etc/quorate/start.sh]
           env:
             - name: NAMESPACE

@@ -84,7 +84,7 @@ def reader():
     with PackagedCluster() as cluster:
         build = cluster.workstation.dir / "packaging/deb"
         build.parent.mkdir()
-        build.write_text(f"#!/bin/sh\nmkdir -p target/debian\necho '{cluster.binary}' >target/debian/quorate_0.2.0-1_amd64.deb\n")
+        build.write_text(f"#!/bin/sh\nmkdir -p target/debian\necho '{cluster.binary}' >target/debian/quorate_0.3.0-1_amd64.deb\n")
         build.chmod(0o755)
         yield Reader(cluster)
 

@@ -31,6 +31,8 @@ pub enum Feature {
     ScheduledBackups = 13,
     /// The formats of the fifth release, which docs/internals/storage.md lists.
     FifthRelease = 14,
+    /// The formats of version 0.3.0, which docs/internals/storage.md lists.
+    SixthRelease = 15,
 }
 
 impl Feature {
