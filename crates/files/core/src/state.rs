@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, Checkpoint, DiskState, Export, Fixed, LogIndex, NodeId, Progress, Proposal,
-    RequestId, Snapshottable, StateMachine, WireFormat, WireReader, wire_format,
+    BadSnapshot, Checkpoint, DiskState, Export, Fixed, LogIndex, Malformed, NodeId, Progress,
+    Proposal, RequestId, Snapshottable, StateMachine, WireFormat, WireReader, wire_format,
 };
 use quorate_namespace::{ChunkId, Command, Done, Namespace, Outcome};
 use quorate_storage::pages::Pool;
@@ -120,44 +120,46 @@ impl State {
         batch.number == next || (batch.oldest && batch.number > next)
     }
 
-    fn apply_entry(&mut self, entry: &[u8]) -> Option<Applied> {
+    fn apply_entry(&mut self, entry: &[u8]) -> Result<Option<Applied>, Malformed> {
         if entry == RECOVERY {
             let _ = self.namespace.execute(&Command::SkipIds);
-            return None;
+            return Ok(None);
         }
         let mut entry = WireReader::from_slice(entry);
-        let limit = match entry.u32().ok()? {
+        let limit = match entry.u32()? {
             FORMAT => u64::MAX,
-            LIMITED_FORMAT => entry.u64().ok()?,
-            _ => return None,
+            LIMITED_FORMAT => entry.u64()?,
+            _ => return Err(Malformed("unknown format of an entry")),
         };
-        let batch: Batch = entry.get().ok()?;
+        let batch: Batch = entry.get()?;
         if !self.is_due(&batch) {
-            return None;
+            return Ok(None);
         }
         self.tables.advance(batch.proposer, batch.number.saturating_add(1));
         if batch.items.len() > 1 {
             self.namespace.prefetch(batch.items.iter().filter_map(Item::command));
         }
-        let outcomes = batch.items.into_iter().map(|item| self.execute(item, limit)).collect();
-        Some(Applied { proposer: batch.proposer, number: batch.number, outcomes })
+        let outcomes = batch.items.into_iter().map(|item| self.execute(item, limit));
+        let outcomes = outcomes.collect::<Result<_, _>>()?;
+        Ok(Some(Applied { proposer: batch.proposer, number: batch.number, outcomes }))
     }
 
-    fn execute(&mut self, item: Item, limit: u64) -> Outcome {
+    fn execute(&mut self, item: Item, limit: u64) -> Result<Outcome, Malformed> {
         let servers = &mut self.tables.servers;
         match item {
             Item::Namespace { command } => {
-                return self.namespace.apply_within(&command, limit);
+                let command = Command::read_versioned(&mut WireReader::from_slice(&command))?;
+                return Ok(self.namespace.execute_within(&command, limit));
             }
             Item::Register { node } if servers.iter().any(|(known, _)| *known == node) => {}
             Item::Register { node } => servers.push((node, false)),
             Item::Forget { node } => servers.retain(|(known, _)| *known != node),
             Item::Drain { node, draining } => match servers.iter_mut().find(|row| row.0 == node) {
                 Some(row) => row.1 = draining,
-                None => return Ok(Done::Bool(false)),
+                None => return Ok(Ok(Done::Bool(false))),
             },
         }
-        Ok(Done::Bool(true))
+        Ok(Ok(Done::Bool(true)))
     }
 }
 
@@ -230,10 +232,12 @@ impl StateMachine for State {
     /// The id of a chunk that the entry has allocated, changed or freed.
     type Event = ChunkId;
 
-    fn apply(&mut self, _: LogIndex, entry: &[u8], changed: &mut Vec<ChunkId>) -> Option<Applied> {
+    fn apply(&mut self, at: LogIndex, entry: &[u8], changed: &mut Vec<ChunkId>) -> Option<Applied> {
         // Changes from `reset_for_new_cluster` belong to no entry.
         self.namespace.take_changed_chunks().for_each(drop);
-        let applied = self.apply_entry(entry);
+        let applied = self
+            .apply_entry(entry)
+            .unwrap_or_else(|error| panic!("entry {at} is not a batch for files: {error}"));
         changed.extend(self.namespace.take_changed_chunks());
         applied
     }
@@ -354,6 +358,28 @@ mod tests {
         let mut state = State::default();
         assert!(state.apply(LogIndex(1), &stored, &mut Vec::new()).is_some());
         assert_eq!(state.servers(), [(NodeId(2), true)]);
+    }
+
+    #[test]
+    fn an_entry_that_does_not_decode_fails_the_replica() {
+        let whole = entry(0, true);
+        let with_command = |command: &'static [u8]| {
+            let proposer = Proposer { node: NodeId(1), boot: 9 };
+            let items = vec![Item::Namespace { command: command.into() }];
+            [FORMAT_1, &Batch { proposer, number: 0, oldest: true, items }.to_bytes()].concat()
+        };
+        let applies = |entry: &[u8]| {
+            std::panic::catch_unwind(|| State::default().apply(LogIndex(1), entry, &mut Vec::new()))
+        };
+        assert!(applies(&with_command(b"\x01\0\0\0\x01\x06")).unwrap().is_some());
+        for entry in [
+            [&[0, 0, 0, 99], &whole[4..]].concat(),
+            whole[..whole.len() - 1].to_vec(),
+            with_command(b"\x01\0\0\0\x01\x63"),
+            with_command(b"\x63\0\0\0\x01\x06"),
+        ] {
+            assert!(applies(&entry).is_err(), "{entry:?}");
+        }
     }
 
     #[test]

@@ -32,14 +32,14 @@ impl Namespace {
         self.execute_within(command, u64::MAX)
     }
 
-    /// Applies an encoded command. An edit that adds data is refused if [`Self::memory_bytes`]
-    /// exceeds `limit`.
+    /// Like [`Self::execute_within`], for an encoded command. A malformed one is refused.
     pub fn apply_within(&mut self, command: &[u8], limit: u64) -> Outcome {
         let command = Command::read_versioned(&mut WireReader::from_slice(command));
         self.execute_within(&command.map_err(|why| error!(Other, "The command is {why}"))?, limit)
     }
 
-    fn execute_within(&mut self, command: &Command, limit: u64) -> Outcome {
+    /// Applies a command. An edit that adds data is refused if [`Self::memory_bytes`] exceeds `limit`.
+    pub fn execute_within(&mut self, command: &Command, limit: u64) -> Outcome {
         let outcome = match command {
             Command::Edit(edit) => self.edit_once(edit, limit, false),
             Command::Step(edit) => self.edit_once(edit, limit, true),
