@@ -64,6 +64,16 @@ def test_fsck_reads_every_replica(cluster):
     eventually(lambda: cluster.quorate("fs fsck --read"))
 
 
+def test_fsck_reads_old_versions(cluster):
+    replica = new_replicas(cluster, "/versioned/k")[1]
+    s3 = cluster.admin.s3()
+    s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
+    s3.delete_object(Bucket="versioned", Key="k")
+    flip(replica)
+    cluster.admin.fails("quorate fs fsck --read /versioned", "on n2 is damaged", code=1)
+    eventually(lambda: cluster.quorate("fs fsck --read"))
+
+
 @pytest.mark.long
 def test_get_saves_the_files_beside_a_damaged_one(cluster):
     cluster.quorate("fs put - /rescue/intact", input="fine")

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use quorate_cli::failure::Done;
 use quorate_cli::terminal::{Progress, Tone, bytes, colours, counted, printable};
-use quorate_client::files::{Problem, ReplicaState, Result, Status};
+use quorate_client::files::{Problem, ReplicaState, Result, Status, join, parent};
 use serde_json::json;
 
 use super::health::verdict;
@@ -17,6 +17,8 @@ use super::streams::{open, pump};
 
 /// How many replicas are read at once. Each must be read within the client's timeout.
 const THREADS: u8 = 4;
+/// The directory of a bucket's old versions. Listings leave it out, and only superusers find it.
+const OLD_VERSIONS: &str = ".s3:versions";
 
 /// What reading the replicas has found.
 #[derive(Default)]
@@ -102,7 +104,16 @@ impl Findings {
 }
 
 fn read_replicas(session: &Session, path: &str) -> Result<Findings> {
-    let entries = session.contents(session.files.status(path)?, true)?;
+    let top = session.files.status(path)?;
+    let mut entries = session.contents(top.clone(), true)?;
+    let buckets = std::iter::once(&top)
+        .chain(&entries)
+        .filter(|it| it.is_directory && parent(&it.path) == "/");
+    for history in Vec::from_iter(buckets.map(|bucket| join(&bucket.path, OLD_VERSIONS))) {
+        if let Some(history) = session.problems.value(session.files.find(&history))?.flatten() {
+            entries.extend(session.contents(history, true)?);
+        }
+    }
     let files: Vec<&Status> = entries.iter().filter(|entry| entry.length > 0).collect();
     let findings = Mutex::new(Findings::default());
     for_each(&files, &findings, &|file, progress| check_file(session, file, &findings, progress))?;
