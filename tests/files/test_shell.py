@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pty
+import re
 import shlex
 import subprocess
 
@@ -200,3 +201,34 @@ def test_hadoop_fs_prints_what_hadoop_prints(admin):
         return [(it.stdout, it.returncode) for it in results]
 
     assert hadoop_script.transcript(shell, "admin") == hadoop_script.SCRIPT.read_text()
+
+
+def test_a_uri_of_another_cluster_is_refused_unless_it_is_an_alias(admin):
+    old, own = "hdfs://127.0.0.2:8020", f"swebhdfs://{admin.address('webhdfs')}"
+    admin.quorate("fs put - /warehouse/a", input="ours")
+    for command in [
+        f"hadoop fs -rm -r -skipTrash {old}/warehouse", f"hadoop fs -fs {old} -rm -r /warehouse", f"fs rm -r {old}/warehouse",
+        f"mr run wordcount --input {old}/warehouse --output /counts", f"mr run wordcount --input /warehouse --output {old}/counts",
+        f"hadoop streaming -D fs.defaultFS={old} -input /warehouse -output /counts -mapper cat",
+    ]:
+        admin.fails(f"quorate {command}", "QUORATE_FILES_ALIASES=127.0.0.2:8020")
+    admin.fails(f"quorate fs get /warehouse {old}/copy", "not a local path")
+    assert admin.quorate(f"fs cat hdfs:///warehouse/a {own}/warehouse/a") == "ours" * 2
+    both = f"quorate hadoop fs -cat {own}/warehouse/a /warehouse/a"
+    assert admin.shell(both) == "ours" * 2
+    admin.fails(f"QUORATE_FILES={admin.url('zookeeper')} {both}", "another cluster")
+    admin.shell("QUORATE_FILES_ALIASES=127.0.0.2:8020 quorate hadoop install aliased")
+    assert admin.shell(f"aliased/bin/hadoop fs -cat {old}/warehouse/a") == "ours"
+
+
+def test_hadoop_fs_expunges_only_the_users_own_trash(admin, ann):
+    for user, name in [(admin, "admin"), (ann, "ann")]:
+        user.quorate(f"fs put - /trash-of-{name}; quorate fs rm /trash-of-{name}", input="x")
+    admin.quorate("hadoop fs -expunge -immediate")
+    assert re.findall(r"/trash-of-(\w+)", admin.quorate("fs trash")) == ["ann"]
+
+
+def test_hadoop_fs_refuses_a_umask_that_it_would_ignore(ann):
+    put = "quorate hadoop fs -D fs.permissions.umask-mode={} -put big /masked"
+    ann.fails(put.format("077"), "can only be 022")
+    ann.shell(put.format("022"))

@@ -17,11 +17,12 @@
 //!
 //! Every change carries a request id, so it takes effect only once even if it is retried on another
 //! node. An [`Error`] indicates whether the change may have been applied. All paths must be
-//! absolute; use [`resolve`] to convert URIs and relative paths.
+//! absolute; use [`Files::resolve`] to convert URIs and relative paths.
 
 mod attributes;
 mod error;
 mod glob;
+mod hosts;
 mod namespace;
 mod operations;
 mod path;
@@ -36,6 +37,7 @@ mod transport;
 mod writer;
 
 pub use error::{Error, Result};
+pub use hosts::{ALIASES_VARIABLE, is_alias};
 pub use namespace::Delete;
 pub use operations::Quota;
 pub use path::{join, parent, resolve};

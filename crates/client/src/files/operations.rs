@@ -32,6 +32,11 @@ impl Files {
         self.apply(Request::new("DELETE", path, "EXPUNGE"))
     }
 
+    /// Like [`Files::expunge`], but even a superuser removes only what that user has deleted.
+    pub fn expunge_own(&self, path: &str) -> Result<()> {
+        self.apply(Request::new("DELETE", path, "EXPUNGE").with("own", true))
+    }
+
     /// Allows snapshots of a directory.
     pub fn allow_snapshots(&self, directory: &str) -> Result<()> {
         self.apply(Request::new("PUT", directory, "ALLOWSNAPSHOT"))

@@ -1,15 +1,23 @@
 //! Paths in the file system.
 
-/// Returns the absolute path for a URI such as `hdfs://host/a`, or for a path relative to `/user/USER`.
-pub fn resolve(location: &str, user: &str) -> String {
+/// Splits a location into its `HOST[:PORT]`, which may be empty, and its path.
+pub(super) fn split_host(location: &str) -> (&str, &str) {
     let schemes = ["hdfs:", "webhdfs:", "swebhdfs:"];
-    let path = match schemes.iter().find_map(|scheme| location.strip_prefix(scheme)) {
-        Some(rest) => match rest.strip_prefix("//") {
-            Some(rest) => rest.find('/').map_or("/", |at| &rest[at..]),
-            None => rest,
-        },
-        None => location,
+    let Some(rest) = schemes.iter().find_map(|scheme| location.strip_prefix(scheme)) else {
+        return ("", location);
     };
+    match rest.strip_prefix("//") {
+        Some(rest) => rest.find('/').map_or((rest, "/"), |at| rest.split_at(at)),
+        None => ("", rest),
+    }
+}
+
+/// Returns the absolute path for a URI such as `hdfs:///a`, or for a path relative to `/user/USER`.
+///
+/// A URI with a host may name another cluster, so it is returned as it is, and is no valid path.
+/// [`Files::resolve`](super::Files::resolve) also accepts the hosts of its own cluster.
+pub fn resolve(location: &str, user: &str) -> String {
+    let ("", path) = split_host(location) else { return location.to_owned() };
     let mut names = if path.starts_with('/') { Vec::new() } else { vec!["user", user] };
     for name in path.split('/') {
         match name {
@@ -50,8 +58,9 @@ mod tests {
             ("../../../x", "/x"),
             ("hdfs:///a", "/a"),
             ("hdfs:/a", "/a"),
-            ("hdfs://host:8020", "/"),
-            ("webhdfs://host:9870/a b#c", "/a b#c"),
+            ("hdfs://", "/"),
+            ("webhdfs:///a b#c", "/a b#c"),
+            ("hdfs://host:8020/a", "hdfs://host:8020/a"),
         ] {
             assert_eq!(resolve(location, "ann"), path, "{location}");
         }

@@ -10,7 +10,7 @@ use quorate_cli::servers::{Servers, listed_address, unreached};
 use quorate_cli::terminal::redraw;
 use quorate_cli::units;
 use quorate_client::Options;
-use quorate_client::files::{self, Files};
+use quorate_client::files::Files;
 use quorate_crawler::{
     CrawlError, Host, Limits, Outcome, Output, RecordId, Scope, Settings, Summary, Url,
 };
@@ -109,7 +109,9 @@ impl Crawl {
         let settings = self.settings();
         let files = fs::client(&self.files, endpoints.tls.is_some(), None)?;
         let usual = format!("/crawls/{}", self.url.authority().replace(':', "-"));
-        let path = files::resolve(self.output.as_ref().unwrap_or(&usual), files.user());
+        let path = files
+            .resolve(self.output.as_ref().unwrap_or(&usual))
+            .map_err(|error| fs::failure("store pages", &error))?;
         let unwritable = |error| fs::failure(&format!("store pages in {path}"), &error);
         let file = files
             .create_if_missing(&path)

@@ -17,6 +17,7 @@ use super::transfer::{THREADS, Upload};
 Environment variables:
   QUORATE_FILES         WebHDFS addresses to use if there is no --cluster
   QUORATE_FILES_TOKEN   access token, if the cluster requires one
+  QUORATE_FILES_ALIASES hosts in URIs that also mean this cluster, such as a former NameNode
   HADOOP_USER_NAME      user name to use if no token is set [default: the login name]
 
 Examples:

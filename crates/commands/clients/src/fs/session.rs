@@ -4,7 +4,7 @@
 use std::io;
 
 use quorate_cli::failure::print_result;
-use quorate_client::files::{Delete, Error, Files, Result, Status, Summary, join, resolve};
+use quorate_client::files::{Delete, Error, Files, Result, Status, Summary, join};
 use serde_json::Value;
 
 use super::problems::Problems;
@@ -14,11 +14,13 @@ pub(crate) struct Session {
     pub(crate) files: Files,
     pub(crate) json: bool,
     pub(crate) problems: Problems,
+    /// Whether a URI has chosen a cluster that a path without a host does not mean.
+    pub(crate) needs_hosts: bool,
 }
 
 impl Session {
     pub(crate) fn new(files: Files, json: bool) -> Self {
-        Self { files, json, problems: Problems::default() }
+        Self { files, json, problems: Problems::default(), needs_hosts: false }
     }
 
     /// Converts an argument to an absolute path. An empty argument is rejected rather than treated
@@ -33,7 +35,10 @@ impl Session {
         {
             return Err(invalid(argument, "Only hdfs:// and webhdfs:// are supported here"));
         }
-        Ok(resolve(argument, self.files.user()))
+        if self.needs_hosts && !argument.contains("webhdfs://") {
+            return Err(invalid(argument, "Another path is in another cluster; use one at a time"));
+        }
+        self.files.resolve(argument)
     }
 
     /// Returns the files that an argument refers to. The argument is treated as a glob pattern only

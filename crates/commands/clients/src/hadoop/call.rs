@@ -12,6 +12,9 @@ use quorate_client::files::{Error, Files, Result, Status, resolve};
 use crate::fs::session::{Session, invalid, missing};
 use crate::fs::streams::is_broken_pipe;
 
+/// The names of the setting that says which cluster a path without a host is in.
+pub(super) const DEFAULT_FILE_SYSTEM: [&str; 2] = ["fs.defaultFS", "fs.default.name"];
+
 /// A parsed command line.
 #[derive(Default)]
 pub(super) struct Words {
@@ -68,6 +71,10 @@ impl Words {
             return Err(format!("Too many arguments: expected {most} but got {given}"));
         }
         Ok(())
+    }
+
+    pub(super) fn default_file_system(&self) -> Option<&str> {
+        DEFAULT_FILE_SYSTEM.iter().find_map(|name| self.value(name))
     }
 
     pub(super) fn value(&self, name: &str) -> Option<&str> {

@@ -11,7 +11,7 @@ use crate::fs::session::{exists, invalid, missing};
 
 pub(super) fn mkdir(call: &Call) -> Result<()> {
     let files = call.files();
-    let home = call.session.path(".")?;
+    let home = files.resolve(".")?;
     each_name(call, &|path, found, operand| match found {
         Some(found) if !found.is_directory => Err(invalid(operand, "Is not a directory")),
         Some(_) if !call.has("-p") => Err(exists(operand)),
@@ -89,7 +89,7 @@ pub(super) fn rmdir(call: &Call) -> Result<()> {
 /// Empties the trash if `-immediate` is given. Without that flag, Hadoop removes only expired
 /// entries, which Quorate already does automatically.
 pub(super) fn expunge(call: &Call) -> Result<()> {
-    if call.has("-immediate") { call.files().expunge("/") } else { Ok(()) }
+    if call.has("-immediate") { call.files().expunge_own("/") } else { Ok(()) }
 }
 
 pub(super) fn chmod(call: &Call) -> Result<()> {

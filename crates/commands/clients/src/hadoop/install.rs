@@ -6,13 +6,14 @@ use std::{env, fs, io};
 
 use quorate_cli::failure::{Failure, Kind, print_message, print_result};
 use quorate_cli::target;
+use quorate_client::files::ALIASES_VARIABLE;
 
 use super::VERSION;
 
 const HEADER: &str = "#!/bin/sh\n# Written by `quorate hadoop install`.\n";
 /// These variables are saved in the generated scripts. Tokens are left out, because other users can
 /// read the scripts.
-const REMEMBERED: [&str; 2] = ["QUORATE_FILES", "QUORATE_JOBS"];
+const REMEMBERED: [&str; 3] = ["QUORATE_FILES", "QUORATE_JOBS", ALIASES_VARIABLE];
 
 pub(super) fn run(directory: &str) -> u8 {
     match install(Path::new(directory)) {

@@ -11,6 +11,7 @@ use quorate_mapreduce::hadoop::{Streaming, Translation};
 use quorate_mapreduce::names::{JobName, uri};
 use quorate_mapreduce::storage::name;
 
+use super::call::DEFAULT_FILE_SYSTEM;
 use crate::mr::text::{attempt_failure, percent, task_warnings};
 use crate::mr::{self, Coordinator, Places, Plain, Prepared};
 
@@ -72,6 +73,9 @@ fn stream(arguments: &[String]) -> Result<(), Exit> {
     let Streaming { mut request, is_background } = streaming;
     warnings.into_iter().for_each(warn);
     let places = Places(crate::fs::client_beside(&Coordinator::named(&[])?, &[], false)?);
+    for uri in arguments.iter().filter_map(|word| default_file_system(word)) {
+        places.0.resolve(uri).map_err(|error| Error::Invalid(error.to_string()))?;
+    }
     places.resolve(&mut request, Plain::Cluster, Plain::Cluster)?;
     let coordinator = Coordinator::find(&[])?;
     let prepared = Prepared::new(&places, &coordinator, request, options, is_background)?;
@@ -87,6 +91,11 @@ fn stream(arguments: &[String]) -> Result<(), Exit> {
     }
     let ended = follow(&coordinator, job, status).and_then(|status| prepared.deliver(status));
     conclude(job, &ended.map_err(|failure| Exit(FAILED, failure.to_string()))?)
+}
+
+fn default_file_system(word: &str) -> Option<&str> {
+    let (name, uri) = word.trim_start_matches("-D").split_once('=')?;
+    DEFAULT_FILE_SYSTEM.contains(&name).then_some(uri)
 }
 
 fn follow(

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate_cli::failure::{print_message, print_result};
-use quorate_client::files::Result;
+use quorate_cli::failure::{Failure, print_message, print_result};
+use quorate_cli::servers::host_and_port;
+use quorate_client::files::{Result, is_alias};
 
 use super::call::{Call, Words};
 use super::{changing, listing, transfer};
+use crate::fs;
 use crate::fs::session::Session;
 
 /// Hadoop's exit code for an invalid command line.
@@ -75,15 +77,16 @@ pub(super) fn run(arguments: &[String]) -> u8 {
         print_message(&format!("{first}: Unknown command\n{}", usage(&[])));
         return BAD_USAGE;
     };
-    let servers = match words.parse(form, rest).and_then(|()| named_servers(&words)) {
+    let parsed = words.parse(form, rest).and_then(|()| check_umask(&words));
+    let servers = match parsed.and_then(|()| named_servers(&words)) {
         Ok(servers) => servers,
         Err(cause) => {
             print_message(&format!("{first}: {cause}\n{}", usage(&[name.to_owned()])));
             return BAD_USAGE;
         }
     };
-    match crate::fs::client(&servers, false, None) {
-        Ok(files) => Call::new(name, words, Session::new(files, false)).run(run),
+    match connect(&servers, &words) {
+        Ok(session) => Call::new(name, words, session).run(run),
         Err(failure) => {
             print_message(&format!("{name}: {failure}"));
             1
@@ -91,24 +94,53 @@ pub(super) fn run(arguments: &[String]) -> u8 {
     }
 }
 
-/// Returns the node address from a `webhdfs://HOST:PORT` URI in the arguments, if there is one.
-/// Other URIs refer to the default cluster.
-fn named_servers(words: &Words) -> std::result::Result<Vec<String>, String> {
-    let server = |uri: &str| {
-        let (scheme, rest) = uri.split_once("://")?;
-        let address = rest.split('/').next().filter(|address| address.contains(':'))?;
-        match scheme {
-            "webhdfs" => Some(address.to_owned()),
-            "swebhdfs" => Some(format!("https://{address}")),
-            _ => None,
+/// New files get the modes of the umask 022, so they must not seem to obey another one.
+fn check_umask(words: &Words) -> std::result::Result<(), String> {
+    for name in ["fs.permissions.umask-mode", "dfs.umaskmode"] {
+        if words.value(name).is_some_and(|mask| mask.trim_start_matches('0') != "22") {
+            return Err(format!("{name} can only be 022; use -p or -chmod for other modes"));
         }
+    }
+    Ok(())
+}
+
+/// Connects to the named node, or else to the default cluster.
+fn connect(servers: &[String], words: &Words) -> std::result::Result<Session, Failure> {
+    let files = fs::client(servers, false, None)?;
+    let default = words.default_file_system();
+    if let Some(uri) = default {
+        files.resolve(uri).map_err(|error| fs::failure("use the default file system", &error))?;
+    }
+    let is_default_cluster = |server: &String| {
+        let uri = format!("webhdfs://{}", host_and_port(server));
+        fs::client(&[], false, None).is_ok_and(|default| default.resolve(&uri).is_ok())
     };
-    let default = words.value("fs.defaultFS");
+    let has_other_path = words.operands.iter().any(|operand| node_in(operand).is_none());
+    let needs_hosts = has_other_path
+        && default.and_then(node_in).is_none()
+        && !servers.iter().all(is_default_cluster);
+    Ok(Session { needs_hosts, ..Session::new(files, false) })
+}
+
+/// The address in a `webhdfs://HOST:PORT` URI, unless it is an alias of the default cluster.
+fn node_in(uri: &str) -> Option<String> {
+    let (scheme, rest) = uri.split_once("://")?;
+    let address = rest.split('/').next().filter(|it| it.contains(':') && !is_alias(it))?;
+    match scheme {
+        "webhdfs" => Some(address.to_owned()),
+        "swebhdfs" => Some(format!("https://{address}")),
+        _ => None,
+    }
+}
+
+/// Returns the node that the URIs in the arguments name, if there is one.
+fn named_servers(words: &Words) -> std::result::Result<Vec<String>, String> {
+    let default = words.default_file_system();
     if let Some(other) = default.filter(|uri| !uri.contains("hdfs:")) {
         return Err(format!("No FileSystem for {other}"));
     }
     let uris = words.operands.iter().map(String::as_str).chain(default);
-    let servers: BTreeSet<String> = uris.filter_map(server).collect();
+    let servers: BTreeSet<String> = uris.filter_map(node_in).collect();
     if servers.len() > 1 {
         return Err("All URIs must name the same node".to_owned());
     }

@@ -63,7 +63,9 @@ impl Places {
             }
             (_, Plain::Cluster) => None,
         };
-        let Some(local) = local else { return Ok(files::resolve(path, self.0.user())) };
+        let Some(local) = local else {
+            return self.0.resolve(path).map_err(|error| Error::Invalid(error.to_string()));
+        };
         let local =
             std::path::absolute(local).map_err(|error| invalid(&format!("is invalid: {error}")))?;
         Ok(format!("{LOCAL}{}", files::resolve(&local.to_string_lossy(), "")))

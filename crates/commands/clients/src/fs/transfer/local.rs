@@ -49,6 +49,9 @@ pub(crate) fn local_sources(
 
 /// Converts a local destination to an absolute path.
 pub(crate) fn absolute(given: &str) -> Result<String> {
+    if given.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
+        return Err(invalid(given, "Is not a local path"));
+    }
     let path = std::path::absolute(given).map_err(at(given))?;
     let path = path.components().as_path().to_str().map(str::to_owned);
     path.ok_or_else(|| invalid(given, "The directory's name is not UTF-8"))

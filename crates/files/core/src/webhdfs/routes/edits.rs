@@ -157,3 +157,9 @@ pub(super) fn drain(Call { request, context, .. }: Call<'_>) -> Result<Operation
     let node = NodeId(request.id("node")?.ok_or_else(|| request.missing("node"))?);
     Ok(Operation::Drain { node, cancel: request.flag("cancel", false)? })
 }
+
+/// A superuser empties the trash of all users, unless the request asks for its own.
+pub(super) fn expunge(mut call: Call<'_>) -> Result<Operation> {
+    call.context.caller.superuser &= !call.request.flag("own", false)?;
+    call.change(Change::Expunge)
+}

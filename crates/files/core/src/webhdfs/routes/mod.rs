@@ -72,7 +72,7 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     ("PUT", "CLONE", edits::clone),
     ("GET", "LISTTRASH", |call| call.ask(QueryKind::Trash, QueryReply::Trash)),
     ("PUT", "UNDELETE", edits::undelete),
-    ("DELETE", "EXPUNGE", |call| call.change(Change::Expunge)),
+    ("DELETE", "EXPUNGE", edits::expunge),
     ("GET", "GETHEALTH", |_| Ok(Operation::Health)),
     ("GET", "FSCK", |call| {
         Ok(Operation::Fsck(call.query(QueryKind::Walk { after: String::new() })))
