@@ -1,5 +1,8 @@
 //! The actions that requests take, by the names that policies use, and the grants that allow each.
 
+/// The directory of the users' homes, in which jobs stage their files.
+pub(crate) const HOMES: &str = "user";
+
 /// What a grant lets a key do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verbs {
@@ -16,7 +19,7 @@ pub enum Verbs {
 pub struct KeyGrant {
     /// What the key may do there.
     pub verbs: Verbs,
-    /// The bucket, or `None` for all buckets.
+    /// The bucket, or `None` for all buckets but that of the homes.
     pub bucket: Option<String>,
     /// How the keys start. With a prefix, also an empty one, the bucket's settings are left out.
     pub prefix: Option<String>,
@@ -30,8 +33,13 @@ impl KeyGrant {
         Self { verbs, bucket: bucket.map(Into::into), prefix: prefix.map(Into::into) }
     }
 
+    /// The grants of an administrator, which allow everything.
+    pub fn of_administrator() -> [Self; 2] {
+        [None, Some(HOMES)].map(|scope| Self::new(Verbs::All, scope))
+    }
+
     pub(crate) fn reaches(&self, bucket: &str) -> bool {
-        self.bucket.as_ref().is_none_or(|own| own == bucket)
+        self.bucket.as_ref().map_or(bucket != HOMES, |own| own == bucket)
     }
 
     pub(super) fn allows(&self, action: Action, bucket: &str, key: &str) -> bool {

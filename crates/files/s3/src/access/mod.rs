@@ -24,7 +24,7 @@ mod policy;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-pub(crate) use actions::Action;
+pub(crate) use actions::{Action, HOMES};
 pub use actions::{KeyGrant, Verbs};
 pub(crate) use block::Block;
 pub use cache::PolicyCache;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_contracts::Feature;
 use quorate_namespace::objects::{Lock, LockSettings, ObjectChange, Span, Terms, Versioning};
 
-use crate::access::{AccessRequest, Action};
+use crate::access::{AccessRequest, Action, HOMES};
 use crate::call::{Call, SMALL_BODY_BYTES};
 use crate::error::{Result, ensure, error};
 use crate::host::Exchange;
@@ -17,8 +17,6 @@ const ROOT: &str = "VersioningConfiguration";
 /// The empty setting of a bucket that was suspended while it had no versions. Such a bucket reports
 /// that status, and otherwise works as one without versioning.
 const SUSPENDED: &str = "versioning-suspended";
-/// The directory of the users' homes, in which jobs stage their files.
-const HOMES: &str = "user";
 
 /// Whether a document enables versioning, or else suspends it.
 fn parse(body: &[u8]) -> Result<bool> {

@@ -291,25 +291,26 @@ fn a_suspended_bucket_takes_files_unless_it_has_kept_versions() {
 
 #[test]
 fn the_homes_get_no_versioning_and_can_lose_it() {
-    let [enable, suspend, lock] = [ENABLE, SUSPEND, LOCK].map(|it| it.replace("/one", "/user"));
+    let [enable, suspend, lock] =
+        [ENABLE, SUSPEND, LOCK].map(|it| it.replace("all PUT /one", "full:user PUT /user"));
     let mut server = expect(&[
-        ("all PUT /user|x-amz-bucket-object-lock-enabled: true", 409, "homes"),
-        ("all PUT /user", 200, ""),
+        ("full:user PUT /user|x-amz-bucket-object-lock-enabled: true", 409, "homes"),
+        ("full:user PUT /user", 200, ""),
         (&enable, 409, "homes"),
     ]);
     server.force_versioning("/user", true);
     server.expect(&[
         (&lock, 409, "homes"),
-        ("all PUT /user/k||old", 200, "V1"),
-        ("all PUT /user/k||new", 200, "V2"),
+        ("full:user PUT /user/k||old", 200, "V1"),
+        ("full:user PUT /user/k||new", 200, "V2"),
         (&suspend, 200, ""),
-        ("all GET /user/k?versionId=V1", 200, "||old"),
+        ("full:user GET /user/k?versionId=V1", 200, "||old"),
     ]);
     assert!(!server.takes_files("/user"));
     server.expect(&[
-        ("all DELETE /user/k?versionId=V1", 204, ""),
+        ("full:user DELETE /user/k?versionId=V1", 204, ""),
         (&suspend, 200, ""),
-        ("all GET /user/k", 200, "||new"),
+        ("full:user GET /user/k", 200, "||new"),
     ]);
     assert!(server.takes_files("/user"));
 }

@@ -39,7 +39,7 @@ fn grants_of(user: &User) -> Vec<KeyGrant> {
     };
     let own = user.grants.iter().filter(|grant| grant.service() == GRANT.name);
     let own = own.map(|grant| KeyGrant::new(verbs(grant), grant.scope.as_deref()));
-    own.chain(user.is_admin().then(|| KeyGrant::new(Verbs::All, None))).collect()
+    own.chain(user.is_admin().then(KeyGrant::of_administrator).into_iter().flatten()).collect()
 }
 
 #[derive(Clone)]

@@ -14,7 +14,7 @@ use hyper::header::{self, HeaderValue};
 use quorate_runtime::cluster::users::Login;
 use quorate_runtime::os::{unix_ms, wait_for_voters};
 use quorate_runtime::threads::tasks::spawn_local;
-use quorate_s3::{AccessKey, KeyGrant, Verbs};
+use quorate_s3::{AccessKey, KeyGrant};
 use tokio::sync::mpsc;
 
 use super::{GRANT, Gateway};
@@ -51,7 +51,7 @@ impl Gateway {
         let stand_in = login.is_none().then(|| AccessKey {
             secret: String::new(),
             user: name,
-            grants: vec![KeyGrant::new(Verbs::All, None)],
+            grants: KeyGrant::of_administrator().into(),
         });
         wait_for_voters().await;
         head.headers.insert(header::HOST, HeaderValue::from_static("localhost"));
