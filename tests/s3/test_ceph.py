@@ -19,7 +19,8 @@ from .objects import QUICK_EXPIRY, error_code
 def test_only_the_known_tests_of_cephs_suite_fail(tmp_path, scaled, part):
     clock, names = tmp_path / "clock", selected(part)
     names = sorted(random.sample(names, min(scaled(len(names)), len(names))), key=names.index)
-    with mock.patch.dict(os.environ, faults.preload_variables(clock)), LocalCluster(config=QUICK_EXPIRY, on_disk=True) as cluster:
+    config = QUICK_EXPIRY | {"files.s3.allow_public_acls": True}
+    with mock.patch.dict(os.environ, faults.preload_variables(clock)), LocalCluster(config=config, on_disk=True) as cluster:
         admin, other, keys = cluster.admin, cluster.admin.but(s3_key=("other", "12345678")), cluster.data_dir / "s3.keys"
         admin.shell(f"echo other 12345678 other no-such-bucket >>{keys}")
         wait_until("the second key", lambda: error_code(other.s3().list_buckets) is None)

@@ -107,6 +107,7 @@ def test_s5cmd_copies_and_deletes(user, s3, bucket):
 
 
 def test_private_objects_stay_private_when_s3cmd_moves_them(user, s3, bucket):
+    s3.delete_public_access_block(Bucket=bucket)
     host, (key, secret), url = user.address("s3"), user.s3_key, f"s3://{bucket}"
     settings = {"host_base": host, "host_bucket": host, "access_key": key, "secret_key": secret, "use_https": bool(user.ca), "multipart_copy_chunk_size_mb": 5}
     (user.home / ".s3cfg").write_text("[default]\n" + "".join(f"{name} = {value}\n" for name, value in settings.items()))

@@ -4,6 +4,7 @@ import hashlib
 import io
 import random
 from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
 from functools import partial
 
 import pytest
@@ -135,6 +136,43 @@ def test_objects_expire(s3, bucket):
     rule = {"Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)}}
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     wait_until("the expiry", lambda: keys(s3, bucket) == ["kept"])
+
+
+def test_an_old_file_ages_from_its_arrival_in_a_bucket(admin, s3, bucket):
+    rules = [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}},
+             {"Status": "Enabled", "Filter": {"Prefix": "z"}, "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)}}]
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
+    admin.shell(f"""
+        mkdir -p old; echo figures >old/a; touch -d '40 days ago' old/a
+        quorate fs sync old /{bucket}/synced
+        quorate fs put --preserve old/a /{bucket}/put
+        quorate fs sync old /{bucket}-source
+        quorate fs mv /{bucket}-source /{bucket}/moved""")
+    s3.put_object(Bucket=bucket, Key="z")
+    wait_until("a search for expired objects", lambda: "z" not in keys(s3, bucket))
+    assert keys(s3, bucket) == ["moved/a", "put", "synced/a"]
+    for key in keys(s3, bucket):
+        head = s3.head_object(Bucket=bucket, Key=key)
+        expiry = parsedate_to_datetime(head["Expiration"].split('"')[1])
+        assert (expiry - head["LastModified"]).days >= 69
+
+
+def test_a_new_bucket_refuses_public_acls_until_its_owner_allows_them(admin, owner, s3, bucket):
+    admin.quorate(f"fs mkdir /{bucket}-directory")
+    for name in (bucket, f"{bucket}-directory"):
+        assert error_code(admin.s3().put_object, Bucket=name, Key="k", ACL="public-read") == "AccessDenied"
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.put_object(Bucket=bucket, Key="k", ACL="public-read")
+    assert browse(owner, f"/{bucket}/k").status == 200
+
+
+def test_the_homes_need_a_grant_that_names_them(shared, admin):
+    if not isinstance(shared, Cluster):
+        pytest.skip("it has no users")
+    admin.quorate("fs put - /user/ann/pay", input="secret")
+    assert error_code(shared.add_user("web", "s3").s3().get_object, Bucket="user", Key="ann/pay") == "AccessDenied"
+    for user in (admin, shared.add_user("archive", "s3", "s3:user")):
+        assert read(user.s3(), "user", "ann/pay") == b"secret"
 
 
 @pytest.mark.parametrize("command", ["verify --api s3", "bench s3 --warmup 0 --reads 50 --keys 8 --fill --size 100000"], ids=["verify", "bench"])

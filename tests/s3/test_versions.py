@@ -45,7 +45,6 @@ def test_a_rewind_loses_nothing_and_can_be_undone(shared, admin, owner, bucket):
         s3.put_object(Bucket=bucket, Key=key, Body=b"bad")
     bad, before = moment(), history(s3, bucket, "a")
     assert rewind(f"{bucket} --to {good} --dry-run") == (len(keys), 1) and current(s3, bucket, "a") == b"bad"
-    assert "deleted for good" in admin.run(f"quorate fs rewind /{bucket} --to {good} --dry-run").stderr
     assert rewind(f"{bucket}/null --to {good}") == (1, 0)
     assert [rewind(f"{bucket} --to {good}") for _ in range(2)] == [(len(keys) - 1, 1), (0, 0)]
     assert [current(s3, bucket, key) for key in ("a", "many/299", "ransom note")] == [b"good", b"good", None]
@@ -53,6 +52,30 @@ def test_a_rewind_loses_nothing_and_can_be_undone(shared, admin, owner, bucket):
     assert rewind(f"{bucket}/a --to {bad}") == (1, 1) and current(s3, bucket, "a") == b"bad"
     admin.fails(f"quorate fs rewind /{bucket} --to 1d", "enabled only after")
     shared.add_user("stranger", "files").fails(f"quorate fs rewind /{bucket} --to {good}", "not the owner")
+
+
+def test_a_rewind_leaves_and_names_the_keys_whose_versions_are_gone(admin, s3, bucket):
+    def put(key, body):
+        return s3.put_object(Bucket=bucket, Key=key, Body=body)["VersionId"]
+
+    def contents():
+        return [current(s3, bucket, key) for key in ("page", "prices", "whole")]
+
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    put("prices", b"older")
+    versions = {key: put(key, b"good") for key in ("erased", "page", "prices", "whole")}
+    rewind = f"quorate fs rewind /{bucket} --to {moment()}"
+    for key in ("page", "prices", "whole"):
+        put(key, b"bad")
+    for key in ("erased", "page", "prices"):
+        s3.delete_object(Bucket=bucket, Key=key, VersionId=versions[key])
+    for command in (f"{rewind} --dry-run", rewind, rewind):
+        done = admin.run(command, 1)
+        assert "lost    page\nlost    prices\n" in done.stdout
+        assert '"erased"' in done.stderr and "--accept-lost-versions" in done.stderr
+    assert contents() == [b"bad", b"bad", b"good"]
+    admin.shell(f"{rewind} --accept-lost-versions")
+    assert contents() == [None, b"older", b"good"]
 
 
 def test_restores_keep_versions_locks_and_policies(shared, admin, bucket, repository):
@@ -83,6 +106,7 @@ def test_restores_keep_versions_locks_and_policies(shared, admin, bucket, reposi
 
 
 def test_a_blocked_object_stays_closed_at_another_path(admin, s3, bucket, repository):
+    s3.delete_public_access_block(Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="scans/a", Body=b"x", ACL="public-read")
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
     admin.fails(f"quorate fs mv /{bucket}/scans /scans", "would become public")

@@ -48,8 +48,13 @@ resource "aws_s3_bucket_lifecycle_configuration" "managed" {
   }
 }
 
+resource "aws_s3_bucket_public_access_block" "managed" {
+  bucket            = aws_s3_bucket.managed.id
+  block_public_acls = false
+}
+
 resource "aws_s3_bucket_acl" "managed" {
-  bucket = aws_s3_bucket.managed.id
+  bucket = aws_s3_bucket_public_access_block.managed.bucket
   acl    = "public-read"
 }
 

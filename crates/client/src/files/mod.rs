@@ -46,6 +46,6 @@ pub use records::{RECORD_BYTES_MAX, Record, RecordReader, RecordWriter};
 pub use replies::{
     Block, Chunkserver, Deleted, Fsck, Health, Problem, ReplicaState, Status, Summary,
 };
-pub use rewind::Rewound;
+pub use rewind::{RewindOptions, RewindPage, Rewound};
 pub use transport::{Files, Options};
 pub use writer::{APPEND_BYTES_MAX, Create, Writer};

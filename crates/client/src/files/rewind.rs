@@ -6,6 +6,9 @@ use super::error::{Error, Result};
 use super::request::Request;
 use super::transport::{Files, decode};
 
+const OLD_NODE: &str = "the node's release does not record which versions are deleted for good, so a key \
+    could get an older version or be hidden; --accept-lost-versions rewinds anyway";
+
 /// A key that a rewind changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
@@ -19,9 +22,47 @@ pub struct Rewound {
     pub length: u64,
 }
 
+/// How to rewind.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RewindOptions {
+    /// Whether to change nothing.
+    pub dry_run: bool,
+    /// Whether a key whose version of that time has been deleted gets an older one, or else is hidden.
+    pub accept_lost_versions: bool,
+}
+
+/// What a rewind does with a page of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RewindPage {
+    /// The keys that it changes.
+    pub changed: Vec<Rewound>,
+    /// The keys that it leaves as they are, because their version of that time may have been deleted.
+    pub lost: Vec<String>,
+    /// If keys of that time may have lost all their versions, how those keys start.
+    pub erased_prefix: Option<String>,
+}
+
+impl RewindPage {
+    /// The changes, followed by an error if they are not all that was asked for.
+    fn into_results(self) -> Vec<Result<Vec<Rewound>>> {
+        let erased = self.erased_prefix.map(|prefix| format!("{prefix}..."));
+        let lost = Vec::from_iter(self.lost.into_iter().chain(erased));
+        let error = (!lost.is_empty()).then(|| {
+            let message = format!("these keys may have lost their version of that time: {lost:?}");
+            Error::refused("IOException", message)
+        });
+        std::iter::once(Ok(self.changed)).chain(error.map(Err)).collect()
+    }
+}
+
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Page {
     steps: Vec<Rewound>,
+    /// Version 0.2.0 leaves this out.
+    lost: Option<Vec<String>>,
+    erased_prefix: Option<String>,
     next: Option<Position>,
 }
 
@@ -35,13 +76,15 @@ impl Files {
     /// Gives each key that starts with `prefix` the version that it had at `unix_ms`, by adding a
     /// version or a delete marker. Each step of the iterator handles a page of keys, and yields those
     /// that it has changed. After a failure, call it again to continue.
+    ///
+    /// A key whose version of that time has been deleted stays as it is, and an error names it.
     pub fn rewind(
         &self,
         bucket: &str,
         prefix: &str,
         unix_ms: i64,
     ) -> impl Iterator<Item = Result<Vec<Rewound>>> {
-        self.rewind_pages(Request::new("PUT", bucket, "REWIND"), prefix, unix_ms)
+        changes(self.rewind_with(bucket, prefix, unix_ms, RewindOptions::default()))
     }
 
     /// Like [`Files::rewind`], but changes nothing.
@@ -51,16 +94,26 @@ impl Files {
         prefix: &str,
         unix_ms: i64,
     ) -> impl Iterator<Item = Result<Vec<Rewound>>> {
-        self.rewind_pages(Request::new("GET", bucket, "PLANREWIND"), prefix, unix_ms)
+        let options = RewindOptions { dry_run: true, ..RewindOptions::default() };
+        changes(self.rewind_with(bucket, prefix, unix_ms, options))
     }
 
-    fn rewind_pages(
+    /// Like [`Files::rewind`], but with options. The pages name the keys whose versions are lost.
+    pub fn rewind_with(
         &self,
-        request: Request,
+        bucket: &str,
         prefix: &str,
         unix_ms: i64,
-    ) -> impl Iterator<Item = Result<Vec<Rewound>>> {
-        let request = request.with("prefix", format_args!("/{prefix}")).with("time", unix_ms);
+        options: RewindOptions,
+    ) -> impl Iterator<Item = Result<RewindPage>> {
+        let request = match options.dry_run {
+            true => Request::new("GET", bucket, "PLANREWIND"),
+            false => Request::new("PUT", bucket, "REWIND"),
+        };
+        let request = request
+            .with("prefix", format_args!("/{prefix}"))
+            .with("time", unix_ms)
+            .with("acceptlost", options.accept_lost_versions);
         let mut next = Some(Position::default());
         std::iter::from_fn(move || {
             let Position { key, below } = next.take()?;
@@ -69,10 +122,20 @@ impl Files {
             let page = self
                 .call(&request, &[])
                 .and_then(|mut reply| decode(&mut reply, "/Rewind").map_err(Error::Unknown));
-            Some(page.map(|page: Page| {
+            Some(page.and_then(|page: Page| {
+                if page.lost.is_none() && options.dry_run && !options.accept_lost_versions {
+                    return Err(Error::refused("IOException", OLD_NODE.into()));
+                }
                 next = page.next;
-                page.steps
+                let lost = page.lost.unwrap_or_default();
+                Ok(RewindPage { changed: page.steps, lost, erased_prefix: page.erased_prefix })
             }))
         })
     }
+}
+
+fn changes(
+    pages: impl Iterator<Item = Result<RewindPage>>,
+) -> impl Iterator<Item = Result<Vec<Rewound>>> {
+    pages.flat_map(|page| page.map_or_else(|error| vec![Err(error)], RewindPage::into_results))
 }

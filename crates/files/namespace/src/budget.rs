@@ -131,7 +131,8 @@ impl Command {
     pub fn frees_space(&self) -> bool {
         match self {
             Self::Edit(edit) | Self::Step(edit) => deletes(&edit.change),
-            Self::Seal { .. } | Self::Collect { .. } => true,
+            // A node's first deletion waits for `Protect`.
+            Self::Seal { .. } | Self::Collect { .. } | Self::Protect { .. } => true,
             _ => false,
         }
     }
@@ -149,6 +150,7 @@ impl Query {
                     | ObjectQuery::Uploads { .. }
                     | ObjectQuery::Versions { .. }
                     | ObjectQuery::Rewind(_)
+                    | ObjectQuery::ExactRewind(_)
             ),
             _ => false,
         };

@@ -69,11 +69,14 @@ pub enum Command {
     /// Joins those of `count` extents from `first` on that follow each other both in their list and
     /// in their chunk. All members must have cluster level 9.
     Coalesce { first: Place, count: u16 },
+    /// From now on, edits record arrivals and gaps in the history of keys, and a new directory in the
+    /// root blocks public ACLs. A repetition has no effect. All members must have cluster level 15.
+    Protect { unix_ms: i64 },
 }
 wire_format!(Ordered: enum Command {
     1 => Edit(edit), 2 => Allocate { replication }, 3 => Seal { chunks }, 4 => Relocate { from, to },
     5 => Collect { unix_ms }, 6 => SkipIds, 7 => Step(edit), 8 => Lease { backup, until_ms, below },
-    9 => Mark { backup }, 10 => Coalesce { first, count },
+    9 => Mark { backup }, 10 => Coalesce { first, count }, 11 => Protect { unix_ms },
 });
 
 impl From<Edit> for Command {

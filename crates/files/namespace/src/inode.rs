@@ -69,7 +69,7 @@ impl WireFormat<Ordered> for Inode {
     }
 }
 
-fn field<T: WireFormat<Ordered>>(input: &mut WireReader<'_>) -> Result<T, Malformed> {
+pub(crate) fn field<T: WireFormat<Ordered>>(input: &mut WireReader<'_>) -> Result<T, Malformed> {
     T::decode(input)
 }
 

@@ -55,6 +55,10 @@ impl Namespace {
                 self.coalesce(*first, *count);
                 DONE
             }
+            Command::Protect { unix_ms } => {
+                self.protect(*unix_ms);
+                DONE
+            }
             Command::SkipIds => {
                 self.counters.chunk += 1 << 32;
                 self.counters.id += 1 << 32;

@@ -137,6 +137,11 @@ pub(crate) fn origin() -> Key<(u64, ChunkId)> {
     Key::table(19).number(0)
 }
 
+/// The time of the first [`Command::Protect`](crate::Command::Protect).
+pub(crate) fn protected_since() -> Key<i64> {
+    Key::table(19).number(1)
+}
+
 /// Rows that must be freed.
 #[derive(Debug)]
 pub(crate) enum Garbage {

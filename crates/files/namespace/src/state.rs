@@ -84,6 +84,18 @@ impl Namespace {
         self.counters.id
     }
 
+    pub(crate) fn protect(&mut self, unix_ms: i64) {
+        if !self.is_protected() {
+            self.store.put(&schema::protected_since(), &unix_ms);
+        }
+    }
+
+    /// Whether [`Command::Protect`](crate::Command::Protect) has been applied. Edits that precede it
+    /// in the log keep their earlier effect.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.store.get(&schema::protected_since()).is_some()
+    }
+
     /// Schedules rows for garbage collection.
     pub(crate) fn discard(&mut self, garbage: &Garbage) {
         let height = self.store.count(&schema::garbage());

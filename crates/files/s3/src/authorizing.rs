@@ -329,6 +329,10 @@ impl<E: Exchange> Call<'_, E> {
 pub(crate) fn check_unblocked(settings: &Settings, access: Access) -> Result<()> {
     let is_blocked =
         access > Access::Private && Block::of(settings).is_some_and(|it| it.refuses_acls);
-    ensure!(!is_blocked, AccessDenied, "Access Denied: the bucket blocks public ACLs");
+    ensure!(
+        !is_blocked,
+        AccessDenied,
+        "Access Denied: the bucket blocks public ACLs; its owner can allow them with DeletePublicAccessBlock"
+    );
     Ok(())
 }

@@ -29,6 +29,8 @@ pub struct Settings {
     pub replication: std::cell::Cell<u16>,
     /// Whether the ACL of a new bucket also applies to its objects that have none.
     pub bucket_acl_opens_objects: bool,
+    /// Whether a new bucket refuses public ACLs, unless it is created with one.
+    pub block_public_acls: bool,
     /// The policies that the node has read.
     pub policies: PolicyCache,
     /// The signing keys that the node has derived.

@@ -21,6 +21,7 @@
 //! | `operations/` | the operations |
 //! | `cors`, `rules` | a bucket's CORS rules and lifecycle rules |
 //! | `lifecycle`, `pausing` | the expiry of objects, and its pause after a restore |
+//! | `arriving` | keeps old files from arriving under a lifecycle rule during an upgrade |
 //! | `health` | MinIO's health checks |
 //! | `response`, `error`, `xml`, `dates` | formats |
 //!
@@ -29,6 +30,7 @@
 
 mod access;
 mod acl;
+mod arriving;
 mod attributes;
 mod auth;
 mod authorizing;
@@ -55,6 +57,7 @@ mod rules;
 mod xml;
 
 pub use access::{KeyGrant, PolicyCache, Verbs};
+pub use arriving::check_arrival;
 pub use auth::{LINK_SECONDS_MAX, SigningKeys, presign, sign};
 pub use call::{Served, serve};
 pub use checksums::Digests;

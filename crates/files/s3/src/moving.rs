@@ -7,7 +7,7 @@ use quorate_namespace::objects::{
     ObjectAnswer, ObjectQuery, POLICY_SETTING, is_bucket_name, key_at,
 };
 use quorate_namespace::{
-    Answer, Caller, Change, Edit, Inode, Namespace, Query, QueryKind, RenameMode,
+    Answer, Caller, Change, Edit, Inode, Namespace, Query, QueryKind, RenameMode, Trashed,
 };
 
 use crate::access::{Block, BucketRules, Place, Policy};
@@ -16,7 +16,7 @@ use crate::error::{Code, Result, ensure};
 use crate::host::{self, ObjectStore, answer};
 
 /// The names in a path, without those that lead into a snapshot.
-fn names_in(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn names_in(path: &str) -> impl Iterator<Item = &str> {
     let mut names = path.split('/').filter(|name| !name.is_empty());
     std::iter::from_fn(move || match names.next()? {
         ".snapshot" => names.nth(1),
@@ -107,17 +107,12 @@ impl PublicAccess {
 pub async fn check_move(store: &impl ObjectStore, edit: &Edit) -> Result<()> {
     let mut from = edit.path.trim_end_matches('/').to_owned();
     let mut trashed = None;
-    let mut to = match &edit.change {
+    let to = match &edit.change {
         Change::Rename { destination, .. }
         | Change::Clone { destination }
         | Change::Copy { destination } => destination.clone(),
         Change::Undelete { id, destination: Some(destination) } => {
-            // An id selects an entry whatever the edit's path is.
-            let below = if id.is_some() { "/" } else { &edit.path };
-            let Some(Answer::Trash(all)) = look(store, edit, below, QueryKind::Trash).await? else {
-                return Ok(());
-            };
-            let entry = all.into_iter().find(|it| id.map_or(it.path == from, |id| it.id == id));
+            let entry = find_in_trash(store, edit, *id).await?;
             let Some(entry) = entry.filter(|it| it.path != *destination) else { return Ok(()) };
             from = entry.path;
             trashed = Some(entry.inode);
@@ -130,18 +125,13 @@ pub async fn check_move(store: &impl ObjectStore, edit: &Edit) -> Result<()> {
     }
     let source = PublicAccess::ask(store, &from).await?;
     // A bucket in the trash has taken its rules there.
-    let has_own_rules = trashed
-        .as_ref()
-        .map(Inode::settings)
-        .is_some_and(|it| it.contains_key(POLICY_SETTING) || it.contains_key(Block::SETTING));
+    let has_own_rules = trashed.as_ref().map(Inode::settings).is_some_and(|it| {
+        it.contains_key(POLICY_SETTING) || Block::of(&it).is_some_and(|it| it.ignores_acls)
+    });
     if !has_own_rules && !source.0.get().may_override_acls() {
         return Ok(());
     }
-    if matches!(edit.change, Change::Rename { mode: RenameMode::Into, .. })
-        && status(store, edit, &to).await?.is_some_and(|it| it.is_directory())
-    {
-        to = format!("{to}/{}", names_in(&from).last().unwrap_or_default());
-    }
+    let to = new_path(store, edit, &to).await?;
     let target = PublicAccess::ask(store, &to).await?;
     let takes_rules_along = [&from, &to].iter().all(|path| names_in(path).count() == 1);
     if takes_rules_along || target.0.get().ignores_acls() {
@@ -159,7 +149,10 @@ pub async fn check_move(store: &impl ObjectStore, edit: &Edit) -> Result<()> {
     }
     let Some(inode) = status(store, edit, &moving.from).await? else { return Ok(()) };
     match edit.change {
-        Change::Rename { .. } if inode.is_directory() => moving.check_directory(store).await,
+        Change::Rename { .. } if inode.is_directory() => {
+            let check = |rest: &str, file: &Inode| moving.check_file(rest, file.is_public()?);
+            check_files_below(store, &moving.from, check).await
+        }
         Change::Rename { .. } => moving.check_file("", inode.is_public()?),
         // A copy does not inherit a public ACL, so only that of its new bucket can open it.
         _ if acl::is_public(None, &moving.target.0.settings)? => {
@@ -182,7 +175,36 @@ async fn look(
     }
 }
 
-async fn status(store: &impl ObjectStore, edit: &Edit, path: &str) -> Result<Option<Inode>> {
+/// The entry that an edit would take out of the trash.
+pub(crate) async fn find_in_trash(
+    store: &impl ObjectStore,
+    edit: &Edit,
+    id: Option<u64>,
+) -> Result<Option<Trashed>> {
+    // An id selects an entry whatever the edit's path is.
+    let below = if id.is_some() { "/" } else { &edit.path };
+    let Some(Answer::Trash(all)) = look(store, edit, below, QueryKind::Trash).await? else {
+        return Ok(None);
+    };
+    let path = edit.path.trim_end_matches('/');
+    Ok(all.into_iter().find(|it| id.map_or(it.path == path, |id| it.id == id)))
+}
+
+/// The path that an edit gives its source. A rename can move it into its destination.
+pub(crate) async fn new_path(store: &impl ObjectStore, edit: &Edit, to: &str) -> Result<String> {
+    if matches!(edit.change, Change::Rename { mode: RenameMode::Into, .. })
+        && status(store, edit, to).await?.is_some_and(|it| it.is_directory())
+    {
+        return Ok(format!("{to}/{}", names_in(&edit.path).last().unwrap_or_default()));
+    }
+    Ok(to.into())
+}
+
+pub(crate) async fn status(
+    store: &impl ObjectStore,
+    edit: &Edit,
+    path: &str,
+) -> Result<Option<Inode>> {
     let answer = look(store, edit, path, QueryKind::Status).await?;
     Ok(if let Some(Answer::Status(inode)) = answer { Some(inode) } else { None })
 }
@@ -208,28 +230,32 @@ impl Move {
         );
         Ok(())
     }
+}
 
-    async fn check_directory(&self, store: &impl ObjectStore) -> Result<()> {
-        let mut pages = vec![(String::new(), String::new())];
-        while let Some((rest, after)) = pages.pop() {
-            let path = format!("{}{rest}", self.from);
-            let query =
-                Query { caller: Caller::superuser(""), path, ask: QueryKind::List { after } };
-            let listing = match store.query(query).await {
-                Err(error) if error.code == Code::NoSuchKey => continue,
-                listing => listing?,
-            };
-            answer!(Answer::Listing { entries, remaining } = listing);
-            let last = entries.last().filter(|_| remaining > 0);
-            pages.extend(last.map(|(name, _)| (rest.clone(), name.clone())));
-            for (name, inode) in entries {
-                let rest = format!("{rest}/{name}");
-                match inode.is_directory() {
-                    true => pages.push((rest, String::new())),
-                    false => self.check_file(&rest, inode.is_public()?)?,
-                }
+/// Passes each file below a directory to `check`, with the rest of its path.
+pub(crate) async fn check_files_below(
+    store: &impl ObjectStore,
+    directory: &str,
+    check: impl Fn(&str, &Inode) -> Result<()>,
+) -> Result<()> {
+    let mut pages = vec![(String::new(), String::new())];
+    while let Some((rest, after)) = pages.pop() {
+        let path = format!("{directory}{rest}");
+        let query = Query { caller: Caller::superuser(""), path, ask: QueryKind::List { after } };
+        let listing = match store.query(query).await {
+            Err(error) if error.code == Code::NoSuchKey => continue,
+            listing => listing?,
+        };
+        answer!(Answer::Listing { entries, remaining } = listing);
+        let last = entries.last().filter(|_| remaining > 0);
+        pages.extend(last.map(|(name, _)| (rest.clone(), name.clone())));
+        for (name, inode) in entries {
+            let rest = format!("{rest}/{name}");
+            match inode.is_directory() {
+                true => pages.push((rest, String::new())),
+                false => check(&rest, &inode)?,
             }
         }
-        Ok(())
     }
+    Ok(())
 }

@@ -1,5 +1,6 @@
-//! Restored objects keep their old times, so a lifecycle rule would delete them at once. A restore
-//! therefore disables such rules, and any S3 client can enable them again.
+//! A lifecycle rule can delete restored objects at once: by a date, or by the age that they have in a
+//! restored cluster. A restore therefore disables such rules, and any S3 client can enable
+//! them again.
 
 use bytes::Bytes;
 use quorate_namespace::objects::{ObjectChange, key_start};

@@ -160,6 +160,10 @@ impl Rule {
         self.days.is_some() || self.date_ms.is_some()
     }
 
+    pub(crate) fn expires_by_age(&self) -> bool {
+        self.days.is_some()
+    }
+
     /// Whether the rule can delete old versions or delete markers.
     pub(crate) fn expires_versions(&self) -> bool {
         self.noncurrent_days.is_some() || self.removes_markers || self.days.is_some()
@@ -172,9 +176,9 @@ impl Rule {
             && key.starts_with(&self.prefix)
     }
 
-    /// When an object expires, if it has the rule's tags.
+    /// When an object expires, if it has the rule's tags. Its age counts from its arrival.
     pub(crate) fn due_ms(&self, key: &str, object: &Object) -> Option<i64> {
-        let due_ms = self.date_ms.or(self.days.map(|days| after_days(object.modified_ms, days)));
+        let due_ms = self.date_ms.or(self.days.map(|days| after_days(object.created_ms(), days)));
         due_ms.filter(|_| self.selects(key, object))
     }
 
@@ -186,7 +190,8 @@ impl Rule {
         replaced_ms: i64,
         newer: u32,
     ) -> Option<i64> {
-        let due_ms = self.noncurrent_days.map(|days| after_days(replaced_ms, days));
+        let due_ms =
+            self.noncurrent_days.map(|days| after_days(replaced_ms.max(object.created_ms()), days));
         due_ms.filter(|_| newer >= self.noncurrent_kept && self.selects(key, object))
     }
 

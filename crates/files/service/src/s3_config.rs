@@ -33,6 +33,9 @@ pub struct S3Config {
     /// Whether the ACL of a bucket that this node creates also applies to its objects that have none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bucket_acl_opens_objects: bool,
+    /// Whether a bucket that this node creates through S3 accepts public ACLs from the start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_public_acls: bool,
 }
 
 impl Default for S3Config {
@@ -44,6 +47,7 @@ impl Default for S3Config {
             domains: Vec::new(),
             expiry_pause_ms: 3_600_000,
             bucket_acl_opens_objects: false,
+            allow_public_acls: false,
         }
     }
 }

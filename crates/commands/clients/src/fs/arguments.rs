@@ -183,6 +183,10 @@ pub(super) enum Verb {
         /// Only list what would change
         #[arg(short = 'n', long)]
         dry_run: bool,
+        /// If a key's version of that time has expired or was deleted for good, give it the one
+        /// before, or hide the key if there is none
+        #[arg(long)]
+        accept_lost_versions: bool,
     },
     /// Show the size of each entry in a directory
     #[command(after_help = "Example:\n  quorate fs du -s /photos")]

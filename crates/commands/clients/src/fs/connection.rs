@@ -10,6 +10,8 @@ use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Options};
 use quorate_client::is_distrust;
 
+use super::rewind::LOST_VERSIONS;
+
 const SERVERS: &str = "QUORATE_FILES";
 const TOKEN: &str = "QUORATE_FILES_TOKEN";
 
@@ -110,6 +112,10 @@ fn after_refusal(exception: &str) -> &'static str {
         }
         "IllegalArgumentException" | "InvalidPathException" => {
             "correct or rename what is named above; `quorate fs help` describes each command"
+        }
+        LOST_VERSIONS => {
+            "all other keys can be rewound. Restore these from a backup, choose another time, or pass \
+             --accept-lost-versions, which gives each an older version or hides it"
         }
         "IOException" => "`quorate fs health` shows the chunkservers and their disks",
         _ => "`quorate fs help` describes each command",

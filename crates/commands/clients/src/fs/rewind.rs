@@ -1,17 +1,14 @@
 //! `quorate fs rewind`: makes the versions of an earlier time current again.
 
-use quorate_cli::failure::print_message;
 use quorate_cli::terminal::{bar, bytes, counted, printable, redraw, second};
-use quorate_client::files::{Result, Rewound};
+use quorate_client::files::{Error, Result, RewindOptions, RewindPage, Rewound};
 use serde::Serialize;
 use serde_json::json;
 
 use super::session::{Session, invalid};
 
-/// A version that is deleted for good leaves no trace, so the bucket cannot tell the two cases apart.
-const HIDING_WARNING: &str = "\
-warning: a key without a version of that time is either newer, or that version has expired or was deleted for good.
-The rewind hides both kinds. --dry-run lists them beforehand, and a rewind to just before this one brings them back.";
+/// The exception of a rewind that has left keys out.
+pub(super) const LOST_VERSIONS: &str = "LostVersionsException";
 
 #[derive(Default, Serialize)]
 struct Totals {
@@ -21,11 +18,17 @@ struct Totals {
     bytes: u64,
     /// The keys that get a delete marker.
     hidden: u64,
+    /// The keys that stay as they are, because their version of that time may be gone.
+    lost: u64,
+    /// If keys of that time may have lost all their versions, how those keys start.
+    erased_prefix: Option<String>,
 }
 
 impl Totals {
-    fn add(&mut self, page: &[Rewound]) {
-        for step in page {
+    fn add(&mut self, page: &RewindPage) {
+        self.lost += page.lost.len() as u64;
+        self.erased_prefix = self.erased_prefix.take().or_else(|| page.erased_prefix.clone());
+        for step in &page.changed {
             *(if step.version.is_some() { &mut self.restored } else { &mut self.hidden }) += 1;
             self.bytes = self.bytes.saturating_add(step.length);
         }
@@ -34,32 +37,57 @@ impl Totals {
     fn keys(&self) -> u64 {
         self.restored + self.hidden
     }
+
+    fn check_complete(&self) -> Result<()> {
+        let lost = (self.lost > 0).then(|| {
+            format!(
+                "{} may have lost the version of that time, and stayed unchanged",
+                counted(self.lost, "key")
+            )
+        });
+        let erased = self.erased_prefix.as_ref().map(|prefix| match prefix.as_str() {
+            "" => "keys of that time have lost all their versions".to_owned(),
+            prefix => format!("keys that start with {prefix:?} may have lost all their versions"),
+        });
+        let causes = Vec::from_iter(lost.into_iter().chain(erased));
+        if causes.is_empty() {
+            return Ok(());
+        }
+        Err(Error::Refused { exception: LOST_VERSIONS.into(), message: causes.join("; ") })
+    }
 }
 
-pub(super) fn rewind(session: &Session, path: &str, to_ms: i64, is_dry_run: bool) -> Result<()> {
+pub(super) fn rewind(
+    session: &Session,
+    path: &str,
+    to_ms: i64,
+    options: RewindOptions,
+) -> Result<()> {
+    let is_dry_run = options.dry_run;
     // A prefix is taken literally, so it is not normalized as a path is.
     let names = path.strip_prefix('/').map(|rest| rest.split_once('/').unwrap_or((rest, "")));
     let (bucket, prefix) = names
         .filter(|it| !it.0.is_empty())
         .ok_or_else(|| invalid(path, "Is not /BUCKET or /BUCKET/PREFIX"))?;
     let mut totals = Totals::default();
-    for page in session.files.plan_rewind(bucket, prefix, to_ms) {
+    let planning = RewindOptions { dry_run: true, ..options };
+    for page in session.files.rewind_with(bucket, prefix, to_ms, planning) {
         redraw("");
         let page = page?;
         totals.add(&page);
-        page.iter()
-            .filter(|_| is_dry_run)
-            .for_each(|step| session.print(&json!(step), &describe(step)));
+        if is_dry_run {
+            page.changed.iter().for_each(|step| session.print(&json!(step), &describe(step)));
+            name_lost(session, &page);
+        }
         redraw(&format!("{} to change so far", counted(totals.keys(), "key")));
-    }
-    if totals.hidden > 0 {
-        redraw("");
-        print_message(HIDING_WARNING);
     }
     if !is_dry_run {
         let planned = std::mem::take(&mut totals).keys();
-        for page in session.files.rewind(bucket, prefix, to_ms) {
-            totals.add(&page.inspect_err(|_| redraw(""))?);
+        for page in session.files.rewind_with(bucket, prefix, to_ms, options) {
+            redraw("");
+            let page = page?;
+            totals.add(&page);
+            name_lost(session, &page);
             redraw(&format!("{} {}/{planned} keys", bar(totals.keys(), planned), totals.keys()));
         }
     }
@@ -73,7 +101,13 @@ pub(super) fn rewind(session: &Session, path: &str, to_ms: i64, is_dry_run: bool
         counted(totals.hidden, "object"),
     );
     session.print(&json!(totals), &text);
-    Ok(())
+    totals.check_complete()
+}
+
+fn name_lost(session: &Session, page: &RewindPage) {
+    for key in &page.lost {
+        session.print(&json!({ "key": key, "lost": true }), &format!("lost    {}", printable(key)));
+    }
 }
 
 fn describe(Rewound { key, version, .. }: &Rewound) -> String {

@@ -2,7 +2,7 @@
 //! default. With `--json`, they print the paths that changed.
 
 use quorate_cli::failure::Done;
-use quorate_client::files::{Delete, Files, Quota, Result, Status, join};
+use quorate_client::files::{Delete, Files, Quota, Result, RewindOptions, Status, join};
 use serde_json::json;
 
 use super::arguments::Limit;
@@ -32,7 +32,9 @@ pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
         }
         Verb::Trash { path, empty } => trash(session, &path, empty),
         Verb::Undelete { path, id, to } => undelete(session, &path, id, to),
-        Verb::Rewind { path, to, dry_run } => rewind::rewind(session, &path, to, dry_run),
+        Verb::Rewind { path, to, dry_run, accept_lost_versions } => {
+            rewind::rewind(session, &path, to, RewindOptions { dry_run, accept_lost_versions })
+        }
         Verb::Du { paths, summarize } => listing::du(session, &paths, summarize),
         Verb::Stat(paths) => listing::stat(session, &paths.list),
         Verb::Chmod { mode, paths, recursive } => {

@@ -1,6 +1,6 @@
 //! Formats answers and outcomes as JSON, with the same fields and field order as HDFS.
 
-use quorate_namespace::objects::{Position, RewindStep};
+use quorate_namespace::objects::{LostVersions, Position, RewindStep};
 use quorate_namespace::{
     Answer, Done, Error, ErrorKind, Inode, Outcome, Query, QueryKind, Slice, Trashed,
 };
@@ -200,8 +200,9 @@ impl Json for Trashed {
 
 impl Response {
     /// The reply with one page of a rewind.
-    pub fn rewound(steps: &[RewindStep], next: Option<&Position>) -> Self {
-        reply!(r#"{"Rewind":{"steps":["# (Each(steps.iter())) r#"],"next":"# (next) "}}")
+    pub fn rewound(steps: &[RewindStep], lost: &LostVersions, next: Option<&Position>) -> Self {
+        reply!(r#"{"Rewind":{"steps":["# (Each(steps.iter())) r#"],"lost":["# (Each(lost.keys.iter()))
+            r#"],"erasedPrefix":"# (lost.erased_prefix) r#","next":"# (next) "}}")
     }
 }
 

@@ -83,6 +83,7 @@ impl Namespace {
 
     pub(super) fn set_times(
         &mut self,
+        edit: &Edit,
         trail: ResolvedPath<'_>,
         modified_ms: Option<i64>,
         accessed_ms: Option<i64>,
@@ -91,7 +92,11 @@ impl Namespace {
         ensure!(trail.target().is_some(), NotFound, "File/Directory {path} does not exist.");
         trail.caller.check(trail.existing()?, WRITE, path)?;
         trail.check_unversioned()?;
+        let keeps_age = modified_ms.is_some() && self.is_protected();
         self.update(trail, |inode| {
+            if keeps_age && !inode.is_directory() {
+                inode.arrive(inode.modified_ms.min(edit.unix_ms));
+            }
             inode.modified_ms = modified_ms.unwrap_or(inode.modified_ms);
             inode.accessed_ms = accessed_ms.unwrap_or(inode.accessed_ms);
         });

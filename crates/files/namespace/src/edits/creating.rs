@@ -121,7 +121,12 @@ impl Namespace {
         inode: Inode,
         mode: Mode,
     ) -> Outcome {
-        self.attach_marking(edit, trail, inode, mode, &Xattrs::new())
+        let is_undeleted =
+            matches!(edit.change, Change::Undelete { .. }) && trail.missing_parents() == 0;
+        let new_top = (trail.level() == 1 && !is_undeleted).then(|| trail.steps[1].path);
+        self.attach_marking(edit, trail, inode, mode, &Xattrs::new())?;
+        new_top.into_iter().for_each(|path| self.block_public_acls(&edit.caller, path));
+        DONE
     }
 
     /// Like `attach`, but the missing parents also get extended attributes.

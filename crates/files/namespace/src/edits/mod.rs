@@ -44,7 +44,7 @@ impl Namespace {
             }
             Change::SetPermission { permission } => self.set_permission(trail?, *permission),
             Change::SetTimes { modified_ms, accessed_ms } => {
-                self.set_times(trail?, *modified_ms, *accessed_ms)
+                self.set_times(edit, trail?, *modified_ms, *accessed_ms)
             }
             Change::SetAcl(change) => self.set_acl(trail?, change),
             Change::SetQuota { names, space } => self.set_quota(trail?, *names, *space),

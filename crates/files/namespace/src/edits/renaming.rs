@@ -4,6 +4,7 @@
 use crate::command::{DONE, Done, Edit, Outcome, RenameMode};
 use crate::error::{Result, ensure, error};
 use crate::inode::Inode;
+use crate::objects::is_bucket_name;
 use crate::resolve::ResolvedPath;
 use crate::state::Namespace;
 
@@ -58,8 +59,13 @@ impl Namespace {
         to.check_entry()?;
         check_destination(&from, &to, overwrite)?;
         to.check_quota(usage, std::slice::from_ref(&from))?;
-        let inode = self.write(from, None, edit.unix_ms);
+        let was_bucket = is_bucket_name(&from.path()[1..]);
+        let path = to.path();
+        let inode = self.write(from, None, edit.unix_ms).map(|it| self.arriving(it, edit.unix_ms));
         self.overwrite(self.follow(to.caller, to.steps), inode, edit.unix_ms);
+        if !was_bucket && is_bucket_name(&path[1..]) {
+            self.block_public_acls(&edit.caller, path);
+        }
         DONE
     }
 }

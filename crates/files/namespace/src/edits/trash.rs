@@ -110,8 +110,9 @@ impl Namespace {
         trail.check_entry()?;
         trail.check_quota(entry.inode.usage(), &[])?;
         self.take_from_trash(entry.id);
+        let inode = self.arriving(entry.inode, edit.unix_ms);
         // The original parent directories may have been private, so recreate them as private.
-        self.attach(edit, trail, entry.inode, 0o700.into())
+        self.attach(edit, trail, inode, 0o700.into())
     }
 
     fn find_in_trash(&self, caller: &Caller, path: &str, id: Option<u64>) -> Option<Trashed> {

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use quorate_contracts::{WireFormat, WireReader, wire_format};
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter, wire_format};
 
 use super::requests::Version;
 use super::stored::decode;
 use crate::codec::{Ordered, encoded};
 use crate::error::{Error, Result, ensure};
-use crate::inode::Inode;
+use crate::inode::{Inode, field};
 use crate::xattrs::{self, Xattrs};
 
 const SYSTEM: &str = "system.s3";
@@ -214,6 +214,8 @@ pub struct Object {
     pub version: Version,
     /// When the content was last written.
     pub modified_ms: i64,
+    /// When it arrived at its key, if that was later.
+    pub arrived_ms: Option<i64>,
     /// The user who wrote it.
     pub owner: String,
     /// The ETag, the checksum and the parts. Listings leave out the parts.
@@ -221,9 +223,42 @@ pub struct Object {
     /// What the client chose. Listings leave it out.
     pub attributes: Attributes,
 }
-wire_format!(Ordered: struct Object { id, version, modified_ms, owner, digest, attributes });
+
+/// Precedes the time of arrival, which only cluster level 15 records. No file id starts with it.
+const ARRIVAL_TAG: u8 = 0;
+
+impl WireFormat<Ordered> for Object {
+    fn encode(&self, out: &mut WireWriter) {
+        macro_rules! fields {
+            ($($field:ident),*) => { $(WireFormat::<Ordered>::encode(&self.$field, out);)* };
+        }
+        if let Some(arrived_ms) = &self.arrived_ms {
+            out.u8(ARRIVAL_TAG);
+            WireFormat::<Ordered>::encode(arrived_ms, out);
+        }
+        fields!(id, version, modified_ms, owner, digest, attributes);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> std::result::Result<Self, Malformed> {
+        let has_arrival = input.clone().u8() == Ok(ARRIVAL_TAG);
+        Ok(Self {
+            arrived_ms: has_arrival.then(|| input.u8().and(field(input))).transpose()?,
+            id: field(input)?,
+            version: field(input)?,
+            modified_ms: field(input)?,
+            owner: field(input)?,
+            digest: field(input)?,
+            attributes: field(input)?,
+        })
+    }
+}
 
 impl Object {
+    /// The time from which lifecycle rules count the object's age.
+    pub fn created_ms(&self) -> i64 {
+        self.arrived_ms.unwrap_or(self.modified_ms)
+    }
+
     /// Returns `None` for a directory.
     pub(super) fn of(inode: &Inode) -> Result<Option<Self>> {
         let (attributes, digest) = Attributes::of(&inode.xattrs)?;
@@ -236,7 +271,8 @@ impl Object {
         let id = inode.id;
         let modified_ms = inode.modified_ms;
         let owner = inode.owner.as_str().into();
-        Some(Self { id, version, modified_ms, owner, digest, attributes })
+        let arrived_ms = inode.arrived_ms().filter(|it| *it > modified_ms);
+        Some(Self { id, version, modified_ms, arrived_ms, owner, digest, attributes })
     }
 
     pub(super) fn listed(inode: &Inode) -> Result<Option<Self>> {

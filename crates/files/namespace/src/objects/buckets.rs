@@ -18,6 +18,11 @@ use crate::xattrs::{self, Xattrs};
 /// inode, which every write rewrites.
 pub const POLICY_SETTING: &str = "policy";
 
+/// The setting that holds a bucket's block on public access.
+pub const BLOCK_SETTING: &str = "public-access-block";
+/// The value of that setting which refuses public ACLs, and nothing else.
+pub const BLOCK_OF_NEW_BUCKET: Bytes = Bytes::from_static(&[1, 0, 0, 0]);
+
 const SETTING: &str = "system.s3.setting.";
 const POLICY_DOCUMENT: &str = "system.s3.policy";
 /// Every write in a bucket rewrites the bucket's inode.
@@ -80,6 +85,16 @@ impl Namespace {
             amend(&path, &mut bucket);
             let trail = self.at(&caller, &path).expect("an entry of the root has a valid path");
             self.update(trail, |inode| inode.xattrs = bucket.xattrs);
+        }
+    }
+
+    /// Blocks public ACLs in a directory that has become a bucket without S3, unless it has settings.
+    pub(crate) fn block_public_acls(&mut self, caller: &Caller, path: &str) {
+        if self.is_protected()
+            && self.bucket(path).is_ok_and(|bucket| bucket.settings().is_empty())
+            && let Ok(trail) = self.at(caller, path)
+        {
+            self.update(trail, |inode| inode.replace_setting(BLOCK_SETTING, BLOCK_OF_NEW_BUCKET));
         }
     }
 

@@ -199,12 +199,14 @@ impl Namespace {
     /// Hides a key behind a new delete marker.
     pub(super) fn add_marker(&mut self, edit: &Edit, bucket: &Inode, key: &str) -> Outcome {
         let current = self.object(&edit.path, key).ok().map(|(_, inode)| inode);
+        let gaps = self.gaps_of_next_version(edit, bucket, key)?;
         let stamp = self.begin_version(edit, bucket, key, current, Lock::default())?;
         let stamp = Stamp { is_marker: true, ..stamp };
         self.remove_files(edit, key)?;
         let file = self.new_content(new_file(0, 1), &[]);
         let mut marker = self.new_inode(edit, bucket, 0o644.into(), Kind::File(file));
         stamp.store(&mut marker.xattrs);
+        gaps.add_to(&mut marker.xattrs);
         self.put_in_history(edit, key, marker)?;
         done(stamp)
     }
@@ -225,6 +227,7 @@ impl Namespace {
         check_conditions(conditions, Object::of(&doomed.inode)?.as_ref())?;
         ensure!(!(terms.spares_current && doomed.is_file), Precondition, "The version is current");
         locks::check_deletable(&bucket, edit, doomed.stamp.lock, terms)?;
+        let gaps = self.gaps_without(edit, &bucket, key, &doomed)?;
         let keeps_file = !doomed.is_file && self.object(&edit.path, key).is_ok();
         let newest = self
             .old_versions(self.history(&bucket).as_ref(), key, u64::MAX)?
@@ -238,6 +241,7 @@ impl Namespace {
         if !doomed.is_file {
             self.remove(edit, &doomed.path)?;
         }
+        self.keep_gaps(edit, key, gaps)?;
         done(doomed.stamp)
     }
 

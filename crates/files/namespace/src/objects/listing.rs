@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 
+use super::arrivals::latest_arrival;
 use super::attributes::Object;
 use super::keys::{
     ESCAPED, HISTORY, KEY_BYTES_MAX, MARKER, POLICY, escape, is_plain, past, unescape,
@@ -108,8 +109,9 @@ impl<'a> Search<'a> {
         bucket: &Inode,
         key: &str,
     ) -> impl Iterator<Item = (String, Inode)> + use<'_, 'a> {
-        let level = self.follow(bucket, &format!("{key}\0")).pop();
-        let Level { directory, start, bound } = level.expect("the bucket is a level");
+        let mut levels = self.follow(bucket, &format!("{key}\0"));
+        let arrived_ms = latest_arrival(levels.iter().map(|level| &level.directory));
+        let Level { directory, start, bound } = levels.pop().expect("the bucket is a level");
         let other =
             least(self.shorter_directory(&directory, &bound), self.escaped(&directory, &bound));
         let end = other.map(|(key, _)| key);
@@ -122,7 +124,7 @@ impl<'a> Search<'a> {
                 && end.as_ref().is_none_or(|end| *name < **end)
                 && parent.len() + name.len() <= KEY_BYTES_MAX;
             let file = is_next.then(|| row.value()).filter(|inode| !inode.is_directory())?;
-            Some(([&parent, name].concat(), file))
+            Some(([&parent, name].concat(), file.arriving_with(arrived_ms)))
         })
     }
 
@@ -165,7 +167,10 @@ impl<'a> Search<'a> {
                 true => {
                     stack.push(Level { directory: inode, start: key.len(), bound: String::new() })
                 }
-                false => return Some((key, inode)),
+                false => {
+                    let arrived_ms = latest_arrival(stack.iter().map(|level| &level.directory));
+                    return Some((key, inode.arriving_with(arrived_ms)));
+                }
             }
         }
         None

@@ -13,11 +13,14 @@
 //! | `buckets`, `writing`, `uploads` | the edits |
 //! | `reading`, `listing` | the queries |
 //! | `versioning`, `history`, `version_listing` | versions and delete markers |
+//! | `arrivals` | when a file arrived at its path |
 //! | `locks` | object lock |
-//! | `rewinding` | returns keys to the versions of an earlier time |
+//! | `rewinding`, `gaps` | return keys to the versions of an earlier time, unless those are gone |
 
+mod arrivals;
 mod attributes;
 mod buckets;
+mod gaps;
 mod history;
 mod keys;
 mod listing;
@@ -35,7 +38,7 @@ mod writing;
 
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
 pub(crate) use attributes::{keep_etag, privacy_of, without_digest};
-pub use buckets::POLICY_SETTING;
+pub use buckets::{BLOCK_OF_NEW_BUCKET, BLOCK_SETTING, POLICY_SETTING};
 pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_at, key_start};
 pub(crate) use keys::{Paths, is_hidden};
 pub use locks::{DefaultRetention, Lock, LockSettings, Period, Retention, RetentionMode};
@@ -43,5 +46,5 @@ pub use requests::{
     Bucket, Condition, Content, ListedVersion, Listing, ObjectAnswer, ObjectChange, ObjectQuery,
     Opened, Selection, Settings, Span, Target, Terms, Upload, Version, Write,
 };
-pub use rewinding::{Position, Rewind, RewindStep};
+pub use rewinding::{LostVersions, Position, Rewind, RewindStep};
 pub use versioning::{Stamp, VersionId, Versioning};

@@ -39,6 +39,8 @@ struct Trial {
     names: Namespace,
     /// The versions of each key, newest first.
     model: BTreeMap<&'static str, Vec<Modelled>>,
+    /// The bytes that each key has had, with the times from which it had them.
+    past: BTreeMap<&'static str, Vec<(i64, Option<u32>)>>,
     /// Whether versioning is enabled, once it has been set.
     is_enabled: Option<bool>,
     enabled_ms: Option<i64>,
@@ -193,6 +195,33 @@ impl Trial {
             }
         }
         assert_eq!(steps.next(), None, "A rewind restores the past: a further step");
+    }
+
+    /// An exact rewind gives each key what it had at that time, or reports that it may be gone.
+    fn check_exact_rewind(&mut self, random: &mut Random) {
+        for key in KEYS {
+            let current = self.current(key);
+            self.past.entry(key).or_default().push((self.unix_ms, current));
+        }
+        let to_ms = self.unix_ms - random.below(30) as i64 * HOUR_MS;
+        let rewind = Rewind { prefix: String::new(), to_ms, from: Position::default() };
+        let planned = self.ask(ObjectQuery::ExactRewind(rewind));
+        let Ok(ObjectAnswer::ExactRewind { steps, lost, .. }) = planned else { return };
+        for (key, past) in &self.past {
+            if !past.is_sorted_by_key(|it| it.0) || lost.keys.iter().any(|it| it == key) {
+                continue;
+            }
+            let then = past.iter().rfind(|it| it.0 <= to_ms).and_then(|it| it.1);
+            let byte = |id| self.model[key].iter().find(|it| it.id == id)?.byte;
+            let step = steps.iter().find(|step| step.key == *key);
+            let after = step.map_or(self.current(key), |step| step.version.and_then(byte));
+            let is_erased = self.current(key).is_none()
+                && lost.erased_prefix.as_ref().is_some_and(|it| key.starts_with(it));
+            assert!(
+                after == then || (after.is_none() && is_erased),
+                "A rewind restores the past: {key:?}"
+            );
+        }
     }
 
     /// Tries to change a version, or to move or delete the bucket, as a superuser of WebHDFS.
@@ -442,13 +471,16 @@ impl Trial {
 
 fn run(seed: u64) {
     let mut random = Random::new(seed);
+    let mut times = Random::new(!seed);
     let mut trial = Trial { unix_ms: 1_800_000_000_000, ..Trial::default() };
     trial.names.allocate(3);
+    trial.names.protect(trial.unix_ms);
     trial.s3(ObjectChange::CreateBucket { settings: Settings::new() }, Terms::default()).unwrap();
     trial.change(BUCKET, Change::AllowSnapshots { allowed: true }).unwrap();
     for _ in 0..400 {
         trial.step(&mut random);
         trial.check(&mut random);
+        trial.check_exact_rewind(&mut times);
     }
     trial.empty();
 }

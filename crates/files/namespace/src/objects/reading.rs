@@ -41,6 +41,10 @@ impl ObjectAnswer {
             Self::Parts { parts, .. } => 400 * parts.len(),
             Self::Versions { entries, .. } => 2 * listed(entries),
             Self::Rewind { steps, .. } => steps.iter().map(|it| 100 + 3 * it.key.len()).sum(),
+            Self::ExactRewind { steps, lost, .. } => {
+                let keys = steps.iter().map(|it| &it.key).chain(&lost.keys);
+                keys.map(|key| 100 + 3 * key.len()).sum()
+            }
             Self::Opened(opened) | Self::Version { opened, .. } => {
                 32 * opened.slice.extents.len() + xattrs::bytes(&opened.settings)
             }
@@ -80,7 +84,8 @@ impl Namespace {
             ObjectQuery::Versions { selection, after_version } => {
                 self.list_versions(path, selection, *after_version)
             }
-            ObjectQuery::Rewind(rewind) => self.plan_rewind(caller, path, rewind),
+            ObjectQuery::Rewind(rewind) => self.plan_rewind(caller, path, rewind, false),
+            ObjectQuery::ExactRewind(rewind) => self.plan_rewind(caller, path, rewind, true),
             ObjectQuery::Policy => self.policy(path),
         }
     }

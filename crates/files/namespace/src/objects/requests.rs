@@ -7,7 +7,7 @@ use quorate_contracts::wire_format;
 
 use super::attributes::{Attributes, Checksum, Digest, Object, Tags};
 use super::locks::{DefaultRetention, Lock, Retention};
-use super::rewinding::{Position, Rewind, RewindStep};
+use super::rewinding::{LostVersions, Position, Rewind, RewindStep};
 use super::versioning::{Stamp, VersionId};
 use crate::codec::Ordered;
 use crate::extent::Extent;
@@ -218,12 +218,15 @@ pub enum ObjectQuery {
     Rewind(Rewind),
     /// Returns [`ObjectAnswer::Policy`].
     Policy,
+    /// Like `Rewind`, but returns [`ObjectAnswer::ExactRewind`]. It needs cluster level 15.
+    ExactRewind(Rewind),
 }
 wire_format!(Ordered: enum ObjectQuery {
     1 => Buckets { after }, 2 => Bucket, 3 => Open { key, span }, 4 => List(selection),
     5 => Uploads { selection, after_upload }, 6 => Parts { key, upload, after, count },
     7 => Admit { key, target, length, replication }, 8 => OpenVersion { key, version, span },
     9 => Versions { selection, after_version }, 10 => Rewind(rewind), 11 => Policy,
+    12 => ExactRewind(rewind),
 });
 
 /// Which bytes of an object to read. The range is cut at the object's end.
@@ -291,12 +294,14 @@ pub enum ObjectAnswer {
     Rewind { steps: Vec<RewindStep>, next: Option<Position> },
     /// The bucket's policy. Both fields are empty if there is none.
     Policy { digest: Bytes, document: Bytes },
+    /// Like `Rewind`, without steps for the keys whose version of that time may be gone.
+    ExactRewind { steps: Vec<RewindStep>, lost: LostVersions, next: Option<Position> },
 }
 wire_format!(Ordered: enum ObjectAnswer {
     1 => Buckets { buckets, next }, 2 => Bucket(bucket), 3 => Opened(opened), 4 => Objects { entries, has_more },
     5 => Uploads { entries, has_more }, 6 => Parts { upload, parts, has_more }, 7 => Admitted,
     8 => Version { opened, stamp }, 9 => NoVersion { settings }, 10 => Versions { entries, has_more },
-    11 => Rewind { steps, next }, 12 => Policy { digest, document },
+    11 => Rewind { steps, next }, 12 => Policy { digest, document }, 13 => ExactRewind { steps, lost, next },
 });
 
 /// A version or a delete marker in a listing.

@@ -3,6 +3,7 @@
 
 use quorate_contracts::wire_format;
 
+use super::gaps::Gaps;
 use super::requests::{ObjectAnswer, ObjectChange};
 use super::version_listing::Keys;
 use super::versioning::VersionId;
@@ -10,6 +11,7 @@ use crate::codec::Ordered;
 use crate::command::Caller;
 use crate::error::{Result, ensure};
 use crate::inode::Inode;
+use crate::schema;
 use crate::state::Namespace;
 
 const PAGE_STEPS: usize = 250;
@@ -50,6 +52,16 @@ pub struct RewindStep {
 }
 wire_format!(Ordered: struct RewindStep { key, version, length });
 
+/// What keeps a page of a rewind from being exact.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LostVersions {
+    /// The keys that stay as they are, because their version of that time may have been deleted.
+    pub keys: Vec<String>,
+    /// If keys of that time may have lost all their versions, how those keys start.
+    pub erased_prefix: Option<String>,
+}
+wire_format!(Ordered: struct LostVersions { keys, erased_prefix });
+
 impl RewindStep {
     /// The change that takes the step.
     pub fn change(&self) -> ObjectChange {
@@ -65,11 +77,24 @@ pub(super) fn check_enabled(bucket: &Inode) -> Result<()> {
 }
 
 impl Namespace {
+    /// Fails if versions of that time may have been deleted before the namespace recorded gaps.
+    fn check_gaps_are_known(&self, to_ms: i64) -> Result<()> {
+        let is_known = self.store.get(&schema::protected_since()).is_some_and(|it| it <= to_ms);
+        ensure!(
+            is_known,
+            Other,
+            "At that time, the cluster did not record which versions are deleted for good, so a key \
+             could get an older version or be hidden; --accept-lost-versions rewinds anyway"
+        );
+        Ok(())
+    }
+
     pub(super) fn plan_rewind(
         &self,
         caller: &Caller,
         path: &str,
         rewind: &Rewind,
+        is_exact: bool,
     ) -> Result<ObjectAnswer> {
         let Rewind { prefix, to_ms, from } = rewind;
         let bucket = self.bucket(path)?;
@@ -78,6 +103,14 @@ impl Namespace {
         let has_history =
             bucket.versioning()?.and_then(|it| it.since_ms).is_some_and(|it| it <= *to_ms);
         ensure!(has_history, Other, "The bucket's versioning was enabled only after that time");
+        let mut lost = LostVersions::default();
+        if is_exact {
+            self.check_gaps_are_known(*to_ms)?;
+            let erased = Gaps::of(&bucket.xattrs).at(*to_ms);
+            lost.erased_prefix = erased
+                .filter(|erased| erased.starts_with(prefix) || prefix.starts_with(erased))
+                .map(|erased| erased.max(prefix.clone()));
+        }
         let mut keys = Keys::new(self, &bucket);
         let mut bound = from.key.clone().max(prefix.clone());
         let mut steps = Vec::new();
@@ -89,13 +122,21 @@ impl Namespace {
             };
             let current = file.as_ref().and_then(Inode::file);
             let below = from.below.filter(|_| key == from.key).unwrap_or(u64::MAX);
+            // A key without so old a version may have been erased, and then written again.
+            let mut is_lost = current.is_some()
+                && lost.erased_prefix.as_ref().is_some_and(|erased| key.starts_with(erased));
             let mut wanted = None;
             for version in keys.versions(&key, file, below)? {
                 let (stamp, inode) = version?;
                 visited += 1;
+                if is_exact && Gaps::of(&inode.xattrs).at(*to_ms).is_some() {
+                    is_lost = true;
+                    break;
+                }
                 if inode.modified_ms <= *to_ms {
                     wanted =
                         inode.file().filter(|_| !stamp.is_marker).map(|file| (stamp.id(), file));
+                    is_lost = false;
                     break;
                 }
                 if visited >= PAGE_VERSIONS {
@@ -103,14 +144,20 @@ impl Namespace {
                 }
             }
             bound = format!("{key}\0");
-            if wanted.map(|(_, file)| file.content) != current.map(|file| file.content) {
+            if is_lost {
+                lost.keys.push(key);
+            } else if wanted.map(|(_, file)| file.content) != current.map(|file| file.content) {
                 let length = wanted.map_or(0, |(_, file)| file.length);
                 steps.push(RewindStep { key, version: wanted.map(|(id, _)| id), length });
             }
-            if steps.len() == PAGE_STEPS || visited >= PAGE_VERSIONS || keys.has_read_enough() {
+            let is_full = steps.len() + lost.keys.len() == PAGE_STEPS;
+            if is_full || visited >= PAGE_VERSIONS || keys.has_read_enough() {
                 break Some(Position { key: bound, below: None });
             }
         };
-        Ok(ObjectAnswer::Rewind { steps, next })
+        Ok(match is_exact {
+            true => ObjectAnswer::ExactRewind { steps, lost, next },
+            false => ObjectAnswer::Rewind { steps, next },
+        })
     }
 }

@@ -94,6 +94,7 @@ impl Namespace {
                     break 'page true;
                 }
                 let is_latest = Some(inode.id) == newest;
+                let inode = inode.arriving_with(bucket.arrived_ms());
                 let listed = Object::listed(&inode)?.map(|object| ListedVersion {
                     object,
                     stamp,

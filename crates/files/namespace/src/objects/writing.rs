@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::arrivals::latest_arrival;
 use super::attributes::{Attributes, Object, Stored};
 use super::history::stamp_in;
 use super::keys::{Paths, escape, is_plain};
@@ -213,13 +214,25 @@ impl Namespace {
         self.at(&Caller::default(), path).ok()?.target().cloned()
     }
 
+    /// The file at a path, with the arrival of its ancestors.
+    fn file_at(&self, path: &str) -> Option<Inode> {
+        let caller = Caller::default();
+        let mut trail = self.at(&caller, path).ok()?;
+        trail.target()?.file()?;
+        let file = trail.inodes.pop()?;
+        match latest_arrival(&trail.inodes) {
+            // Edits store the result, and a restore can bring arrivals before all members know them.
+            arrived_ms @ Some(_) if self.is_protected() => Some(file.arriving_with(arrived_ms)),
+            _ => Some(file),
+        }
+    }
+
     /// The files of a key, with their paths. The first one is the object.
     pub(super) fn files_at<'a>(
         &self,
         paths: &'a Paths,
     ) -> impl Iterator<Item = (&'a String, Inode)> {
-        let found = paths.iter().filter_map(|path| Some((path, self.inode_at(path)?)));
-        found.filter(|(_, inode)| !inode.is_directory())
+        paths.iter().filter_map(|path| Some((path, self.file_at(path)?)))
     }
 
     /// The path and the inode of an object, which must exist.
@@ -329,6 +342,9 @@ impl Namespace {
         self.check_room(&edit.path, &write.key, &to, like, completed.as_deref())?;
         let lock =
             to.bucket.as_ref().map(|it| locks::of_new_version(it, edit, lock)).transpose()?;
+        if let Some(bucket) = &to.bucket {
+            self.gaps_of_next_version(edit, bucket, &write.key)?.add_to(&mut xattrs);
+        }
         let file = self.gather(edit, write, terms, like, is_step)?;
         let mut outcome = DONE;
         if let Some((bucket, lock)) = to.bucket.as_ref().filter(|it| it.has_versioning()).zip(lock)

@@ -1,16 +1,17 @@
 //! Versions under quotas, snapshots and restores, and their format. The unit tests of `objects`
 //! compare them with a model. The files in `tests/formats/versions/` must never change.
 
+use quorate_contracts::WireReader;
 use quorate_namespace::objects::{
-    Attributes, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectChange, ObjectQuery,
-    Period, Position, Retention, RetentionMode, Rewind, Selection, Span, Target, Terms, VersionId,
-    Write,
+    Attributes, Content, DefaultRetention, Digest, Lock, LostVersions, ObjectAnswer, ObjectChange,
+    ObjectQuery, Period, Position, Retention, RetentionMode, Rewind, Selection, Span, Target,
+    Terms, VersionId, Write,
 };
 use quorate_namespace::{
     Answer, Caller, Change, Command, Done, Edit, ErrorKind, Outcome, Query, QueryKind, RenameMode,
 };
 
-use crate::support::{Files, edit};
+use crate::support::{Files, edit, saved};
 
 const BUCKET: &str = "/bucket";
 const LOG: &[u8] = include_bytes!("../formats/versions/log");
@@ -209,6 +210,81 @@ fn a_rewind_continues_within_a_key_of_very_many_versions() {
     assert_eq!(steps, []);
     let Some(ObjectAnswer::Rewind { steps, next: None }) = plan(next) else { panic!() };
     assert!(steps.iter().map(|step| step.version).eq([Some(wanted)]));
+}
+
+impl Files {
+    fn apply_at(&mut self, unix_ms: i64, change: ObjectChange, terms: Terms) -> VersionId {
+        let edit = Edit { unix_ms, ..edit(BUCKET, Change::of_object(change, terms)) };
+        let Ok(Done::Version { id, .. }) = self.run(edit.into()) else { panic!() };
+        id
+    }
+
+    /// The key `k` gets a version at each of the times 10, 20, 30 and 40 seconds.
+    fn with_four_versions() -> (Self, [VersionId; 4]) {
+        let mut files = Self::with_versions();
+        files.run(Command::Protect { unix_ms: 6_000 }).unwrap();
+        let ids = [10_000, 20_000, 30_000, 40_000].map(|unix_ms| {
+            let write = files.writing("k", "x");
+            files.apply_at(unix_ms, write, Terms::default())
+        });
+        (files, ids)
+    }
+
+    fn lost_at(&self, prefix: &str, to_ms: i64) -> Option<LostVersions> {
+        let rewind = Rewind { prefix: prefix.into(), to_ms, from: Position::default() };
+        let answer = self.ask(BUCKET, ObjectQuery::ExactRewind(rewind))?;
+        let ObjectAnswer::ExactRewind { lost, .. } = answer else { panic!() };
+        Some(lost)
+    }
+}
+
+#[test]
+fn a_rewind_reports_exactly_the_times_whose_versions_are_gone() {
+    for (deleted, expected) in [
+        (&[][..], &[][..]),
+        (&[0], &[15]),
+        (&[1], &[25]),
+        (&[3], &[45]),
+        (&[0, 3], &[15, 45]),
+        (&[2, 1, 0], &[15, 25, 35]),
+        (&[0, 1, 2, 3], &[15, 25, 35, 45]),
+    ] {
+        let (mut files, ids) = Files::with_four_versions();
+        deleted.iter().for_each(|at| _ = files.apply_at(50_000, deletion("k"), on(ids[*at])));
+        let is_lost = |s: &i64| files.lost_at("", s * 1_000) != Some(LostVersions::default());
+        let lost = Vec::from_iter([7, 15, 25, 35, 45, 55].into_iter().filter(is_lost));
+        assert_eq!(lost, expected, "{deleted:?}");
+        assert_eq!(files.lost_at("other", 15_000), Some(LostVersions::default()));
+        assert_eq!(files.lost_at("", 5_500), None, "gaps were not recorded yet");
+    }
+}
+
+#[test]
+fn the_formats_of_level_15_keep_their_encoding() {
+    assert_eq!(Command::Protect { unix_ms: 7 }.to_versioned(), b"\x01\0\0\0\x02\x0b\x07"[..]);
+    let (mut files, ids) = Files::with_four_versions();
+    ids.into_iter().for_each(|id| _ = files.apply_at(50_000, deletion("k"), on(id)));
+    files.put("/old", "x").unwrap();
+    let rename = Change::Rename { destination: "/plain/k".into(), mode: RenameMode::Exact };
+    files.change("/plain", Change::MakeDirectory { mode: 0o755.into() }).unwrap();
+    files.run(Edit { unix_ms: 0x7777, ..edit("/old", rename) }.into()).unwrap();
+    let listed =
+        files.ask("/plain", ObjectQuery::List(Selection { count: 1, ..Selection::default() }));
+    let listed = Answer::Object(listed.unwrap());
+    let sent = listed.to_versioned();
+    assert_eq!(Answer::read_versioned(&mut WireReader::new(&sent)), Ok(listed));
+    let lost = LostVersions { keys: vec!["a".into()], erased_prefix: Some("b".into()) };
+    let rewound = Answer::Object(ObjectAnswer::ExactRewind { steps: Vec::new(), lost, next: None });
+    let bytes = [&saved(&mut files.namespace)[..], &sent, &rewound.to_versioned()].concat();
+    for part in [
+        &b"\x0esystem.arrived\x03\xf9\x77\x77"[..],
+        b"\x0esystem.s3.gaps\x09\x01\xf9\x27\x10\xf9\xc3\x50\x01k",
+        b"system.s3.setting.public-access-block\x04\x01\0\0\0",
+        b"\x01k\x01\0\xf9\x77\x77",
+        b"\x08\x0d\0\x01\x01a\x01\x01b\0",
+    ] {
+        assert!(bytes.windows(part.len()).any(|it| it == part), "{}", part.escape_ascii());
+    }
 }
 
 /// Runs every change of level 12.

@@ -1,7 +1,7 @@
 //! A bucket's block on public access.
 
 use bytes::Bytes;
-use quorate_namespace::objects::Settings;
+use quorate_namespace::objects::{BLOCK_SETTING, Settings};
 
 use crate::error::Result;
 use crate::xml::Child::Text;
@@ -25,7 +25,7 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    pub(crate) const SETTING: &str = "public-access-block";
+    pub(crate) const SETTING: &str = BLOCK_SETTING;
 
     fn from_switches(
         [refuses_acls, ignores_acls, refuses_policy, restricts_policy]: [bool; 4],

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_contracts::Feature;
 use quorate_namespace::Done;
 use quorate_namespace::objects::{
-    Bucket, LockSettings, ObjectAnswer, ObjectChange, ObjectQuery, Settings, Terms,
+    BLOCK_OF_NEW_BUCKET, BLOCK_SETTING, Bucket, LockSettings, ObjectAnswer, ObjectChange,
+    ObjectQuery, Settings, Terms,
 };
 
 use crate::acl::{self, Access, BucketAcl};
@@ -129,7 +130,11 @@ impl<E: Exchange> Call<'_, E> {
     ) -> ObjectChange {
         let has_safeguards = self.has(Feature::Safeguards);
         let opens_objects = self.exchange.settings().bucket_acl_opens_objects || !has_safeguards;
+        let blocks_acls = self.exchange.settings().block_public_acls
+            && self.has(Feature::Versions)
+            && access.is_none_or(|it| it < Access::Read);
         let all = [
+            (BLOCK_SETTING, blocks_acls.then_some(BLOCK_OF_NEW_BUCKET)),
             (acl::SETTING, access.map(|access| BucketAcl { access, opens_objects }.to_setting())),
             (acl::OPENS_OBJECTS, (opens_objects && has_safeguards).then(Bytes::new)),
             (TAGGING, tags),

@@ -243,3 +243,55 @@ fn a_key_may_copy_what_anyone_may_read() {
         ("few PUT /one/k|x-amz-copy-source: site/tagged|x-amz-tagging-directive: REPLACE", 200, ""),
     ]);
 }
+
+#[test]
+fn a_new_bucket_refuses_public_acls_until_its_owner_allows_them() {
+    let mut server = Server::new();
+    server.settings.block_public_acls = true;
+    server.expect(&[
+        ("all PUT /two", 200, ""),
+        ("all GET /two?publicAccessBlock", 200, "<BlockPublicAcls>true<"),
+        ("full:two/ PUT /two/k|x-amz-acl: public-read||x", 403, "blocks public ACLs"),
+        ("full:two/ PUT /two/k|x-amz-acl: private||x", 200, ""),
+        ("full:two/ PUT /two/k?acl|x-amz-acl: public-read", 403, ""),
+        ("full:two/ DELETE /two?publicAccessBlock", 403, ""),
+        ("full:two DELETE /two?publicAccessBlock", 204, ""),
+        ("all PUT /two", 200, ""),
+        ("full:two/ PUT /two/k|x-amz-acl: public-read||x", 200, ""),
+        ("- GET /two/k", 200, ""),
+        ("all PUT /one/k|x-amz-acl: public-read||x", 200, ""),
+        ("all PUT /site|x-amz-acl: public-read", 200, ""),
+        ("all PUT /site/k|x-amz-acl: public-read||x", 200, ""),
+    ]);
+}
+
+#[test]
+fn a_directory_that_becomes_a_bucket_refuses_public_acls() {
+    let mut server = Server::new();
+    server.names.get_mut().execute(&quorate_namespace::Command::Protect { unix_ms: 0 }).unwrap();
+    let mode = quorate_namespace::RenameMode::Exact;
+    let rename = |to: &str| Change::Rename { destination: to.into(), mode };
+    server.apply("/made/below", Change::MakeDirectory { mode: 0o755.into() }).unwrap();
+    server.apply("/made/below", rename("/moved")).unwrap();
+    server.apply("/one", rename("/renamed")).unwrap();
+    server.expect(&[
+        ("all PUT /made/k|x-amz-acl: public-read||x", 403, ""),
+        ("all PUT /moved/k|x-amz-acl: public-read||x", 403, ""),
+        ("all PUT /renamed/k|x-amz-acl: public-read||x", 200, ""),
+    ]);
+}
+
+#[test]
+fn the_homes_need_a_grant_that_names_them() {
+    let mut server = expect(&[
+        ("full:user PUT /user", 200, ""),
+        ("full:user/ann/ PUT /user/ann/pay||x", 200, ""),
+        ("read:user GET /user/ann/pay", 200, ""),
+        ("all GET /user/ann/pay", 403, ""),
+        ("read: GET /user", 403, ""),
+        ("write: PUT /user/ann/pay||y", 403, ""),
+        ("all PUT /one/pay|x-amz-copy-source: user/ann/pay", 403, ""),
+        ("all PUT /user?acl|x-amz-acl: public-read", 403, ""),
+    ]);
+    assert!(!server.send("all GET /").unwrap().contains("<Name>user<"));
+}

@@ -47,6 +47,7 @@ impl Server {
             scheme: "http",
             replication: 1.into(),
             bucket_acl_opens_objects: false,
+            block_public_acls: false,
             policies: PolicyCache::default(),
             signing_keys: Default::default(),
         };

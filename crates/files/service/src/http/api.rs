@@ -34,6 +34,8 @@ pub(crate) struct Api {
     pub(super) access: Access,
     pub(super) budget: Budget,
     level: ClusterLevel,
+    /// Whether the namespace is known to have applied [`Command::Protect`].
+    is_protected: Cell<bool>,
     /// The extents that downloads hold beyond their first pages.
     pub(super) extents_held: Cell<usize>,
 }
@@ -45,7 +47,14 @@ impl Api {
         budget: Budget,
         level: ClusterLevel,
     ) -> Rc<Self> {
-        Rc::new(Self { data_path, access, budget, level, extents_held: Cell::new(0) })
+        Rc::new(Self {
+            data_path,
+            access,
+            budget,
+            level,
+            is_protected: Cell::new(false),
+            extents_held: Cell::new(0),
+        })
     }
 
     pub(super) fn settings(&self) -> Settings {
@@ -58,7 +67,7 @@ impl Api {
     }
 
     /// Converts the master's error. If an outage has caused a refusal, the response names it.
-    fn refusal(&self, error: Error) -> Response {
+    pub(super) fn refusal(&self, error: Error) -> Response {
         let outage = self.check_outage().err().filter(|_| error != Error::Unknown);
         outage.unwrap_or_else(|| error_response(error))
     }
@@ -152,7 +161,23 @@ impl Api {
         self.has(feature) || wait().await.is_ok()
     }
 
+    /// Switches on the records of level 15, so that they cover the edit that follows.
+    pub(super) async fn protect(&self, unix_ms: i64) -> Result<(), Error> {
+        if self.is_protected.get() || !self.has(Feature::SixthRelease) {
+            return Ok(());
+        }
+        let command = Command::Protect { unix_ms: file_date_ms(unix_ms) };
+        match Box::pin(self.data_path.change(command)).await {
+            Ok(_) => self.is_protected.set(true),
+            // The edit itself has not been sent.
+            Err(Error::Unknown) => return Err(Error::NoLeader),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     pub(super) async fn apply(&self, edit: Edit) -> Result<Outcome, Error> {
+        self.protect(edit.unix_ms).await?;
         if edit.change.handles_extents() && self.level.has(Feature::Workers) {
             return Box::pin(self.edit_in_steps(edit)).await;
         }

@@ -10,6 +10,7 @@ use quorate_contracts::{Feature, WireReader};
 use quorate_files::{Error, PIECE_BYTES_MAX};
 use quorate_namespace::objects::ObjectChange;
 use quorate_namespace::{Change, Edit, Extent};
+use quorate_runtime::os::unix_ms;
 
 use super::api::Api;
 use crate::file_system::BackupCall;
@@ -90,6 +91,7 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
     let edit = body.take(size.min(PIECE_BYTES_MAX).into()).await?;
     let edit = Edit::read_versioned(&mut WireReader::new(&edit)).map_err(|_| malformed())?;
     check_restores(api, &edit.change).await?;
+    api.protect(unix_ms().cast_signed()).await?;
     let mut upload = api.data_path.upload(replication);
     while left > PIECE_BYTES_MAX.into() {
         left -= u64::from(PIECE_BYTES_MAX);
@@ -111,6 +113,12 @@ async fn check_restores(api: &Api, change: &Change) -> Result<(), Refusal> {
         {
             let cause =
                 "versions and policies need all members to run this release; finish the upgrade";
+            Err(Refusal(StatusCode::CONFLICT, cause.into()))
+        }
+        Change::Import { inode, .. }
+            if inode.arrived_ms().is_some() && !api.reaches(Feature::SixthRelease).await =>
+        {
+            let cause = "this backup needs all members to run this release; finish the upgrade";
             Err(Refusal(StatusCode::CONFLICT, cause.into()))
         }
         Change::Import { inode, .. } => Ok(inode.check_stored()?),

@@ -21,6 +21,9 @@ pub(super) async fn execute(
     if !matches!(operation, Operation::Respond(_)) {
         api.check_outage()?;
     }
+    if let Operation::Upload(edit, _) = &operation {
+        api.protect(edit.unix_ms).await.map_err(|error| api.refusal(error))?;
+    }
     let response = match operation {
         Operation::Respond(response) => response,
         Operation::Query(query, form) => {

@@ -47,6 +47,7 @@ impl Generator for Commands {
             ("collect", 3),
             ("lease", 1),
             ("mark", 1),
+            ("protect", 2),
             ("skip ids", 1),
         ];
         // An edit of many extents is sent again until it is finished, while other edits go on.
@@ -80,6 +81,7 @@ impl Generator for Commands {
                 below: ChunkId(c.number()),
             },
             "mark" => Command::Mark { backup: c.number() },
+            "protect" => Command::Protect { unix_ms: c.unix_ms() },
             _ => Command::SkipIds,
         };
         self.is_stepping = matches!(command, Command::Step(_));

@@ -59,7 +59,11 @@ pub(super) fn plan_rewind(call: Call<'_>) -> Result<Query> {
     let to_ms = call.request.signed("time")?.ok_or_else(|| call.request.missing("time"))?;
     let from = Position { key: key("from")?, below: call.request.id("below")? };
     let rewind = Rewind { prefix: key("prefix")?, to_ms, from };
-    Ok(call.query(QueryKind::Object(ObjectQuery::Rewind(rewind).into())))
+    let ask = match call.request.flag("acceptlost", false)? {
+        true => ObjectQuery::Rewind(rewind),
+        false => ObjectQuery::ExactRewind(rewind),
+    };
+    Ok(call.query(QueryKind::Object(ask.into())))
 }
 
 pub(super) fn check_access(call: Call<'_>) -> Result<Operation> {

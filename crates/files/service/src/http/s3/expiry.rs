@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::{Feature, NodeId};
 use quorate_namespace::{Answer, Done, Edit, Query};
-use quorate_runtime::os::file_expiry_ms;
+use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{Code, Error, ObjectStore, Result};
 
 use super::exchange::Names;
@@ -49,6 +49,8 @@ async fn repeat(
             continue;
         }
         next_pause = pause;
+        // A cluster that only receives uploads must record gaps too. The next search tries again.
+        _ = api.protect(unix_ms().cast_signed()).await;
         if let Err(error) = search(Expiring(Names::new(api))).await {
             tracing::warn!(error = error.message, "{warning}");
         }

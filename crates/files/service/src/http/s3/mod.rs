@@ -60,6 +60,7 @@ impl Gateway {
                 scheme,
                 replication: u16::from(config.replication).into(),
                 bucket_acl_opens_objects: config.s3.bucket_acl_opens_objects,
+                block_public_acls: !config.s3.allow_public_acls,
                 policies: PolicyCache::default(),
                 signing_keys: SigningKeys::default(),
             },
@@ -127,15 +128,20 @@ impl Gateway {
     }
 }
 
-/// Refuses an edit from WebHDFS that would make closed objects public.
+/// Refuses an edit from WebHDFS that would make closed objects public, or let old files expire at once.
 pub(super) async fn check_move(api: &Rc<Api>, edit: &Edit) -> HandlerResult<()> {
     if !api.has(Feature::Versions) {
         return Ok(());
     }
-    quorate_s3::check_move(&Names::new(api), edit).await.map_err(|error| match error.is_outage() {
+    let response = |error: quorate_s3::Error| match error.is_outage() {
         true => Response::unavailable(&error.message),
         false => Response::denied(&format!("Permission denied: {}", error.message)),
-    })
+    };
+    let names = Names::new(api);
+    if !api.has(Feature::SixthRelease) {
+        quorate_s3::check_arrival(&names, edit).await.map_err(response)?;
+    }
+    quorate_s3::check_move(&names, edit).await.map_err(response)
 }
 
 fn failure(error: &quorate_s3::Error) -> Reply {
