@@ -102,6 +102,7 @@ ROUTES = {
     "/jobs/{id}/attempts": [("GET", "/jobs/99/attempts", "jobs status")],
     "/jobs/{id}/kill": [("POST", "/jobs/99/kill", "jobs")],
     "/jobs/{id}/logs/{attempt}": [("GET", "/jobs/99/logs/99-map-0.0", "jobs")],
+    "/redis/dry-run": [("POST", "/redis/dry-run", "admin")],
     "/redis/instances": [("GET", "/redis/instances", "status")],
     "/redis/instances/{name}": [(method, "/redis/instances/default", "admin") for method in ("POST", "PATCH", "DELETE")],
     "/redis/instances/{name}/password": [("GET", "/redis/instances/none/password", "admin")],

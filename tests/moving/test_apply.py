@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.harness import QUORATE, ROOT, Cluster, LocalCluster, User, eventually, faults, run, tools
+from tests.harness import QUORATE, ROOT, Cluster, LocalCluster, User, eventually, faults, run, step, tools
 from tests.harness.network import Host
 from tests.manual.private import private, resolve
 
@@ -61,6 +61,28 @@ def test_a_file_is_checked_whole_and_can_be_applied_again(cluster, file):
     cluster.admin.fails(f"quorate apply {file}", "line 4: `durability` was fixed", code=65)
     logs = "".join(node.log.read() + "".join(it.read_text() for it in node.dir.rglob("audit*") if it.is_file()) for node in cluster)
     assert "add the key shopkey" in logs and SECRET not in done + logs and "another-secret" not in done + logs
+
+
+def test_what_the_cluster_would_refuse_is_found_before_any_change(tmp_path):
+    file, first = tmp_path / "app.toml", '[redis.a]\nmaxmemory = "8M"\n'
+    with Cluster(1) as cluster:
+        cluster.admin.s3().create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+        for rest, cause in [
+            ("[redis.b]\nmaxmemory = 256", "from 1 MiB"), ('[redis.b]\nmaxmemory = "9000G"', "does not fit"), ("[redis.b]\nreplicas = 3", "3 replicas"),
+            ("[buckets.user]\nversioning = true", "homes"), ("[buckets.locked]\nversioning = false", "object lock"), ("[users.ann]", "cannot write"),
+        ]:
+            file.write_text(first + rest)
+            for flag in ("--dry-run", ""):
+                cluster.admin.fails(f"quorate apply {file} --credentials {file}/users {flag}", "line 3", cause, code=65)
+        with step("instances that fit only one by one"):
+            file.write_text("".join(f'[redis.i{number}]\nmaxmemory = "8M"\n' for number in range(200)))
+            cluster.admin.fails(f"quorate apply {file}", "line ", "nothing was changed", code=65)
+        assert cluster.admin.request("GET", "/redis/instances").json() == []
+        with step("a late failure says what was made"):
+            cluster.admin.webhdfs().put("/taken", b"a file")
+            file.write_text(first + "[buckets.taken]")
+            said = cluster.admin.fails(f"quorate apply {file}", "`bucket taken: create`", "made 1 change before it: redis a: create", code=1)
+            assert "nothing was changed" not in said
 
 
 def test_an_interrupted_run_is_finished_by_the_next(file):

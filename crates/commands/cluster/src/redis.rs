@@ -305,7 +305,17 @@ pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions) -> Outpu
         let help = "pass --maxmemory, --policy or --replicas";
         return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
     }
-    // A replica's memory follows `maxmemory`, and a replica that is too small for its data cannot run.
+    check_data_fits(cluster, name, &options)?;
+    let InstanceReply { instance, .. } = ask(cluster, &what, api::CHANGE.at(name).json(&options))?;
+    Ok((json!({ "instance": instance }), describe(&instance)))
+}
+
+/// A replica's memory follows `maxmemory`, and a replica that is too small for its data cannot run.
+pub(crate) fn check_data_fits(
+    cluster: &Cluster,
+    name: &str,
+    options: &RedisOptions,
+) -> Result<(), Failure> {
     let shards = shards_of(cluster, name);
     let part = options.maxmemory.map(|bytes| bytes / shards.len().max(1) as u64);
     let mut replicas = shards.iter().filter_map(Shard::newest);
@@ -318,10 +328,9 @@ pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions) -> Outpu
             bytes(full.memory_bytes)
         );
         let help = "delete keys first, or let the instance evict them with `CONFIG SET maxmemory`";
-        return Err(Failure::new(Kind::Refused, what, cause, help));
+        return Err(Failure::new(Kind::Refused, format!("change {name}"), cause, help));
     }
-    let InstanceReply { instance, .. } = ask(cluster, &what, api::CHANGE.at(name).json(&options))?;
-    Ok((json!({ "instance": instance }), describe(&instance)))
+    Ok(())
 }
 
 fn show_url(cluster: &Cluster, name: &str) -> Output {

@@ -180,6 +180,7 @@ impl Operation {
             let is_known = selector.split(' ').chain(COMMON).any(|it| it == name)
                 || (lowercase.starts_with("x-amz-") && request.header(&lowercase).is_some())
                 || (name == "versionId" && (value == "null" || self.takes_version()))
+                || (name == "dry-run" && value == "true" && self == Self::PutBucketVersioning)
                 || (name == "partNumber"
                     && matches!(self, Self::UploadPart | Self::UploadPartCopy));
             let may_be_empty = MAY_BE_EMPTY.contains(&name.as_str())

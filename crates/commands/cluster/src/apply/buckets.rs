@@ -82,13 +82,13 @@ pub(super) fn compare<'a>(
     }
     let servers = cluster.survey.endpoints(Api::S3)?;
     let client = Client { servers, credentials: credentials(directory)? };
-    for Entry { name, value, .. } in &file.buckets {
+    for Entry { name, line, value } in &file.buckets {
         let versioning = format!("/{name}?versioning");
         let found = client.call("GET", &versioning, "", 404)?;
         if found.status == 404 {
             let client = client.clone();
-            // An earlier attempt may have created it.
-            let create = move || client.call("PUT", &format!("/{name}"), "", 409).map(drop);
+            // This also succeeds if an earlier attempt has created it.
+            let create = move || client.call("PUT", &format!("/{name}"), "", 200).map(drop);
             changes.push(Change::new(format!("bucket {name}: create"), create));
         }
         let is_enabled = found.text.contains("<Status>Enabled<");
@@ -98,6 +98,13 @@ pub(super) fn compare<'a>(
             let body = format!(
                 "<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
             );
+            // A node of an older build refuses the parameter with 501.
+            match client.call("PUT", &format!("{versioning}&dry-run=true"), &body, 501) {
+                Err(failure) if failure.kind() == Kind::Refused => {
+                    return Err(file.mistake(*line, failure.cause()));
+                }
+                tried => tried?,
+            };
             let client = client.clone();
             let set = move || client.call("PUT", &versioning, &body, 200).map(drop);
             changes.push(Change::new(format!("bucket {name}: {verb} versioning"), set));

@@ -1,10 +1,12 @@
 //! Compares the declared Redis instances with the cluster's.
 
+use quorate_backup::Fault;
 use quorate_cli::failure::Failure;
+use quorate_cli::request::WithJson;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::bytes;
 use quorate_server::RedisOptions;
-use quorate_server::redis_api::{self, InstanceReply};
+use quorate_server::redis_api::{self, InstanceReply, Refused, Wanted};
 
 use super::file::Entry;
 use super::{Change, Declaration};
@@ -21,14 +23,13 @@ pub(super) fn compare<'a>(
     let existing = existing.map_err(failed)?;
     let survey = || Survey::take(&cluster.survey.admins());
     let mut changes = Vec::new();
+    let mut requests = Vec::new();
     for Entry { name, line, value: wanted } in &file.instances {
         if has_users && wanted.password.is_some() {
             return Err(file.mistake(*line, "users log in with their tokens; leave out `password`"));
         }
-        if wanted.replicas > Some(cluster.survey.nodes().count().max(3) as u32) {
-            return Err(file.mistake(*line, "the cluster has fewer nodes than these replicas"));
-        }
         if existing.iter().all(|it| it.name != *name) {
+            requests.push(Wanted { name: name.clone(), options: wanted.clone() });
             let create = move || redis::create(survey()?, name, wanted.clone()).map(drop);
             changes.push(Change::new(format!("redis {name}: create"), create));
             continue;
@@ -60,9 +61,28 @@ pub(super) fn compare<'a>(
         ];
         let text = Vec::from_iter(parts.into_iter().flatten()).join(", ");
         if !text.is_empty() {
+            redis::check_data_fits(&cluster.survey, name, &options)
+                .map_err(|failure| file.mistake(*line, failure.cause()))?;
+            requests.push(Wanted { name: name.clone(), options: options.clone() });
             let set = move || redis::set(&survey()?, name, options).map(drop);
             changes.push(Change::new(format!("redis {name}: set {text}"), set));
         }
     }
+    if !requests.is_empty() {
+        dry_run(file, cluster, &requests)?;
+    }
     Ok(changes)
+}
+
+/// Asks the cluster whether it would accept all requests, one after the other.
+fn dry_run(file: &Declaration, cluster: &Cluster, requests: &Vec<Wanted>) -> Result<(), Failure> {
+    match cluster.members.ask(redis_api::TRY.json(requests)) {
+        // A node of an older build lacks the route, and judges each request when it arrives.
+        Ok(None) | Err(Fault::Refused(404, _)) => Ok(()),
+        Ok(Some(Refused { name, cause })) => {
+            let entry = file.instances.iter().find(|it| it.name == name);
+            Err(file.mistake(entry.map_or(1, |it| it.line), cause))
+        }
+        Err(fault) => Err(explain("check the Redis instances", fault)),
+    }
 }

@@ -18,7 +18,7 @@ mod users;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, print_result};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::target::{self, Target};
 use quorate_cli::terminal::{counted, printable};
 use serde_json::json;
@@ -94,12 +94,12 @@ impl Declaration {
             false => key_file::compare(self, &directory)?,
         });
         let texts = Vec::from_iter(changes.iter().map(|it| printable(&it.text).to_string()));
-        for (change, text) in changes.into_iter().zip(&texts) {
+        for (at, change) in changes.into_iter().enumerate() {
             if !as_json {
-                print_result(text);
+                print_result(&texts[at]);
             }
             if !is_dry_run {
-                (change.make)()?;
+                (change.make)().map_err(|failure| stopped(&failure, &texts, at))?;
             }
         }
         let count = counted(texts.len() as u64, "change");
@@ -111,4 +111,16 @@ impl Declaration {
         });
         Ok(())
     }
+}
+
+/// Says how far the command got before the change `at` failed. The advice of that one step may deny
+/// that anything has changed, so it is left out.
+fn stopped(failure: &Failure, texts: &[String], at: usize) -> Failure {
+    let made = match &texts[..at] {
+        [] => "this was the first change".into(),
+        made => format!("made {} before it: {}", counted(at as u64, "change"), made.join("; ")),
+    };
+    let doubt = if failure.kind() == Kind::Unknown { " It may have taken effect." } else { "" };
+    let help = format!("{made}.{doubt} Remove the cause, and repeat the command to make the rest");
+    Failure::new(failure.kind(), format!("make the change `{}`", texts[at]), failure.cause(), help)
 }

@@ -11,6 +11,7 @@ use quorate_cli::failure::{Failure, print_message};
 use quorate_cli::request::WithJson;
 use quorate_management::api::users::{self as api, Declared, UserRequest};
 use quorate_runtime::disk::write_atomically;
+use rustix::fs::{Access, access};
 
 use super::file::{Entry, User};
 use super::{Change, Declaration};
@@ -41,6 +42,9 @@ pub(super) fn compare<'a>(
                 if !exists && !is_unfinished && is_used {
                     let cause = format!("{name} is new, and {} is not empty", folder.display());
                     return Err(file.mistake(*line, cause));
+                }
+                if !exists || is_unfinished {
+                    check_writable(&folder).map_err(|cause| file.mistake(*line, cause))?;
                 }
                 let text = format!("user {name}: create, with credentials in {}", folder.display());
                 let create = move || write_folder(directory, name, exists);
@@ -76,6 +80,13 @@ fn declare(cluster: &Cluster, name: &str, user: &User, dry_run: bool) -> Result<
     let body =
         UserRequest { grants: grants.clone(), keys: keys.clone(), dry_run, ..Default::default() };
     cluster.members.ask(api::DECLARE.at(name).json(&body))
+}
+
+/// Checks that a folder can be made or filled.
+fn check_writable(folder: &Path) -> Result<(), String> {
+    let nearest = folder.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+    access(nearest.join("."), Access::WRITE_OK)
+        .map_err(|error| format!("cannot write {}: {error}", folder.display()))
 }
 
 fn write_folder(directory: &Path, name: &str, exists: bool) -> Result<(), Failure> {

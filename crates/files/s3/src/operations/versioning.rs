@@ -6,7 +6,7 @@ use quorate_namespace::objects::{Lock, LockSettings, ObjectChange, Span, Terms, 
 
 use crate::access::{AccessRequest, Action, HOMES};
 use crate::call::{Call, SMALL_BODY_BYTES};
-use crate::error::{Result, ensure, error};
+use crate::error::{Code, Result, ensure, error};
 use crate::host::Exchange;
 use crate::response::{Response, document, empty};
 use crate::xml::Child::{Text, Unsupported};
@@ -51,10 +51,32 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_versioning(&mut self) -> Result<Response> {
         let is_enabled = parse(&self.body(SMALL_BODY_BYTES).await?)?;
         self.require_versions("Versioning")?;
+        if self.request.parameter("dry-run").is_some() {
+            return self.try_versioning(is_enabled).await.map(|()| empty(200));
+        }
         let old = Versioning::of(&self.bucket().await?.settings)?;
         if !is_enabled {
             return self.suspend_versioning(old).await.map(|()| empty(200));
         }
+        self.check_enabling(old)?;
+        self.change(ObjectChange::SetVersioning { is_enabled }).await.map(|()| empty(200))
+    }
+
+    /// The dry run of `quorate apply`. A bucket that does not exist counts as a new one.
+    async fn try_versioning(&self, is_enabled: bool) -> Result<()> {
+        let settings = match self.bucket().await {
+            Err(error) if error.code == Code::NoSuchBucket => Default::default(),
+            bucket => bucket?.settings,
+        };
+        if is_enabled {
+            return self.check_enabling(Versioning::of(&settings)?);
+        }
+        let has_locks = settings.contains_key(LockSettings::SETTING);
+        ensure!(!has_locks, InvalidBucketState, "A bucket with object lock needs versioning");
+        Ok(())
+    }
+
+    fn check_enabling(&self, old: Option<Versioning>) -> Result<()> {
         if old.is_none() {
             self.check_not_homes()?;
         }
@@ -66,7 +88,7 @@ impl<E: Exchange> Call<'_, E> {
                  put the lifecycle configuration again to confirm it, or delete it"
             ));
         }
-        self.change(ObjectChange::SetVersioning { is_enabled }).await.map(|()| empty(200))
+        Ok(())
     }
 
     /// Only S3 can change a bucket with versioning, so that ends where no version needs it.

@@ -13,6 +13,9 @@ quorate_contracts::admin_routes! {
     CREATE = POST "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
     /// Changes `maxmemory`, `policy` or `replicas`.
     CHANGE = PATCH "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
+    /// Tries a list of `name` and `options` in order, as creations or changes, and stores nothing. It
+    /// answers with the first refusal, or `null`.
+    TRY = POST "/redis/dry-run", Grant(ADMIN), Secret, Vec<Wanted> => Option<Refused>;
     /// Deletes an instance with its data.
     DELETE = DELETE "/redis/instances/{name}", Grant(ADMIN), Change, () => InstanceReply;
     /// An instance with its password.
@@ -30,6 +33,24 @@ pub struct InstanceReply {
     pub instance: Described,
     /// A cluster with users has none.
     pub password: Option<String>,
+}
+
+/// An instance to create, or a change to one that exists.
+#[derive(Serialize, Deserialize)]
+pub struct Wanted {
+    /// Its name.
+    pub name: String,
+    /// The body of the request.
+    pub options: Options,
+}
+
+/// Why a [`Wanted`] instance would be refused.
+#[derive(Serialize, Deserialize)]
+pub struct Refused {
+    /// Its name.
+    pub name: String,
+    /// The cause, for people.
+    pub cause: String,
 }
 
 /// An instance as a backup sees it. Its JSON is a stored format.

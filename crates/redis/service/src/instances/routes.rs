@@ -18,7 +18,7 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
 use tokio::time::{sleep, timeout};
 
-use super::api::{self, InstanceReply, Listed};
+use super::api::{self, InstanceReply, Listed, Refused, Wanted};
 use super::options::missing;
 use super::{Described, Options, Stored};
 use crate::process::secret_bytes;
@@ -48,6 +48,7 @@ pub(crate) fn backup_routes() -> Router<AdminHandle> {
     Router::new()
         .serve(api::CREATE, create)
         .serve(api::CHANGE, change)
+        .serve(api::TRY, dry_run)
         .serve(api::DELETE, delete)
         .serve(api::PASSWORD, password)
         .serve(api::BACKUP_LIST, list_for_backup)
@@ -79,16 +80,18 @@ fn find(instances: &Instances, name: &str) -> Result<Instance, ApiError> {
     Ok(instance.clone())
 }
 
-fn read_options(name: &str, body: &[u8]) -> Result<Options, ApiError> {
+fn check_options(name: &str, options: &Options) -> Result<(), String> {
     if name == DEFAULT_INSTANCE {
-        return Err(ApiError::invalid(
-            "every cluster has the instance `default`; `quorate config` changes it",
-        ));
+        return Err("every cluster has the instance `default`; `quorate config` changes it".into());
     }
+    options.check(name)
+}
+
+fn read_options(name: &str, body: &[u8]) -> Result<Options, ApiError> {
     let options =
         if body.is_empty() { Ok(Options::default()) } else { serde_json::from_slice(body) };
     let options = options.map_err(ApiError::invalid)?;
-    options.check(name).map(|()| options).map_err(ApiError::invalid)
+    check_options(name, &options).map(|()| options).map_err(ApiError::invalid)
 }
 
 async fn list(State(admin): Admin) -> Answer<Vec<Described>> {
@@ -137,6 +140,11 @@ async fn change(
     .await
 }
 
+async fn dry_run(State(admin): Admin, body: Bytes) -> Answer<Option<Refused>> {
+    let all: Vec<Wanted> = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
+    ask(&admin, async move |manager| manager.dry_run(&all).await.map(Json)).await
+}
+
 async fn delete(State(admin): Admin, Path(name): Path<String>) -> Answer<InstanceReply> {
     read_options(&name, &[])?;
     ask(&admin, async move |manager| {
@@ -166,12 +174,33 @@ async fn back_up(
 }
 
 impl Manager {
-    async fn create(&self, name: &str, mut options: Options) -> Answer<InstanceReply> {
+    /// Makes the changes on a copy of the instances, so that each one counts those before it.
+    async fn dry_run(&self, all: &[Wanted]) -> Result<Option<Refused>, ApiError> {
+        self.wait_for_start().await?;
+        let tried = self.chains.change(|instances, cluster| {
+            let mut copy = instances.clone();
+            Ok(all.iter().find_map(|Wanted { name, options }| {
+                let outcome = check_options(name, options).and_then(|()| {
+                    if copy.live.contains_key(name) {
+                        return options.change(name, &mut copy, cluster);
+                    }
+                    self.check_new_name(name)?;
+                    options.create(name, 0, &mut copy, cluster)
+                });
+                outcome.err().map(|cause| Refused { name: name.clone(), cause })
+            }))
+        });
+        Ok(tried.await?)
+    }
+
+    fn check_new_name(&self, name: &str) -> Result<(), String> {
         if name == self.master_name {
-            return Err(ApiError::conflict(format!(
-                "Sentinel clients know the instance `default` as {name}"
-            )));
+            return Err(format!("Sentinel clients know the instance `default` as {name}"));
         }
+        Ok(())
+    }
+
+    async fn wait_for_start(&self) -> Result<(), ApiError> {
         let has_started = async {
             self.level.reached(Feature::Instances).await;
             while !self.chains.room().is_final {
@@ -186,6 +215,12 @@ impl Manager {
                 self.level.get()
             )));
         }
+        Ok(())
+    }
+
+    async fn create(&self, name: &str, mut options: Options) -> Answer<InstanceReply> {
+        self.check_new_name(name).map_err(ApiError::conflict)?;
+        self.wait_for_start().await?;
         let random = || secret_bytes(PASSWORD_BYTES).map(|bytes| hex(&bytes));
         options.password = match self.has_users {
             true => None,
