@@ -107,10 +107,10 @@ def test_a_grant_creates_its_znodes(shared, admin):
 
 
 def test_zk_create_takes_over_a_granted_znode_once(shared, admin):
-    taker = shared.add_user("taker", *(f"zookeeper:/{it}" for it in ("a", "b/c", "own", "closed", "set", "parent", "emptied")))
-    for command in ("create /plain", "set /set ''", "create /parent/x", "create /emptied/x", "rm /emptied/x"):
+    taker = shared.add_user("taker", *(f"zookeeper:/{it}" for it in ("a", "b/c", "own", "closed", "set", "parent", "emptied", "anew")))
+    for command in ("create /plain", "set /set ''", "create /parent/x", "create /emptied/x", "rm /emptied/x", "rm /anew", "create /anew ''"):
         admin.quorate(f"zk {command}")
-    for words in ("/plain", "/set", "/parent", "/emptied", "--ephemeral /a"):
+    for words in ("/plain", "/set", "/parent", "/emptied", "/anew", "--ephemeral /a"):
         admin.fails(f"quorate zk create {words} x", "exists")
     taker.fails("quorate zk create /b x", "exists")
     admin.fails("quorate zk create /closed x --acl nonsense:x:r", "check the schemes")
@@ -119,4 +119,4 @@ def test_zk_create_takes_over_a_granted_znode_once(shared, admin):
         user.quorate(f"zk create {path} '{data}' {flags}")
         user.fails(f"quorate zk create {path} again", "exists")
         assert admin.quorate(f"zk get {path}").strip() == data
-    assert admin.quorate("zk get-acl /closed").strip() == "world:anyone:r"
+    assert [admin.quorate(f"zk get-acl {it}").strip() for it in ("/closed", "/a")] == ["world:anyone:r", "world:anyone:cdrwa"]

@@ -193,11 +193,9 @@ impl Zk {
             connection.authenticate("digest", digest.as_bytes()).map_err(explain)?;
         }
         match &self.act {
-            Action::Shell => shell(&mut connection, &self.servers, self.json),
+            Action::Shell => shell(&mut connection, self.json),
             Action::Lock(_) | Action::Elect(_) => {}
-            Action::Command(command) => {
-                command.run(&mut connection, &self.servers, self.json).map_err(explain)?
-            }
+            Action::Command(command) => command.run(&mut connection, self.json).map_err(explain)?,
         }
         connection.close().map_err(explain)?;
         Ok(Done::Yes)
@@ -239,7 +237,7 @@ fn advice(code: i32) -> &'static str {
     found.map_or("nothing was changed", |(_, advice)| advice)
 }
 
-fn shell(connection: &mut Connection, servers: &[String], json: bool) {
+fn shell(connection: &mut Connection, json: bool) {
     print_message("get, set, create, ls, stat, rm, get-acl, set-acl, watch -n; Ctrl-D ends");
     for line in std::io::stdin().lock().lines() {
         let Ok(line) = line else { break };
@@ -247,7 +245,7 @@ fn shell(connection: &mut Connection, servers: &[String], json: bool) {
             continue;
         }
         match ShellLine::try_parse_from(line.split_whitespace()) {
-            Ok(ShellLine { command }) => match command.run(connection, servers, json) {
+            Ok(ShellLine { command }) => match command.run(connection, json) {
                 Ok(()) => {}
                 Err(error @ ClientError::Unknown(_)) => return print_message(&error.to_string()),
                 Err(error) => print_message(&error.to_string()),
@@ -258,12 +256,7 @@ fn shell(connection: &mut Connection, servers: &[String], json: bool) {
 }
 
 impl Command {
-    fn run(
-        &self,
-        connection: &mut Connection,
-        servers: &[String],
-        json: bool,
-    ) -> Result<(), ClientError> {
+    fn run(&self, connection: &mut Connection, json: bool) -> Result<(), ClientError> {
         match self {
             Self::Get { path } => {
                 let (data, stat) = connection.get(path, false)?;
@@ -294,7 +287,7 @@ impl Command {
                     Err(ClientError::Refused(granted::EXISTS))
                         if mode == CreateMode::Persistent =>
                     {
-                        granted::take_over(connection, servers, path, data, &acl.0)?;
+                        granted::take_over(connection, path, data, &acl.0)?;
                         path.clone()
                     }
                     created => created?,

@@ -29,6 +29,7 @@ impl fmt::Display for Difference {
 /// Whether the ACL grants all permissions to everyone.
 pub(super) fn is_open(acl: &[AclEntry]) -> bool {
     acl == [AclEntry { perms: perms::ALL, identity: anyone() }]
+        || acl == crate::tree::acl_of_grants()
 }
 
 /// All differences between `source` and `found`, ordered by path.

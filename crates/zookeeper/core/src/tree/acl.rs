@@ -27,6 +27,13 @@ pub fn anyone() -> Identity {
     Identity { scheme: "world".into(), id: "anyone".into() }
 }
 
+/// The ACL of a znode that a user's grant has created. It allows everything to anyone, but in two
+/// entries, which tells the znode from an empty one that a client has created.
+pub fn acl_of_grants() -> Vec<AclEntry> {
+    let entry = |perms| AclEntry { perms, identity: anyone() };
+    vec![entry(perms::ALL & !perms::ADMIN), entry(perms::ADMIN)]
+}
+
 /// The id of an interned ACL. Ids are part of the digest, so they must be the same on all replicas.
 /// To ensure this, a new ACL always gets the lowest free id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]

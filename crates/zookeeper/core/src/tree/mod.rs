@@ -34,7 +34,7 @@ use quorate_contracts::{
 
 pub(crate) use acl::masked;
 use acl::{AclId, AclTable};
-pub use acl::{anyone, permits, perms};
+pub use acl::{acl_of_grants, anyone, permits, perms};
 pub use bootstrap::StartPosition;
 pub(crate) use cost::{Cost, acl_check_ns};
 pub use load::{ITEM_OVERHEAD_BYTES, encode_item};

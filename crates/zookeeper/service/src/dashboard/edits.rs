@@ -11,7 +11,7 @@ use quorate_runtime::catalog::edits::{
 use quorate_runtime::groups::GroupQueue;
 use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op};
 use quorate_zk::server::{ClientRequest, ConnectionId};
-use quorate_zk::tree::{anyone, perms};
+use quorate_zk::tree::{acl_of_grants, anyone, perms};
 use quorate_zk::wire::{
     ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode,
 };
@@ -73,7 +73,7 @@ impl DashboardClient {
         in_time(async move { dashboard_client.make(edit?, &author).await })
     }
 
-    /// Creates a znode and its ancestors with an open ACL, except for those that exist.
+    /// Creates a znode and its ancestors with the open ACL of grants, except for those that exist.
     pub(crate) async fn create_path(&self, path: &str) -> Result<(), String> {
         let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         for end in path.match_indices('/').skip(1).map(|(at, _)| at).chain([path.len()]) {
@@ -82,7 +82,7 @@ impl DashboardClient {
                 out.str(path);
                 out.bool(false);
             });
-            let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
+            let acl = acl_of_grants();
             let create = Op::Create { path, data: Some(&[]), acl, mode: CreateMode::Persistent };
             let create = request(1, opcode::CREATE2, |out| create.encode_request(out));
             let cause = match self.exchange(create, own).await {
