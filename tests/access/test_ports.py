@@ -34,8 +34,7 @@ def clients(shared):
     users |= {"admin": shared.admin, "nobody": with_token(shared), "unknown": with_token(shared, WRONG_TOKEN)}
     users["removed"] = copy_of(shared.add_user("gone", "admin"), shared.dir / "removed")
     # The name exists again, which must not revive the old credentials.
-    shared.admin.shell("quorate user remove gone; rm -r gone")
-    shared.add_user("gone", "admin")
+    shared.admin.shell("quorate user remove gone; rm -r gone; quorate user add gone --grant admin --inherit")
     shared.quorate("init --no-start --dir other --advertise 127.0.0.1")
     users["foreign"] = shared.admin.with_folder(shared.admin.home / "other/admin").but(ca=shared.admin.ca)
     users["server"] = with_token(shared).but(certificate=(shared[2].dir / "tls/server.pem", shared[2].dir / "tls/node.key"))

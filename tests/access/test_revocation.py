@@ -63,7 +63,7 @@ def test_presigned_urls_and_uploads_end_but_outlast_a_further_grant(shared, admi
 
 def test_invitations_end_with_their_inviter(shared, admin):
     tokens = {name: shared.add_user(name, "members").quorate("invite --role worker").strip() for name in ("host", "former", "gone")}
-    admin.shell("quorate user revoke former members; quorate user remove gone; quorate user add gone --grant members")
+    admin.shell("quorate user revoke former members; quorate user remove gone; quorate user add gone --grant members --inherit")
     with shared.new_node().host.enter():
         for name in ("former", "gone"):
             admin.fails(f"quorate join {tokens[name]} --dir node-{name} --no-start", "has lost the grant `members`")

@@ -53,6 +53,24 @@ def test_users_rotate_only_their_own_credentials(shared, tmp_path):
     user.fails("quorate user rotate admin --to taken", "need the grant `admin`")
 
 
+def test_a_new_certificate_keeps_the_lifetime_of_the_previous_one(admin):
+    admin.quorate("user add brief --lifetime 40d")
+    for command, days in [("rotate brief", 40), ("rotate brief --to lost", 40), ("renew brief --to lost", 40),
+                          ("renew brief --to lost --lifetime 50d", 50), ("rotate brief --to lost-again", 50)]:
+        assert f" {days} days" in admin.quorate(f"user {command}")
+
+
+def test_a_removed_users_name_is_used_again_only_on_request(shared, admin):
+    first = shared.add_user("ann", "files:/sales")
+    eventually(lambda: first.shell("echo secret | quorate fs put - /user/ann/pay"))
+    admin.quorate("user remove ann")
+    admin.fails("quorate user add ann --grant files:/support", "/user/ann", "--inherit", code=1)
+    admin.fails("quorate apply <(echo '[users.ann]')", "line 1", "--inherit", code=65)
+    admin.quorate("user add ann --grant files:/support --inherit")
+    assert eventually(lambda: admin.quorate("fs cat /user/ann/pay --cluster ann")) == "secret\n"
+    assert "matches" in admin.quorate("""apply <(echo 'users.ann.grants = ["files:/support"]')""")
+
+
 def test_a_lost_rotation_spares_the_password_in_use(shared, admin):
     deployed = shared.add_user("store", "redis").token
     lost = admin.request("POST", "/users/store/rotate?confirm=true").json()["secrets"]["token"]
@@ -105,7 +123,7 @@ def test_a_renewal_replaces_only_the_certificate(shared, admin):
         assert is_announced()
         (folder / "user.pem").write_text(lost["issued"]["certificate"])
         (folder / "user.key").chmod(0o640)
-        shop.quorate("user renew shop")
+        shop.quorate("user renew shop --lifetime 365d")
         wait_until("the renewal on every node", lambda: not is_announced())
         assert (folder / "user.key").stat().st_mode & 0o777 == 0o640
         assert unchanged("token", "s3.env", "user.pem") == [True, True, False]

@@ -31,7 +31,7 @@ def manage_users(console):
     console.open("users")
     console.refused("Add a user", "a name starts with a letter", name=MARKUP)
     console.refused("Add a user", "nonsense", name="shop", grants="nonsense")
-    shown = console.act("Add a user", name="shop", grants=f"{odd}\nredis:shop:*\n")
+    shown = console.act("Add a user", name="shop", grants=f"{odd}\nredis:shop:*\n", inherit=True)
     assert shop()["grants"] == [odd, "redis:shop:*"]
     token = (console.home / "shop/token").read_text().strip() if console.uses_shell else re.findall(r"\b[0-9a-f]{64}\b", shown)[0]
     user = with_token(console.cluster, token)

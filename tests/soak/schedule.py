@@ -38,7 +38,7 @@ PROCEDURES = [
     ["backup"],
     ["quorate redis create {name} --maxmemory 32M --shards 2", "quorate redis set {name} --maxmemory 48M", "quorate redis delete {name} --yes"],
     ["quorate redis set queue --replicas 4", "quorate redis set queue --replicas 3"],
-    ["quorate user add {name} --grant etcd:/{name}/", "quorate user grant {name} s3:{name}", "quorate user remove {name}"],
+    ["quorate user add {name} --grant etcd:/{name}/ --inherit", "quorate user grant {name} s3:{name}", "quorate user remove {name}"],
     ["quorate config set voters 3", "quorate config set replace_dead_voters 10s"],
     ["quorate config set files.dead_after_ms 10s", "quorate config set redis.replace_after_seconds 10s"],
 ]

@@ -18,6 +18,7 @@ use quorate_cli::units;
 use quorate_cli::user_folder::UserFolder;
 use quorate_contracts::admin::Call;
 use quorate_management::api::users::{self as api, Changed, Described, Removed, UserRequest};
+use quorate_management::authority::lifetime_days;
 use quorate_runtime::cluster::users::{ADMIN, Grant, check_name};
 use quorate_runtime::os::unix_ms;
 use serde_json::{Value, json};
@@ -65,6 +66,9 @@ enum Verb {
         /// What the user may use; can be repeated
         #[arg(long = "grant", value_name = "SERVICE[:SCOPE]")]
         grants: Vec<String>,
+        /// Use the name of a removed user, and get that user's home, files, jobs and entries in ACLs
+        #[arg(long)]
+        inherit: bool,
     },
     /// List the users and their grants
     #[command(after_help = "Example:\n  quorate user list --json")]
@@ -118,10 +122,10 @@ struct Issue {
     /// Folder to write [default: ./NAME, or the user's folder in --cluster]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Lifetime of the certificate. A bare number is in days
-    #[arg(long = "lifetime", alias = "days", value_name = "DURATION", default_value = "365d")]
+    /// Lifetime of the certificate. A bare number is in days [default: that of the previous one, or 365d]
+    #[arg(long = "lifetime", alias = "days", value_name = "DURATION")]
     #[arg(value_parser = units::DAYS.parser::<u64>(..))]
-    days: u64,
+    days: Option<u64>,
 }
 
 #[derive(Args)]
@@ -132,6 +136,13 @@ struct Grants {
     /// Grants
     #[arg(value_name = "SERVICE[:SCOPE]", required = true)]
     grants: Vec<String>,
+}
+
+/// How a user is added.
+#[derive(Clone, Copy, Default)]
+struct NewUser<'a> {
+    grants: &'a [String],
+    inherits: bool,
 }
 
 fn name(text: &str) -> Result<String, String> {
@@ -157,6 +168,10 @@ fn certificate_of(user: &Described) -> String {
     }
 }
 
+fn days_of_certificate(folder: &UserFolder) -> Option<u64> {
+    lifetime_days(&std::fs::read_to_string(folder.path().join("user.pem")).ok()?)
+}
+
 /// What a command prints, as JSON and as text.
 type Output = Result<(Value, String), Failure>;
 
@@ -165,8 +180,9 @@ impl User {
     pub fn run(self) -> Result<Done, Failure> {
         let cluster = Connection::open()?;
         let (value, text) = match &self.verb {
-            Verb::Add { issue, grants } => {
-                issue.run(&cluster, Some(grants), false).inspect(|_| note(grants, of_granting))?
+            Verb::Add { issue, grants, inherit } => {
+                let new = NewUser { grants, inherits: *inherit };
+                issue.run(&cluster, Some(new), false).inspect(|_| note(grants, of_granting))?
             }
             Verb::List => list(&cluster)?,
             Verb::Grant(it) => {
@@ -189,8 +205,8 @@ impl User {
 
 /// Adds a user without grants, or replaces the credentials of one that exists, and writes its folder.
 pub(crate) fn issue_folder(name: &str, folder: &Path, exists: bool) -> Result<(), Failure> {
-    let issue = Issue { name: name.into(), to: Some(folder.into()), days: 365 };
-    issue.run(&Connection::open()?, (!exists).then_some(&[]), exists).map(drop)
+    let issue = Issue { name: name.into(), to: Some(folder.into()), days: None };
+    issue.run(&Connection::open()?, (!exists).then(NewUser::default), exists).map(drop)
 }
 
 fn change(cluster: &Connection, what: &str, call: Call<Changed>) -> Result<Changed, Failure> {
@@ -249,10 +265,16 @@ impl Issue {
         cluster.folder().filter(|path| UserFolder::owner(path).as_ref() == Some(&self.name))
     }
 
-    /// Adds a user with these grants, or else rotates its credentials. The old ones end only once
-    /// the new ones are on disk.
-    fn run(&self, cluster: &Connection, grants: Option<&[String]>, ends_old: bool) -> Output {
-        let Self { name, days, .. } = self;
+    /// The lifetime to ask for. The cluster does not know that of a certificate from before level 15.
+    fn days(&self, folder: &UserFolder) -> Option<u64> {
+        self.days.or_else(|| days_of_certificate(folder))
+    }
+
+    /// Adds a user, or else rotates its credentials. The old ones end only once the new ones are on
+    /// disk.
+    fn run(&self, cluster: &Connection, new: Option<NewUser<'_>>, ends_old: bool) -> Output {
+        let name = &self.name;
+        let grants = new.map(|it| it.grants);
         let own = self.own_folder(cluster);
         let path =
             self.to.as_deref().or(own.filter(|_| grants.is_none())).unwrap_or(Path::new(name));
@@ -262,15 +284,18 @@ impl Issue {
         let is_new = !path.exists();
         let folder = UserFolder::create(path, name, grants.is_none());
         let folder = folder.map_err(|error| unwritten(error, "name another folder with --to"))?;
-        let (what, call) = match grants {
-            Some(_) => (format!("add {name}"), api::ADD),
+        let (what, call) = match new {
+            Some(new) => (
+                format!("add {name}"),
+                api::ADD.query(if new.inherits { api::INHERIT } else { "" }),
+            ),
             None => {
                 (format!("rotate the credentials of {name}"), api::ROTATE.query("confirm=true"))
             }
         };
         let held = rotation::held_token(cluster, Some(&folder));
         let body = with_grants(grants.unwrap_or_default());
-        let body = UserRequest { days: Some(*days), token_sha256: held.clone(), ..body };
+        let body = UserRequest { days: self.days(&folder), token_sha256: held.clone(), ..body };
         let changed = change(cluster, &what, call.at(name).json(&body));
         let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
         let again = match grants {

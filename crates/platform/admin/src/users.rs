@@ -17,7 +17,8 @@ use quorate_management::api::users::{
 use quorate_runtime::cluster::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::cluster::users::{
     ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
-    check_name, listed_user, new_access_key, new_user, put_user, read_users,
+    check_name, check_not_removed, listed_user, new_access_key, new_user, put_user, read_users,
+    remember_removed,
 };
 use quorate_runtime::config::Caller;
 use quorate_runtime::os::unix_ms;
@@ -25,6 +26,7 @@ use serde::Deserialize;
 
 use crate::{AdminHandle, Answer, ApiError, AuditDetail, Audited, Json, Serve, Web};
 
+const DAYS_DEFAULT: u64 = 365;
 const DAYS_MAX: u64 = 3_650;
 const NODES_TIMEOUT: Duration = Duration::from_secs(20);
 const WITHDRAWN: &str = "this credential is not valid any more";
@@ -69,6 +71,8 @@ struct Call {
     kinds: Vec<GrantKind>,
     name: String,
     login: Option<Login>,
+    /// Whether a new user may have the name of a removed one.
+    inherits: bool,
     body: UserRequest,
 }
 
@@ -88,6 +92,7 @@ impl FromRequest<AdminHandle> for Call {
             let cause = "another user's credentials need the grant `admin`";
             return Err(ApiError::forbidden(cause));
         }
+        let inherits = head.uri.query() == Some(api::INHERIT);
         let text = Bytes::from_request(Request::from_parts(head, body), admin)
             .await
             .map_err(ApiError::invalid)?;
@@ -101,6 +106,7 @@ impl FromRequest<AdminHandle> for Call {
             kinds,
             name,
             login,
+            inherits,
             body: body.map_err(ApiError::invalid)?,
         })
     }
@@ -114,6 +120,7 @@ impl Call {
     ) -> Result<Option<User>, ApiError> {
         let name = &self.name;
         let records = self.admin.records();
+        let remembers_names = self.has(Feature::SixthRelease).await;
         let stored = records.update(|records| {
             let users = read_users(records);
             let old = users.by_name(name).map(|user| User::clone(user));
@@ -123,17 +130,27 @@ impl Call {
             if let Some(node) = old.as_ref().and_then(User::host) {
                 return Err(RecordError::Refused(format!("{node} keeps this user for its host")));
             }
+            let is_added = old.is_none();
             let new = edit(old, &users).map_err(RecordError::Refused)?;
             if users.is_last_admin(name) && !new.as_ref().is_some_and(User::is_admin) {
                 return Err(RecordError::Refused(format!(
                     "{name} is the last user with the grant `admin`"
                 )));
             }
-            let edit = match &new {
+            let mut edits = vec![match &new {
                 Some(user) => put_user(records, user),
                 None => records.delete(Section::USERS, name),
-            };
-            Ok((vec![edit], new))
+            }];
+            if is_added && let Err(cause) = check_not_removed(records, name) {
+                if !self.inherits {
+                    return Err(RecordError::Refused(cause));
+                }
+                edits.push(records.delete(Section::REMOVED_USERS, name));
+            }
+            if new.is_none() && remembers_names {
+                edits.extend(remember_removed(records, name));
+            }
+            Ok((edits, new))
         });
         Ok(stored.await?)
     }
@@ -213,20 +230,27 @@ impl Call {
         if self.login.iter().all(is_valid) { Ok(()) } else { Err(WITHDRAWN.into()) }
     }
 
-    async fn issue_certificate(&self) -> Result<Issued, ApiError> {
-        let days = self.body.days.unwrap_or(365);
+    /// Returns a certificate, and its lifetime if the cluster's level allows storing that.
+    async fn issue_certificate(&self) -> Result<(Issued, Option<u64>), ApiError> {
+        let users = read_users(&self.admin.records().current());
+        let previous = users.by_name(&self.name).and_then(|user| user.lifetime_days());
+        let days = self.body.days.or(previous).unwrap_or(DAYS_DEFAULT);
         if !(1..=DAYS_MAX).contains(&days) {
             return Err(ApiError::invalid(format!(
                 "a certificate lasts from 1 to {DAYS_MAX} days"
             )));
         }
         check_name(&self.name).map_err(ApiError::invalid)?;
-        Ok(self.admin.records().issue_user(&self.name, Duration::from_secs(days * 86_400)).await?)
+        let lifetime = Duration::from_secs(days * 86_400);
+        let issued = self.admin.records().issue_user(&self.name, lifetime).await?;
+        Ok((issued, self.has(Feature::SixthRelease).await.then_some(days)))
     }
 
     async fn issue(&self) -> Result<(Secrets, Credential), ApiError> {
-        let issued = self.issue_certificate().await?;
-        Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()).into())
+        let (issued, lifetime_days) = self.issue_certificate().await?;
+        let (secrets, credential) =
+            Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()))?;
+        Ok((secrets, Credential { lifetime_days, ..credential }))
     }
 
     /// Lets the services prepare for a user. A failure is only a warning, since the grants are stored.
@@ -345,6 +369,10 @@ async fn declare(call: Call) -> Audited<Declared> {
     call.require_level("a declared user").await?;
     let users = read_users(&call.admin.records().current());
     let known = users.by_name(&call.name).map(|user| User::clone(user));
+    if known.is_none() {
+        check_not_removed(&call.admin.records().current(), &call.name)
+            .map_err(ApiError::conflict)?;
+    }
     let mut trial =
         known.unwrap_or_else(|| listed_user(&call.name, Vec::new(), Default::default()));
     let differences =
@@ -408,7 +436,7 @@ async fn keep(call: Call) -> Audited<Changed> {
 }
 
 async fn renew(call: Call) -> Answer<Renewed> {
-    let issued = call.issue_certificate().await?;
+    let (issued, lifetime_days) = call.issue_certificate().await?;
     let new = Certificate {
         sha256: issued.fingerprint.clone(),
         expires_unix_s: issued.expires_unix_s,
@@ -417,6 +445,7 @@ async fn renew(call: Call) -> Answer<Renewed> {
     let is_meant = |it: &Credential| it.token_sha256 == call.body.token_sha256;
     let offered = call.change_credential(is_meant, |credential| {
         credential.offer(new.clone(), unix_ms() / 1_000);
+        credential.lifetime_days = lifetime_days;
         Ok(())
     });
     let credentials = offered.await?.map(|user| user.credentials).unwrap_or_default();

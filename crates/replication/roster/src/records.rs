@@ -41,6 +41,8 @@ impl Section {
     pub const MEMORY: Self = Self(7);
     /// The named instances, with the placement of their chains.
     pub const INSTANCES: Self = Self(8);
+    /// The names of removed users.
+    pub const REMOVED_USERS: Self = Self(9);
     /// The authority's private keys.
     pub const KEYS: Self = Self(128);
     /// The tokens with which nodes join.

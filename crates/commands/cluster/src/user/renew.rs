@@ -6,6 +6,7 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::request::WithJson;
 use quorate_cli::user_folder::UserFolder;
 use quorate_management::api::users::{self as api, Renewed, UserRequest};
+use quorate_management::authority::lifetime_days;
 use quorate_runtime::cluster::users::digest;
 use serde_json::json;
 
@@ -16,7 +17,7 @@ impl Issue {
     /// The cluster counts on the new certificate only once it is on disk. Until then it goes on
     /// announcing the old one's expiry, and keeps its CA.
     pub(super) fn renew(&self, cluster: &Connection) -> Output {
-        let Self { name, days, .. } = self;
+        let name = &self.name;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));
         let what = format!("renew the certificate of {name}");
         let opened = UserFolder::open(path, name).and_then(|it| Ok((it.token()?, it)));
@@ -27,12 +28,13 @@ impl Issue {
             Failure::new(Kind::Usage, &what, format!("{}: {error}", path.display()), help)
         })?;
         let token_sha256 = digest(token.as_bytes());
-        let body = UserRequest { days: Some(*days), token_sha256, ..Default::default() };
+        let body = UserRequest { days: self.days(&folder), token_sha256, ..Default::default() };
         let Renewed { id, issued } = cluster.send(&what, api::RENEW.at(name).json(&body))?;
         folder.renew(&issued, &cluster.ports).map_err(|error| {
             let what = format!("write {}", path.display());
             Failure::new(Kind::Data, what, error, "the token stays valid; run the command again")
         })?;
+        let days = lifetime_days(&issued.certificate).unwrap_or_default();
         let body = UserRequest { id, certificate_sha256: issued.fingerprint, ..Default::default() };
         let user = change(cluster, &what, api::RENEWED.at(name).json(&body))?.user;
         let text = format!(

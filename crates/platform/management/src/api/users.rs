@@ -11,7 +11,8 @@ admin_routes! {
     pub const ROUTES;
     /// The users, without secrets.
     LIST = GET "/users", Grant(ADMIN), Read, () => Vec<Described>;
-    /// Adds a user with `grants` and a certificate for `days`, and answers with the secrets.
+    /// Adds a user with `grants` and a certificate for `days`, and answers with the secrets. The name of
+    /// a removed user needs `?inherit=true`.
     ADD = POST "/users/{name}", Grant(ADMIN), Change, UserRequest => Changed;
     /// Removes a user, and answers with what the user had.
     REMOVE = DELETE "/users/{name}", Grant(ADMIN), Change, () => Removed;
@@ -41,11 +42,15 @@ admin_routes! {
     REFUSALS = GET "/users/{name}/refusals", User, Read, () => RefusalList;
 }
 
+/// The query that lets a new user have a removed user's name.
+pub const INHERIT: &str = "inherit=true";
+
 /// Empty digests are not sent, because older builds refuse fields that they do not know.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UserRequest {
     pub grants: Vec<Grant>,
+    /// By default, a certificate lasts as long as the user's previous one, or else a year.
     pub days: Option<u64>,
     pub id: String,
     #[serde(skip_serializing_if = "String::is_empty")]

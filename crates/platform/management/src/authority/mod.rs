@@ -40,7 +40,7 @@ use serde::{Deserialize, Serialize};
 pub use node_key::NodeKey;
 pub(crate) use node_key::is_signed;
 pub use recovery::RecoveryKey;
-pub use signer::{KeyAndCertificate, Purpose, Signer};
+pub use signer::{KeyAndCertificate, Purpose, Signer, lifetime_days};
 pub(crate) use signer::{Term, lifetime_of, names_of};
 
 const KEY: &str = "authority";

@@ -280,6 +280,13 @@ pub(crate) fn names_of(certificate: &str) -> Vec<String> {
 }
 
 /// The Unix seconds during which a certificate is valid.
+/// The lifetime of a user's certificate, unless its dates show that it comes from elsewhere.
+pub fn lifetime_days(certificate: &str) -> Option<u64> {
+    let valid = validity_s(certificate)?;
+    let lifetime_s = valid.end().checked_sub(valid.start() + SLACK.as_secs())?;
+    lifetime_s.is_multiple_of(86_400).then_some(lifetime_s / 86_400)
+}
+
 fn validity_s(certificate: &str) -> Option<RangeInclusive<u64>> {
     let times = parse(certificate, |_, it| [it.validity().not_before, it.validity().not_after]);
     let [from, until] = times.ok()?.map(|time| time.timestamp().try_into().unwrap_or(0));

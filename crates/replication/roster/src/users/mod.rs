@@ -6,6 +6,7 @@
 //! | `grant` | grants, scopes, and the kinds of grant that exist |
 //! | `user` | a user's record, and the changes to it |
 //! | `declared` | the grants and keys that a file declares |
+//! | `removed` | the names of removed users |
 //! | `table` | all users, indexed by their credentials |
 //!
 //! A credential is valid only while a record lists it. Removing a user and adding the name again
@@ -13,6 +14,7 @@
 
 mod declared;
 mod grant;
+mod removed;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -22,5 +24,6 @@ pub use declared::check_access_key;
 pub use grant::{
     ADMIN, BACKUP, Grant, GrantKind, MEMBERS, Mode, NO_GRANT, STATUS, Scope, is_below,
 };
+pub use removed::{check_not_removed, remember_removed};
 pub use table::{Login, Users};
 pub use user::{Certificate, Credential, Remedy, User, check_name, digest, host_user_name};

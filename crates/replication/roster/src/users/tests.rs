@@ -19,6 +19,7 @@ fn credential(id: &str) -> Credential {
         secret_key: "secret".into(),
         other_certificates: Vec::new(),
         is_unconfirmed: false,
+        lifetime_days: None,
     }
 }
 
@@ -214,6 +215,15 @@ fn names_are_plain() {
 }
 
 /// The fixture of the stored format.
+#[test]
+fn a_lifetime_of_level_15_is_read_and_written_alike() {
+    let stored = r#"{"name":"ann","number":7,"grants":[],"credentials":[{"id":"a","token_sha256":"t","certificate_sha256":"c","expires_unix_s":1,"access_key":"k","secret_key":"s","lifetime_days":30}]}"#;
+    let mut ann: User = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&ann).unwrap(), stored);
+    ann.offer(Credential { lifetime_days: Some(900), ..credential("lost") }, |_| false);
+    assert_eq!(ann.lifetime_days(), Some(30));
+}
+
 #[test]
 fn a_stored_record_is_read_and_written_alike() {
     let stored = r#"{"name":"ann","number":7,"grants":["jobs","tree:/a"],"credentials":[{"id":"1","token_sha256":"aa","certificate_sha256":"bb","expires_unix_s":9,"access_key":"K","secret_key":"hush"}]}"#;

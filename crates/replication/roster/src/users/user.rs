@@ -60,6 +60,9 @@ pub struct Credential {
     /// Whether a rotation has issued it, and has not yet seen it stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unconfirmed: bool,
+    /// The lifetime of its latest certificate, which the next one keeps. It needs cluster level 15.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifetime_days: Option<u64>,
 }
 
 /// The step that ends a user's dependence on a credential's certificate.
@@ -303,6 +306,11 @@ impl User {
         } else {
             Remedy::FinishRotation
         }
+    }
+
+    /// The lifetime of the certificate that the user has, if it is known.
+    pub fn lifetime_days(&self) -> Option<u64> {
+        self.newest_confirmed()?.lifetime_days
     }
 
     fn newest_confirmed(&self) -> Option<&Credential> {

@@ -26,6 +26,7 @@ pub(super) fn credential(id: String, trust: Trust, expires_unix_s: u64) -> Crede
         secret_key: text(),
         other_certificates: Vec::new(),
         is_unconfirmed: false,
+        lifetime_days: None,
     }
 }
 

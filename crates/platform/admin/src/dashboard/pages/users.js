@@ -44,10 +44,15 @@ function resultOf(answer) {
 /** @type {Action} */
 const ADD = {
   title: "Add a user",
-  fields: [{ name: "name", label: "Name" }, { ...GRANTS, optional: true }, { name: "days", label: "Days until the certificate expires", type: "number", value: "365" }],
-  commands: ({ name, grants, days }) => [["quorate", "user", "add", name || "NAME", ...linesOf(grants).flatMap((grant) => flags({ grant })), ...flags({ lifetime: days && `${days}d` })]],
-  async run({ name, grants, days }) {
-    const answer = await ask("POST", path`/users/${name}`, { grants: linesOf(grants), days: numberOf(days) });
+  fields: [
+    { name: "name", label: "Name" }, { ...GRANTS, optional: true }, { name: "days", label: "Days until the certificate expires", type: "number", value: "365" },
+    { name: "inherit", label: "Inherit the home, files and jobs of a removed user of this name", type: "checkbox" },
+  ],
+  commands: ({ name, grants, days, inherit }) => [[
+    "quorate", "user", "add", name || "NAME", ...linesOf(grants).flatMap((grant) => flags({ grant })), ...flags({ lifetime: days && `${days}d` }), ...(inherit ? ["--inherit"] : []),
+  ]],
+  async run({ name, grants, days, inherit }) {
+    const answer = await ask("POST", path`/users/${name}` + (inherit ? "?inherit=true" : ""), { grants: linesOf(grants), days: numberOf(days) });
     const { secrets } = answer;
     return [
       ...warningsOf(answer),

@@ -217,6 +217,7 @@ impl Secrets {
             secret_key: secret_key.clone(),
             other_certificates: Vec::new(),
             is_unconfirmed: false,
+            lifetime_days: None,
         };
         Ok((
             Self { id, token, access_key, secret_key, certificate, key, ca, expires_unix_s },
