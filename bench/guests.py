@@ -111,7 +111,7 @@ def replicated(cluster: Nodes, name: str, durability: str) -> Iterator[Target]:
     cluster.quorate(f"guest run {durability} {build(name)} --port {port} --durability {durability}")
     spare, primary = wait_until("a spare", lambda: reports().get("spare")), reports()["primary"]
     yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [node.pid for node in cluster], log_bytes)
-    cluster.quorate(f"guest stop {durability}")
+    cluster.quorate(f"guest stop {durability} --discard-files")
 
 
 def measure(target: Target, work: Work, count: int) -> tuple[float, ...]:

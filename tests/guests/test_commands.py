@@ -1,11 +1,13 @@
 """`quorate guest` as a user types it: bad modules, bad requests, and what the cluster reports."""
 
+import contextlib
 import gzip
+import socket
 from pathlib import Path
 
 import pytest
 
-from tests.harness import Cluster, ManualCluster, tools
+from tests.harness import PATIENCE_S, Cluster, ManualCluster, eventually, step, tools
 from tests.harness.network import TEST_ADDRESS, Host
 from tests.workloads.guests import connect
 
@@ -66,12 +68,61 @@ def test_garbage_at_the_port_for_edges_ends_only_its_own_connection(ann, garbage
 
 def test_what_a_guest_lacks_is_named(ann):
     (ann.home / "sleeper").write_text(SLEEPER)
-    said = ann.quorate("guest run sleeper sleeper --port 7500 2>&1")
-    assert "`--durability memory`" in said and "descriptor 3" in said
+    ann.fails("quorate guest run sleeper sleeper --port 7500", "cannot be durable", "`--durability memory`", code=1)
+    assert "descriptor 3" in ann.quorate("guest run sleeper sleeper --port 7500 --durability memory 2>&1")
     saved = ask_for_backup(ann.cluster, "GET", "/sleeper").ok()
     assert "memory cannot be captured" in saved.headers["Quorate-Omitted"]
     ann.quorate("guest stop sleeper")
     assert ask_for_backup(ann.cluster, "PUT", "/sleeper", saved.body).status == 200
+    with step("an earlier build ran it from memory, although it had asked for `always`"):
+        ann.quorate("guest stop sleeper")
+        in_memory, always = b"\2\2\3\1\0", b"\2\2\1\1\0"
+        body = saved.body.replace(in_memory, always, 1)
+        refusal = ask_for_backup(ann.cluster, "PUT", "/sleeper", body)
+        assert refusal.status == 400 and b"--durability memory" in refusal.body
+        assert ask_for_backup(ann.cluster, "PUT", "/sleeper?durability=memory", body).status == 200
+
+
+def test_files_are_deleted_only_on_request(ann):
+    def wait_for_end():
+        assert "crashed" in ann.quorate("guest logs owner --follow 2>&1")
+
+    (ann.home / "trap").write_text(START % "unreachable")
+    ann.shell("mkdir -p files; echo order >files/notes")
+    ann.run("quorate guest run owner trap --port 7700 --files files")
+    wait_for_end()
+    for command in ("run owner kv.wasm --port 7700", "stop owner"):
+        ann.fails(f"quorate guest {command}", "(/notes)", "guest upgrade owner", "--discard-files", code=1)
+    ann.quorate("guest upgrade owner kv.wasm")
+    ann.fails("quorate guest stop owner", "(/notes)", "--discard-files", code=1)
+    assert ann.shell("quorate guest cp owner:/notes kept; cat kept") == "order\n"
+    ann.quorate("guest stop owner --discard-files")
+    ann.run("quorate guest run owner trap --port 7700 --files files")
+    wait_for_end()
+    ann.quorate("guest run owner kv.wasm --port 7700 --discard-files")
+    ann.quorate("guest stop owner")
+
+
+def test_a_restored_guest_reaches_its_upstream_only_on_request():
+    with Cluster(1, prepare=expose_guests) as cluster, socket.create_server((TEST_ADDRESS, 0)) as server:
+        upstream, repository = f"{TEST_ADDRESS}:{server.getsockname()[1]}", "--repository repository --password-file password"
+        cluster.admin.shell(f"""quorate guest run proxy {Path(__file__).with_name("proxy.wat")} --port 7100 --upstream {upstream}
+            echo a long password for the backups >password; quorate backup {repository}; quorate guest stop proxy""")
+
+        def is_reached(timeout_s):
+            server.settimeout(timeout_s)
+            with eventually(lambda: connect(cluster[1], 7100), OSError) as client, contextlib.suppress(TimeoutError):
+                client.send("PING")
+                with server.accept()[0] as connection:
+                    return connection.recv(4) == b"PING"
+            return False
+
+        for part in ("--finish", "--guest proxy"):
+            cluster.admin.fails(f"quorate restore {repository} {part}", upstream, "--upstream keep", "--upstream none", code=1)
+        cluster.quorate(f"restore {repository} --finish --upstream none")
+        assert not is_reached(2)
+        cluster.admin.shell(f"quorate guest stop proxy; quorate restore {repository} --guest proxy --upstream keep")
+        assert is_reached(PATIENCE_S)
 
 
 def test_a_guest_that_an_earlier_build_saved_continues(ann):

@@ -28,8 +28,8 @@ pub trait RestoreTarget: Sync {
     /// Applies a request's edits in order. A request that is abandoned counts as done.
     fn write_files(&self, request: &WriteRequest<'_>) -> Result<(), Fault>;
 
-    /// Creates `SERVICE/ITEM`.
-    fn put_item(&self, name: &str, body: &[u8]) -> Result<(), Fault>;
+    /// Creates `SERVICE/ITEM`. The service interprets the query.
+    fn put_item(&self, name: &str, query: &str, body: &[u8]) -> Result<(), Fault>;
 
     /// Whether `SERVICE/ITEM` is known to exist.
     fn has_item(&self, name: &str) -> bool;
@@ -101,12 +101,12 @@ pub struct Restorer<'a> {
 
 impl Restorer<'_> {
     /// Restores every guest that the cluster lacks.
-    pub fn restore_guests(&self) -> Restored {
+    pub fn restore_guests(&self, query: &str) -> Restored {
         let mut report = Restored::default();
         let items = self.manifest.parts.iter().filter(|part| part.is_item());
         for part in items.filter(|part| !part.name.starts_with(INSTANCE_PREFIX)) {
             let name = &part.name;
-            match self.put_item(part, name) {
+            match self.put_item(part, name, query) {
                 Ok(()) => report.count += 1,
                 Err(Fault::Refused(409, cause) | Fault::Unknown(cause))
                     if self.cluster.has_item(name) =>
@@ -120,17 +120,22 @@ impl Restorer<'_> {
     }
 
     /// Restores one guest under a name that is not in use.
-    pub fn restore_guest(&self, from: &str, to: &str) -> Result<Restored, RestoreError> {
+    pub fn restore_guest(
+        &self,
+        from: &str,
+        to: &str,
+        query: &str,
+    ) -> Result<Restored, RestoreError> {
         let part = self.manifest.part(&format!("guests/{from}"));
         let part = part.ok_or_else(|| RestoreError::NotInBackup(from.into()))?;
-        self.put_item(part, &format!("guests/{to}"))
+        self.put_item(part, &format!("guests/{to}"), query)
             .map_err(failed(&format!("restore the guest {to}")))?;
         Ok(Restored { count: 1, ..Restored::default() })
     }
 
-    fn put_item(&self, part: &Part, name: &str) -> Result<(), Fault> {
+    fn put_item(&self, part: &Part, name: &str, query: &str) -> Result<(), Fault> {
         let body = self.repository.joined(&part.pieces).map_err(Fault::Unreadable)?;
-        self.cluster.put_item(name, &body)
+        self.cluster.put_item(name, query, &body)
     }
 }
 

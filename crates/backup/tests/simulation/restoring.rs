@@ -97,7 +97,7 @@ impl RestoreTarget for Target {
         if is_reply_lost { self.write_files(request) } else { Ok(()) }
     }
 
-    fn put_item(&self, name: &str, body: &[u8]) -> Result<(), Fault> {
+    fn put_item(&self, name: &str, _: &str, body: &[u8]) -> Result<(), Fault> {
         if self.has_item(name) {
             return Err(Fault::Refused(409, "it exists".into()));
         }
@@ -180,7 +180,7 @@ fn a_repeated_restore_skips_the_guests_that_exist() {
     let manifest = Manifest { parts, ..Manifest::default() };
     let target = Target::new(Namespace::default(), 0);
     for count in [1, 0] {
-        let done = target.run(&repository, &manifest, |it| Ok(it.restore_guests())).unwrap();
+        let done = target.run(&repository, &manifest, |it| Ok(it.restore_guests(""))).unwrap();
         assert_eq!((done.count, done.left_out.len()), (count, 0));
     }
     assert_eq!(target.items.lock().unwrap()["guests/a"], b"guests/a");

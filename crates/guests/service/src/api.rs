@@ -30,20 +30,42 @@ pub(super) enum Call {
     /// Asks for the meter of modules' memory.
     Memory(oneshot::Sender<Meter>),
     /// A request that may outlast a query's timeout, and has its own channel for the response.
-    Transfer(Transfer, oneshot::Sender<Reply>),
+    Transfer(Transfer, Consent, oneshot::Sender<Reply>),
     /// Asks for all guests. It names no guest.
     Names,
     Act(Action),
     Logs(usize),
 }
 
-/// A request that moves a module or an image.
+/// A request that may move a module or an image.
 pub(super) enum Transfer {
     Run(Spec, Vec<(Hash, Bytes)>, Taken),
+    Stop,
     Upgrade(u64, Hash, Bytes, Taken),
     Files(String),
     Save,
     Restore(Body),
+}
+
+/// The losses and risks that a request's query accepts.
+#[derive(Clone, Copy)]
+pub(super) struct Consent {
+    pub(super) discards_files: bool,
+    pub(super) keeps_upstream: bool,
+    pub(super) drops_upstream: bool,
+    pub(super) drops_durability: bool,
+}
+
+impl Consent {
+    fn of(query: &str) -> Self {
+        let has = |wanted| query.split('&').any(|it| it == wanted);
+        Self {
+            discards_files: has(routes::DISCARD_FILES),
+            keeps_upstream: has("upstream=keep"),
+            drops_upstream: has("upstream=none"),
+            drops_durability: has("durability=memory"),
+        }
+    }
 }
 
 /// A guest's name, and a request for it.
@@ -65,7 +87,7 @@ pub(super) fn refusal(code: u16, cause: &str) -> ApiError {
 pub(super) fn routes() -> Router<AdminHandle> {
     Router::new()
         .serve(routes::RUN, run)
-        .serve(routes::STOP, async |it: Named| it.ask(Call::Act(Action::Remove)).await)
+        .serve(routes::STOP, async |it: Named| it.transfer(Transfer::Stop).await)
         .serve(routes::UPGRADE, upgrade)
         .serve(routes::MOVE, relocate)
         .serve(routes::CANCEL_MOVE, async |it: Named| it.ask(Call::Act(Action::Move(None))).await)
@@ -80,6 +102,7 @@ pub(super) fn routes() -> Router<AdminHandle> {
 struct Named {
     node: AdminHandle,
     name: String,
+    consent: Consent,
 }
 
 #[derive(Deserialize)]
@@ -98,7 +121,8 @@ impl FromRequestParts<AdminHandle> for Named {
         let parameters = Path::<Parameters>::from_request_parts(head, node).await;
         let name = parameters.map_err(|error| invalid(&error.body_text()))?.0.name;
         name.as_deref().map_or(Ok(()), check_name).map_err(invalid)?;
-        Ok(Self { node: node.clone(), name: name.unwrap_or_default() })
+        let consent = Consent::of(head.uri.query().unwrap_or_default());
+        Ok(Self { node: node.clone(), name: name.unwrap_or_default(), consent })
     }
 }
 
@@ -113,7 +137,7 @@ impl Named {
 
     async fn transfer(&self, what: Transfer) -> Reply {
         let (sender, reply) = oneshot::channel();
-        self.ask(Call::Transfer(what, sender)).await?;
+        self.ask(Call::Transfer(what, self.consent, sender)).await?;
         reply.await.map_err(|_| refusal(504, "the node is stopping"))?
     }
 }

@@ -17,7 +17,7 @@ use quorate_guests::{
 use quorate_runtime::os::random_u64;
 use tokio::time::{Instant, sleep};
 
-use super::api::refusal;
+use super::api::{Consent, refusal};
 use super::calls::{Shared, admit, cannot_store, rejected};
 use super::local_guests::LocalGuests;
 use super::source::Source;
@@ -69,9 +69,10 @@ pub(super) async fn restore(
     shared: &Shared,
     name: &str,
     body: Body,
+    consent: Consent,
 ) -> Result<(), ApiError> {
     let mut source = Source::body(body);
-    let received = receive(local_guests, shared, name, &mut source).await;
+    let received = receive(local_guests, shared, name, &mut source, consent).await;
     // A client may read a refusal only after it has sent everything.
     while source.read(64 << 10).await.is_ok() {}
     let spec = received?;
@@ -118,6 +119,7 @@ async fn receive(
     shared: &Shared,
     name: &str,
     source: &mut Source,
+    consent: Consent,
 ) -> Result<Spec, ApiError> {
     let head = read_head(source).await;
     let (mut spec, module_bytes, image_bytes) =
@@ -127,9 +129,24 @@ async fn receive(
         return Err(refusal(409, "a guest of this name exists"));
     }
     spec.id = random_u64().map_err(cannot_store)?;
-    spec.options
-        .get_or_insert(Options { durability: Durability::Always, ..Options::default() }.into())
-        .image = None;
+    if consent.drops_upstream {
+        spec.upstream.clear();
+    }
+    // The original may still run, and a copy must not write to its servers.
+    if !spec.upstream.is_empty() && !consent.keeps_upstream {
+        let cause = format!(
+            "the guest would connect to {}. Pass `--upstream keep` if it replaces the original, \
+             or `--upstream none` for a drill or a copy",
+            spec.upstream.join(", ")
+        );
+        return Err(refusal(409, &cause));
+    }
+    let durable = Options { durability: Durability::Always, ..Options::default() };
+    let options = spec.options.get_or_insert(durable.into());
+    options.image = None;
+    if consent.drops_durability {
+        options.durability = Durability::Memory;
+    }
     admit(local_guests, name, &spec, module_bytes + image_bytes).await?;
     let directory = local_guests.directory_of(name, &spec);
     let stored = async {

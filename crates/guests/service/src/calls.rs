@@ -20,12 +20,12 @@ use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::{mpsc, oneshot};
 
 use super::adapter::RegistryEvent;
-use super::api::{Call, GuestCall, Reply, Transfer, refusal, respond};
+use super::api::{Call, Consent, GuestCall, Reply, Transfer, refusal, respond};
 use super::local_guests::{Guest, LocalGuests};
 use super::routes::Accepted;
 use super::source::Source;
 use super::supervisors::Supervisors;
-use super::{backups, exports, modules};
+use super::{backups, exports, kept_files, modules};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -220,12 +220,12 @@ async fn execute(
             _ = answer.send(local_guests.budget.modules.clone());
             return Ok(Response::default());
         }
-        Call::Transfer(what, answer) => {
+        Call::Transfer(what, consent, answer) => {
             let local_guests = local_guests.clone();
             let shared = shared.clone();
             let name = name.to_owned();
             spawn_local(async move {
-                _ = answer.send(transfer(&local_guests, &shared, &name, what).await);
+                _ = answer.send(transfer(&local_guests, &shared, &name, what, consent).await);
             });
             return Ok(Response::default());
         }
@@ -245,9 +245,18 @@ async fn transfer(
     shared: &Shared,
     name: &str,
     what: Transfer,
+    consent: Consent,
 ) -> Reply {
     match what {
-        Transfer::Run(spec, files, _taken) => run(local_guests, shared, name, spec, files).await,
+        Transfer::Run(spec, files, _taken) => {
+            run(local_guests, shared, name, spec, files, consent).await
+        }
+        Transfer::Stop => {
+            if !consent.discards_files {
+                kept_files::check_stop(local_guests, shared, name).await?;
+            }
+            commit(local_guests, shared, name, Action::Remove, None).await
+        }
         Transfer::Upgrade(id, hash, module, _taken) => {
             check_level(local_guests)?;
             let guest = shared.current(local_guests, name).await?;
@@ -271,7 +280,7 @@ async fn transfer(
         }
         Transfer::Save => backups::save(local_guests, shared, name).await,
         Transfer::Restore(body) => {
-            backups::restore(local_guests, shared, name, body).await?;
+            backups::restore(local_guests, shared, name, body, consent).await?;
             Ok(respond(Accepted { epoch: None }))
         }
     }
@@ -283,12 +292,16 @@ async fn run(
     name: &str,
     spec: Spec,
     files: Vec<(Hash, Bytes)>,
+    consent: Consent,
 ) -> Reply {
     admit(local_guests, name, &spec, files.iter().map(|it| it.1.len() as u64).sum()).await?;
     local_guests
         .config
         .certificate(&spec)
         .map_err(|cause| refusal(501, &format!("on {}, {cause}", local_guests.node())))?;
+    if !consent.discards_files {
+        kept_files::check_run(local_guests, shared, name, &spec).await?;
+    }
     let directory = local_guests.directory_of(name, &spec);
     for (hash, bytes) in files {
         store(directory.join(spec.file_name(hash)), hash, bytes).await?;

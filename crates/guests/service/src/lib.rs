@@ -14,6 +14,7 @@
 //! | `links` | authenticated connections for those processes |
 //! | `modules` | stores modules and images, and copies them between nodes |
 //! | `exports`, `backups` | get an image from the primary; save and restore a whole guest |
+//! | `kept_files` | refuses the requests that would delete a guest's files |
 //! | `source` | reads large data in pieces |
 //!
 //! Out of scope: the guests' data.
@@ -25,6 +26,7 @@ mod budget;
 mod calls;
 mod config;
 mod exports;
+mod kept_files;
 mod links;
 mod local_guests;
 mod messages;

@@ -5,12 +5,15 @@ use quorate_runtime::cluster::users::{ADMIN, BACKUP};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const GRANT: &str = "guests";
+/// The query that allows a request to delete a guest's files.
+pub const DISCARD_FILES: &str = "discard-files";
 
 quorate_contracts::admin_routes! {
     pub const ROUTES;
-    /// Runs a guest. The body is its encoded settings, the module and any image.
+    /// Runs a guest. The body is its encoded settings, the module and any image. It replaces an ended
+    /// guest that has files only with `?discard-files`.
     RUN = PUT "/guests/{name}", Grant(GRANT), Change, Raw => Accepted;
-    /// Stops a guest.
+    /// Stops a guest. One that has files needs `?discard-files`.
     STOP = DELETE "/guests/{name}", Grant(GRANT), Change, () => Accepted;
     /// Starts an upgrade. The body is the module's hash and the module.
     UPGRADE = PUT "/guests/{name}/module/{id}", Grant(GRANT), Change, Raw => Accepted;
@@ -26,7 +29,8 @@ quorate_contracts::admin_routes! {
     NAMES = GET "/backup/guests", Grant(BACKUP), Secret, () => Vec<String>;
     /// Saves a guest.
     SAVE = GET "/backup/guests/{name}", Grant(BACKUP), Secret;
-    /// Restores a guest.
+    /// Restores a guest. One with an upstream server needs `?upstream=keep` or `?upstream=none`, and one
+    /// that cannot be durable needs `?durability=memory`.
     RESTORE = PUT "/backup/guests/{name}", Grant(ADMIN), Change, Raw => Accepted;
 }
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
+use quorate_guests::{Action, CONTROL_BYTES_MAX, Durability, Order, Record, Report};
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::threads::tasks::spawn_local;
 use tokio::process::{Child, Command};
@@ -23,6 +23,9 @@ const SHORTAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the processes keep running after their guest has ended, so that pending output can be
 /// delivered.
 const GRACE: Duration = Duration::from_millis(500);
+
+const NOT_DURABLE: &str = "it cannot be durable, because its state cannot be captured; `quorate-guest solo` says why. \
+    With `--durability memory`, `guest run` and `restore --guest` accept that it loses its files if both replicas stop";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -42,6 +45,19 @@ pub(super) async fn supervise(local_guests: Rc<LocalGuests>, guest: Rc<Guest>) {
         edge.run_while(|record| record.ended.is_none()),
         modules::follow(&local_guests, &guest),
     );
+}
+
+/// Ends a new guest whose primary first reports that it lacks the durability that was asked for. A guest
+/// with an earlier report has been accepted, and may have data.
+fn insist_on_durability(record: &Record, action: Action) -> Action {
+    let must_be_durable =
+        record.condition().is_none() && record.spec.durability() != Durability::Memory;
+    match action {
+        Action::Observe(first) if must_be_durable && !first.is_durable => {
+            Action::End(first.at.0, NOT_DURABLE.into())
+        }
+        action => action,
+    }
 }
 
 struct Supervisor<'a> {
@@ -204,7 +220,10 @@ impl Supervisor<'_> {
                 let name = guest.name.clone();
                 spawn_local(links::dial(local_guests.clone(), name, process.clone(), node));
             }
-            Report::Propose(action) => _ = local_guests.propose(&guest.name, action),
+            Report::Propose(action) => {
+                let action = insist_on_durability(&guest.record.borrow(), action);
+                local_guests.propose(&guest.name, action);
+            }
             Report::Figures(stats) => _ = guest.stats.replace(stats),
             Report::Printed(bytes) => guest.print(&bytes),
             Report::Problem(problem) => guest.complain(problem),
@@ -212,6 +231,35 @@ impl Supervisor<'_> {
                 let member = local_guests.address_of(local_guests.node()).unwrap_or_default();
                 guest.address.replace(self.address().ok().map(|it| reachable(&it, &member)));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_guests::{Observation, Options};
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_guest_ends_for_lack_of_durability() {
+        let observation = |is_durable| Observation {
+            at: Default::default(),
+            is_durable,
+            condition: Default::default(),
+        };
+        for (durability, is_new, is_durable, must_end) in [
+            (Durability::Always, true, false, true),
+            (Durability::Everysec, true, false, true),
+            (Durability::Always, true, true, false),
+            (Durability::Memory, true, false, false),
+            (Durability::Always, false, false, false),
+        ] {
+            let mut record = Record::default();
+            record.spec.options = Some(Options { durability, ..Options::default() }.into());
+            record.supervision.observed = (!is_new).then(|| observation(is_durable));
+            let action = Action::Observe(observation(is_durable).into());
+            assert_eq!(matches!(insist_on_durability(&record, action), Action::End(..)), must_end);
         }
     }
 }

@@ -100,7 +100,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         match state {
             "ended" => continue,
             "protected" | "restarting" => {}
-            "down" => found.add(Name::DataUnavailable, cause, "start its nodes; if they are lost, run `quorate guest stop`, and run or restore it again"),
+            "down" => found.add(Name::DataUnavailable, cause, "start its nodes; if they are lost, run `quorate guest stop --discard-files`, and run or restore it again"),
             "unprotected" => {
                 found.add(Name::RedundancyLow, format!("{cause}: {}", guest.exposure()), next)
             }

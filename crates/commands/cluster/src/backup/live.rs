@@ -102,8 +102,9 @@ impl RestoreTarget for Cluster {
         })
     }
 
-    fn put_item(&self, name: &str, body: &[u8]) -> Result<(), Fault> {
-        self.members.ask::<IgnoredAny>(call_for(Method::PUT, name)?.body(body.into())).map(drop)
+    fn put_item(&self, name: &str, query: &str, body: &[u8]) -> Result<(), Fault> {
+        let call = call_for(Method::PUT, name)?.query(query).body(body.into());
+        self.members.ask::<IgnoredAny>(call).map(drop)
     }
 
     fn has_item(&self, name: &str) -> bool {

@@ -12,12 +12,14 @@
 //! | `new_cluster` | writes data directories |
 //! | `restore_keys` | writes znodes and keys through their clients |
 //! | `instances` | restores the named Redis instances |
+//! | `guests` | the options with which guests are restored |
 //! | `events` | prints what a restore has paused or closed |
 //! | `nodes` | requests that move on to another node |
 //! | `waiting` | tells a slow node from a silent one |
 
 mod events;
 mod file_writer;
+mod guests;
 mod host;
 mod instances;
 mod list;

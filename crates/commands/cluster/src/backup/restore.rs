@@ -12,6 +12,7 @@ use quorate_runtime::cluster::records::Section;
 use quorate_s3::Paused;
 use serde_json::json;
 
+use super::guests::GuestOptions;
 use super::new_cluster::{FirstStates, Source, service};
 use super::nodes::Cluster;
 use super::options::{Password, RevisionOptions, Without, not_restored};
@@ -89,6 +90,9 @@ pub struct Restore {
     /// Restore a guest under a name that is not in use
     #[arg(long, value_name = "NAME")]
     guest: Option<String>,
+
+    #[command(flatten)]
+    guests: GuestOptions,
 
     /// Restore a Redis instance under a name that is not in use
     #[arg(long, value_name = "NAME", value_parser = instance_name)]
@@ -234,12 +238,14 @@ impl Restore {
                 (.., Some(prefix), _) => {
                     restoring.restore_keys(prefix, destination.unwrap_or(prefix))
                 }
-                (.., Some(guest)) => restoring.restore_guest(guest, destination.unwrap_or(guest)),
+                (.., Some(guest)) => {
+                    restoring.restore_guest(guest, destination.unwrap_or(guest), &self.guests)
+                }
                 _ => match &self.instance {
                     Some(name) => {
                         restoring.restore_instance(name, destination.unwrap_or(name), &self.size)
                     }
-                    None => restoring.finish(&self.without),
+                    None => restoring.finish(&self.without, &self.guests),
                 },
             }?;
         left_out.iter().for_each(|it| print_message(&format!("not restored: {}", printable(it))));
@@ -261,7 +267,7 @@ impl Restoring {
         Restorer { repository, manifest, cluster, announce: events::announce }
     }
 
-    fn finish(&self, without: &Without) -> Result<Report, Failure> {
+    fn finish(&self, without: &Without, guests: &GuestOptions) -> Result<Report, Failure> {
         let mut report = if without.has(FILES) {
             Report { left_out: vec![Without::describe(FILES)], ..Report::default() }
         } else {
@@ -270,14 +276,19 @@ impl Restoring {
         // `refill` names the files that the backup lacks.
         let is_item = |it: &&String| it.split('/').next().and_then(service).is_some();
         report.left_out.extend(self.manifest.omitted.iter().filter(is_item).cloned());
-        let guests = self.restorer().restore_guests();
+        let guests = self.restorer().restore_guests(&guests.query());
         report.left_out.extend(guests.left_out);
         report.restored.push(("guest", guests.count));
         self.restore_instances(&mut report);
         Ok(report)
     }
 
-    fn restore_guest(&self, from: &str, to: &str) -> Result<Report, Failure> {
+    fn restore_guest(
+        &self,
+        from: &str,
+        to: &str,
+        options: &GuestOptions,
+    ) -> Result<Report, Failure> {
         let what = format!("restore the guest {to}");
         if !to.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
             return Err(Failure::new(
@@ -287,6 +298,6 @@ impl Restoring {
                 "use letters, digits and hyphens",
             ));
         }
-        Report::of("guest", self.restorer().restore_guest(from, to))
+        Report::of("guest", self.restorer().restore_guest(from, to, &options.query()))
     }
 }

@@ -62,9 +62,15 @@ pub enum Guest {
         #[arg(long, short)]
         follow: bool,
     },
-    /// Stop a guest and discard its state, logs and recordings
+    /// Stop a guest and discard its memory, logs and recordings
     #[command(after_help = "Example:\n  quorate guest stop chat")]
-    Stop(Target),
+    Stop {
+        #[command(flatten)]
+        target: Target,
+        /// Delete the guest's files. Without this, a guest that has files is not stopped
+        #[arg(long)]
+        discard_files: bool,
+    },
     /// Move a guest's primary to another node; its clients stay connected
     #[command(after_help = "Example:\n  quorate guest move chat --to 3")]
     Move {
@@ -114,8 +120,9 @@ impl Guest {
             Self::Cp(copy) => copy.run()?,
             Self::List { nodes, json } => list(&nodes, json)?,
             Self::Logs { target, follow } => logs(&target, follow)?,
-            Self::Stop(target) => {
-                target.call("stop", guests_api::STOP.at(&target.name))?;
+            Self::Stop { target, discard_files } => {
+                let call = guests_api::STOP.at(&target.name).query(consent(discard_files));
+                target.call("stop", call)?;
                 print_result(&format!("{} is stopped", target.name));
             }
             Self::Move { target, to } => relocate(&target, NodeId(to))?,
@@ -128,6 +135,11 @@ impl Guest {
         }
         Ok(Done::Yes)
     }
+}
+
+/// The query for `--discard-files`.
+fn consent(discard_files: bool) -> &'static str {
+    if discard_files { guests_api::DISCARD_FILES } else { "" }
 }
 
 fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {

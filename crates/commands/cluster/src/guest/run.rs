@@ -69,6 +69,10 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DIR")]
     files: Option<PathBuf>,
 
+    /// Delete the files of a guest of this name that has ended. `quorate guest upgrade` keeps them
+    #[arg(long)]
+    discard_files: bool,
+
     /// Terminate TLS with the certificate in each node's `[guests.certificates.NAME]`. Without a
     /// name, use `node`, which `quorate init` configures
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, default_missing_value = "node", value_parser = super::target::name)]
@@ -131,7 +135,8 @@ impl Run {
             spec.options = None;
             self.allow_old_format(&what)?;
         }
-        let call = guests_api::RUN.at(&self.target.name).body([spec.encoded(), files].concat());
+        let call = guests_api::RUN.at(&self.target.name).query(super::consent(self.discard_files));
+        let call = call.body([spec.encoded(), files].concat());
         let (_, answer) = self.target.call("run", call)?;
         let mut progress_at = Instant::now();
         let verdict = self.target.wait(START_TIMEOUT, |guest, is_alone| {
@@ -156,19 +161,17 @@ impl Run {
 
     fn allow_old_format(&self, what: &str) -> Result<(), Failure> {
         let cause = "not every member is known to run this version of Quorate";
-        let wants_disk = self.durability.as_ref().is_some_and(|it| it != "memory");
+        let wants_disk = self.durability.as_deref() != Some("memory");
         if wants_disk
             || self.restart != "no"
             || self.files.is_some()
             || self.tls.is_some()
             || self.proxy_protocol
         {
-            let help = "upgrade and start all members, or omit --durability, --restart, --files, --tls and --proxy-protocol";
+            let help = "upgrade and start all members, or pass `--durability memory` and omit --restart, --files, --tls and --proxy-protocol";
             return Err(Failure::new(Kind::Refused, what, cause, help));
         }
-        print_message(&format!(
-            "warning: {cause}, so the guest is not durable and cannot be upgraded"
-        ));
+        print_message(&format!("warning: {cause}, so the guest cannot be upgraded"));
         Ok(())
     }
 

@@ -66,7 +66,7 @@ impl Target {
         let help = match kind {
             Kind::Unreachable => "a majority of the nodes must be up; see `quorate status`",
             Kind::Config => "see docs/using/guests.md",
-            _ => "`quorate guest list` shows all guests, and `quorate guest stop` removes one",
+            _ => "`quorate guest list` shows all guests",
         };
         Failure::new(kind, format!("{verb} the guest {}", self.name), cause, help)
     }
