@@ -85,7 +85,7 @@ def test_restores_keep_versions_locks_and_policies(shared, admin, bucket, reposi
     locked = s3.put_object(Bucket=bucket, Key="a", Body=b"locked", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)["VersionId"]
     s3.delete_object(Bucket=bucket, Key="a")
     policy = {"Statement": [{"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::*/denied"}]}
-    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+    s3.put_bucket_policy(Bucket=bucket, Policy="\ufeff" + json.dumps(policy))  # as Notepad saves it
     expected = [history(s3, bucket, key) for key in KEYS]
 
     def check(restored, name):

@@ -40,7 +40,7 @@ impl DerefMut for ServeConfig {
 impl ServeConfig {
     /// Reads a configuration file.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path)
+        let text = quorate_bulk::text::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.to_path_buf(), error })?;
         let mut config = parse(&text)
             .map_err(|error| ConfigError::Syntax { path: path.to_path_buf(), error })?;

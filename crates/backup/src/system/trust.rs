@@ -1,7 +1,9 @@
 //! Decides which certificates of an S3 server are accepted.
 
+use std::fs::File;
 use std::sync::Arc;
 
+use quorate_bulk::text;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
@@ -26,8 +28,9 @@ pub(super) fn trust(bundle: Option<String>) -> Result<Arc<ClientConfig>, StoreEr
         let help = "set it to a file with the certificate of the server's authority, in PEM";
         permanent(format!("AWS_CA_BUNDLE names {path}: {cause}"), help)
     };
-    let read =
-        CertificateDer::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let pem = File::open(&path).and_then(|file| text::read_bytes(file, text::BYTES_MAX));
+    let pem = pem.map_err(|error| unusable(error.to_string()))?;
+    let read = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
     let bundle = Bundle::new(read.map_err(|error| unusable(error.to_string()))?);
     let bundle = Arc::new(bundle.ok_or_else(|| unusable("it holds no certificate".into()))?);
     Ok(Arc::new(builder.dangerous().with_custom_certificate_verifier(bundle).with_no_client_auth()))

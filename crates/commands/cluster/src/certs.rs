@@ -172,7 +172,7 @@ impl Files<'_> {
         }
         let read = |extension| {
             let path = self.path(name, extension);
-            std::fs::read_to_string(&path).map_err(name_it(&path))
+            quorate_bulk::text::read(&path).map_err(name_it(&path))
         };
         Ok(KeyAndCertificate { key: read("key")?, certificate: read("pem")? }.into())
     }

@@ -109,7 +109,7 @@ impl UserFolder {
 
     /// Reads the user's token.
     pub fn token(&self) -> io::Result<String> {
-        Ok(fs::read_to_string(self.path.join("token"))?.trim().to_owned())
+        Ok(quorate_bulk::text::read(self.path.join("token"))?.trim().to_owned())
     }
 
     /// The folder's absolute path.
@@ -134,7 +134,7 @@ impl UserFolder {
     /// Like [`Self::write`], but keeps the token and the S3 keys.
     pub fn renew(&self, issued: &Issued, ports: &Ports) -> io::Result<()> {
         self.write_certificate([&issued.certificate, &issued.key, &issued.ca], ports)?;
-        match fs::read_to_string(self.path.join(S3_ENVIRONMENT)) {
+        match quorate_bulk::text::read(self.path.join(S3_ENVIRONMENT)) {
             Ok(old) => {
                 let is_key = |line: &&str| {
                     line.contains("AWS_ACCESS_KEY_ID=") || line.contains("AWS_SECRET_ACCESS_KEY=")

@@ -1,6 +1,8 @@
 //! `quorate check`: checks a recorded history.
 
-use std::io::Read;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,6 +17,9 @@ use quorate_checker::{Answer, HistoryOf, Limits, Model, OpId, Part, Verdict};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_result};
 use quorate_cli::units;
 use serde_json::{Value, json};
+
+/// The size limit of a history, unless half of `--memory` is more.
+const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 /// Check a recorded history for linearizability (see also `verify`)
 #[derive(Args)]
@@ -164,20 +169,18 @@ impl Check {
     }
 
     fn read(&self) -> Result<Written, Failure> {
-        let mut bytes = Vec::new();
-        let read = if self.file == Path::new("-") {
-            std::io::stdin().lock().read_to_end(&mut bytes).map(drop)
-        } else {
-            std::fs::read(&self.file).map(|read| bytes = read)
+        let file = match self.file == Path::new("-") {
+            true => std::io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(&self.file),
         };
-        read.map_err(|error| {
-            let what = format!("read {}", self.file.display());
-            Failure::new(
-                Kind::Data,
-                what,
-                error,
-                "give the file of a recorded history, or - for standard input",
-            )
+        let bytes_max = (self.memory as u64).saturating_mul(1 << 19).max(HISTORY_BYTES_MAX);
+        let bytes = file.and_then(|file| quorate_bulk::text::read_bytes(file, bytes_max));
+        let bytes = bytes.map_err(|error| {
+            let help = match error.kind() {
+                ErrorKind::FileTooLarge => "if it is a history, set --memory to twice its size",
+                _ => "give the file of a recorded history, or - for standard input",
+            };
+            Failure::new(Kind::Data, format!("read {}", self.file.display()), error, help)
         })?;
         let parse = |text: &str| formats::read(text, self.format());
         let good = match str::from_utf8(&bytes) {

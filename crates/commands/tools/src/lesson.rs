@@ -1,7 +1,6 @@
 //! `quorate lesson`: runs a protocol with or without one of its rules.
 
-use std::fs::File;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -150,16 +149,14 @@ fn print_script(lesson: &quorate_lessons::Lesson) -> Result<Done, Failure> {
 }
 
 fn read_script(file: &Path, what: &str) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    File::open(file)
-        .and_then(|file| file.take(SCRIPT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
-        .map_err(|error| Failure::new(Kind::Data, what, error, "name a file that you can read"))?;
-    if bytes.len() > SCRIPT_BYTES_MAX {
-        let cause = format!("it has more than {SCRIPT_BYTES_MAX} bytes");
-        return Err(Failure::new(Kind::BadInput, what, cause, "shorten the script"));
-    }
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    text.ok_or_else(|| Failure::new(Kind::BadInput, what, "it is not UTF-8", "save it as UTF-8"))
+    quorate_bulk::text::read_at_most(file, SCRIPT_BYTES_MAX as u64).map_err(|error| {
+        let (kind, help) = match error.kind() {
+            ErrorKind::FileTooLarge => (Kind::BadInput, "shorten the script"),
+            ErrorKind::InvalidData => (Kind::BadInput, "save it as UTF-8"),
+            _ => (Kind::Data, "name a file that you can read"),
+        };
+        Failure::new(kind, what, error, help)
+    })
 }
 
 /// A lesson reports a protocol's failed assertion as part of its story, and not as a bug.

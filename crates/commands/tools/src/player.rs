@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
 
+/// A browser cannot open a larger page.
+const TRACE_BYTES_MAX: u64 = 1 << 30;
+
 /// Generate an HTML page that replays a simulation trace
 #[derive(Args)]
 #[command(after_help = "Examples:
@@ -25,7 +28,7 @@ impl Trace {
     pub fn run(self) -> Result<Done, Failure> {
         let what = format!("read {}", self.file.display());
         let help = "`quorate sim raft --seed 5 --trace FILE` writes such a file";
-        let trace = fs::read_to_string(&self.file)
+        let trace = quorate_bulk::text::read_at_most(&self.file, TRACE_BYTES_MAX)
             .map_err(|error| Failure::new(Kind::Data, &what, error, help))?;
         if !is_trace(&trace) {
             let cause = "its first line is not an event of a run (docs/testing/trace.md)";

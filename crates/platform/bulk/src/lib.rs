@@ -9,12 +9,14 @@
 //! | `gate/` | holds the steps back while they delay a log |
 //! | `rename` | replaces a file of any size in one step |
 //! | `shared` | memory that a node shares with its child processes |
+//! | [`text`] | reads users' text files, and refuses a large one |
 //!
 //! Out of scope: a fixed limit on the rate.
 
 mod gate;
 mod rename;
 mod shared;
+pub mod text;
 
 use std::fs::File;
 use std::fs::TryLockError::WouldBlock;

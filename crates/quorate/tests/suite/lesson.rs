@@ -32,13 +32,15 @@ fn a_file_is_run_or_refused_without_a_panic() {
     let script = quorate(&["lesson", "election", "--script"]).stdout;
     // Raft's own assertion stops n2, which knows that the replaced entry was committed.
     let committed = script.replace("deliver 2; drop", "settle");
-    let cases: [(&[u8], i32, &str); 6] = [
+    let marked = format!("\u{feff}{script}");
+    let cases: [(&[u8], i32, &str); 7] = [
+        (marked.as_bytes(), 1, "n2 replaces 2@1"),
         (script.as_bytes(), 1, "n2 replaces 2@1"),
         (committed.as_bytes(), 1, "A server's own check stops it"),
         (b"cluster n1\n\ncrash n2\n", 65, "line 3: `crash n2`: there is no n2"),
         (b"cluster n1\n\x1b[2J", 65, "line 2"),
-        (b"\xff\xfec\0", 65, "not UTF-8"),
-        (&[b'#'; 70_000], 65, "more than 65536 bytes"),
+        (b"c\0l\0", 65, "not UTF-8"),
+        (&[b'#'; 70_000], 65, "larger than 65536 bytes"),
     ];
     for (content, code, words) in cases {
         std::fs::write(&file, content).unwrap();

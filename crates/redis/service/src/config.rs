@@ -89,12 +89,12 @@ impl Config {
         Self::read_secret(self.password_file.as_ref())
     }
 
-    /// Reads a password, stripping any byte order mark or line ending that an editor added.
+    /// Reads a password, stripping any line ending that an editor added.
     pub(super) fn read_secret(path: Option<&PathBuf>) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = path else { return Ok(None) };
-        let text = std::fs::read_to_string(path)
+        let text = quorate_bulk::text::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?;
-        match text.trim_start_matches('\u{feff}').trim() {
+        match text.trim() {
             "" => Err(ConfigError::Invalid(format!("{}: the password is empty", path.display()))),
             password => Ok(Some(password.into())),
         }

@@ -82,7 +82,7 @@ fn own_id(data_dir: &Path, servers: &[Server]) -> Result<u64, ConfigError> {
         return Ok(alone.id);
     }
     let path = data_dir.join("myid");
-    match std::fs::read_to_string(&path) {
+    match quorate_bulk::text::read(&path) {
         Ok(text) => {
             text.lines().next().and_then(|line| line.trim().parse().ok()).map(node_id).ok_or_else(
                 || ConfigError::Invalid(format!("{} does not contain a server id", path.display())),

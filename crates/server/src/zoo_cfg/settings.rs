@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use quorate_bulk::text;
 use quorate_runtime::config::ConfigError;
 
 use super::properties::{self, Property};
@@ -68,7 +69,8 @@ const JAVA_PREFIX: &str = "zookeeper.";
 
 impl Settings {
     pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
-        let bytes = std::fs::read(path)
+        let bytes = std::fs::File::open(path)
+            .and_then(|file| text::read_bytes(file, text::BYTES_MAX))
             .map_err(|error| ConfigError::Unreadable { path: path.to_path_buf(), error })?;
         // Try UTF-8 first, because editors usually write it. Fall back to ISO 8859-1, which Java
         // uses for properties files.

@@ -100,6 +100,13 @@ fn a_standalone_server_needs_neither_server_lines_nor_myid() {
     assert_eq!(config.services.zookeeper.connections_per_address_max, 60);
 }
 
+#[test]
+fn a_byte_order_mark_does_not_hide_the_first_setting() {
+    let text = "\u{feff}maxClientCnxns = 7\ndataDir = HERE\nclientPort = 2181\n";
+    let ZooCfg { config, .. } = read(&[("zoo.cfg", text)]);
+    assert_eq!(config.services.zookeeper.connections_per_address_max, 7);
+}
+
 /// ZK-18: key stores and trust stores in PEM format are converted to TLS settings.
 #[test]
 fn pem_key_and_trust_stores_configure_tls() {

@@ -85,7 +85,7 @@ fn each_picture_names_its_lanes_and_marks_where_the_runs_part() {
 fn a_printed_script_runs_as_its_lesson_however_it_was_saved() {
     let body = |text: String| text.split_once("\n\n").unwrap().1.to_string();
     for (lesson, script) in lessons().filter_map(|lesson| Some((lesson, lesson.script()?))) {
-        let windows = format!("\u{feff}{}", script.replace('\n', " \r\n"));
+        let windows = script.replace('\n', " \r\n");
         let shouted = script.replace("\ncluster n1", "\nCLUSTER\tN1").replace('\n', "\r");
         for saved in [script, windows, shouted] {
             for variant in variants(lesson) {

@@ -27,7 +27,7 @@ struct Client {
 
 /// Reads the key that `user add` or `up` has written, or else that of the environment.
 fn credentials(directory: &Path) -> Result<Credentials, Failure> {
-    let text = std::fs::read_to_string(environment_file(directory)).unwrap_or_default();
+    let text = quorate_bulk::text::read(environment_file(directory)).unwrap_or_default();
     let value = |name: &str| {
         let value = text.lines().find_map(|line| line.strip_prefix(&format!("export {name}=")))?;
         let quoted = value.strip_prefix('\'').and_then(|it| it.strip_suffix('\''));

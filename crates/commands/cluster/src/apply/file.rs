@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use quorate_cli::failure::{Failure, Kind};
@@ -92,13 +91,7 @@ fn at<T, E: Display>(place: &Spanned<T>) -> impl Fn(E) -> Mistake {
 }
 
 fn read_text(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path);
-    match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
-        Ok(bytes) if bytes as u64 > FILE_BYTES_MAX => Err("it is larger than 1 MiB".into()),
-        Ok(_) => Ok(text),
-        Err(error) => Err(error.to_string()),
-    }
+    quorate_bulk::text::read_at_most(path, FILE_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 impl Secret {
@@ -106,10 +99,14 @@ impl Secret {
         let text = match (&self.file, &self.env) {
             (Some(file), None) => read_text(&directory.join(file))
                 .map_err(|cause| format!("{}: {cause}", file.display()))?,
-            (None, Some(name)) => std::env::var(name).map_err(|_| format!("{name} is not set"))?,
+            (None, Some(name)) => {
+                let value = std::env::var(name).map_err(|_| format!("{name} is not set"))?;
+                quorate_bulk::text::decode(value.into())
+                    .map_err(|cause| format!("{name}: {cause}"))?
+            }
             _ => return Err("a secret needs either `file` or `env`".into()),
         };
-        Ok(text.trim_start_matches('\u{feff}').trim().into())
+        Ok(text.trim().into())
     }
 }
 
@@ -177,7 +174,6 @@ impl Declaration {
 
     /// Paths start in `directory`.
     fn parse(source: &str, text: &str, directory: &Path) -> Result<Self, Failure> {
-        let text = text.trim_start_matches('\u{feff}');
         let line = |offset| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         let mut declaration = Self { source: source.into(), ..Self::default() };
         match declaration.fill(text, directory, &line) {

@@ -36,7 +36,7 @@ pub(super) fn compare<'a>(
     let mut changes = Vec::new();
     let Some(first) = file.users.first() else { return Ok(changes) };
     let path = directory.join("s3.keys");
-    let text = std::fs::read_to_string(&path).map_err(|_| {
+    let text = quorate_bulk::text::read(&path).map_err(|_| {
         let cause =
             "users need an administrator's folder or the directory of `quorate up` in --cluster";
         file.mistake(first.line, cause)

@@ -50,8 +50,9 @@ impl Password {
 
     pub(crate) fn read(&self) -> Result<Option<String>, Failure> {
         let read = |path: &PathBuf| {
-            std::fs::read(path).and_then(|bytes| first_line(&bytes).map(str::to_owned)).map_err(
-                |error| {
+            quorate_bulk::text::read(path)
+                .and_then(|text| first_line(&text).map(str::to_owned))
+                .map_err(|error| {
                     let what = format!("read a password from {}", path.display());
                     Failure::new(
                         Kind::BadInput,
@@ -59,8 +60,7 @@ impl Password {
                         error,
                         "write it on the first line, in UTF-8",
                     )
-                },
-            )
+                })
         };
         self.password_file.as_ref().map(read).transpose()
     }
@@ -75,10 +75,8 @@ impl Password {
     }
 }
 
-fn first_line(file: &[u8]) -> io::Result<&str> {
-    let text = str::from_utf8(file).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| io::Error::other("it is not text in UTF-8"))?;
-    let line = text.trim_start_matches('\u{feff}').split(['\r', '\n']).next();
+fn first_line(text: &str) -> io::Result<&str> {
+    let line = text.split(['\r', '\n']).next();
     line.filter(|line| !line.is_empty()).ok_or_else(|| io::Error::other("its first line is empty"))
 }
 
@@ -210,11 +208,17 @@ mod tests {
 
     #[test]
     fn a_password_is_the_same_however_its_file_was_saved() {
-        for file in ["a é", "a é\n", "a é\r\nnote", "a é\r", "\u{feff}a é\n"] {
-            assert_eq!(first_line(file.as_bytes()).unwrap(), "a é");
+        let password = |file: &[u8]| {
+            let text = quorate_bulk::text::decode(file.into())?;
+            first_line(&text).map(str::to_owned)
+        };
+        let marked = ["\u{feff}a é\n", "\u{feff}\u{feff}a é"];
+        for file in ["a é", "a é\n", "a é\r\nnote", "a é\r"].iter().chain(&marked) {
+            assert_eq!(password(file.as_bytes()).unwrap(), "a é");
         }
-        for file in [&b""[..], b"\na", b"\xff\xfea\0", b"a\0b\0", b"a \xe9"] {
-            assert!(first_line(file).is_err(), "{file:?}");
+        assert_eq!(password(b"\xff\xfea\0").unwrap(), "a");
+        for file in [&b""[..], b"\na", b"a\0b\0", b"a \xe9"] {
+            assert!(password(file).is_err(), "{file:?}");
         }
     }
 }

@@ -33,14 +33,18 @@ pub use join::Join;
 pub use manage::{Authority, Invite};
 
 fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|error| {
-        let help = "does the file exist, and can this user read it?";
-        Failure::new(Kind::Data, format!("read {}", path.display()), error, help)
-    })
+    quorate_bulk::text::read(path).map_err(|error| unreadable(path, error))
+}
+
+fn unreadable(path: &Path, cause: impl std::fmt::Display) -> Failure {
+    let help = "does the file exist, and can this user read it?";
+    Failure::new(Kind::Data, format!("read {}", path.display()), cause, help)
 }
 
 fn read_secret(path: &Path) -> Result<Token, Failure> {
-    Token::shared(read(path)?.trim()).map_err(|cause| {
+    let key = quorate_bulk::text::read_key(path).map_err(|error| unreadable(path, error))?;
+    let secret = str::from_utf8(&key).map_err(|error| unreadable(path, error))?;
+    Token::shared(secret.trim()).map_err(|cause| {
         let help = "create one with `head -c 32 /dev/urandom | base64`";
         Failure::new(Kind::BadInput, format!("use {}", path.display()), cause, help)
     })

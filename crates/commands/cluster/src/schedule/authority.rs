@@ -1,9 +1,11 @@
 //! `quorate backup authority`.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use quorate_bulk::text;
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::Voter;
@@ -58,7 +60,8 @@ pub(crate) fn read_recovery_secret(path: &Path) -> Result<RecoveryKey, Failure> 
         let help = "name the file that `quorate backup authority keep` has written";
         Failure::new(kind, format!("read a recovery secret from {}", path.display()), cause, help)
     };
-    let bytes = std::fs::read(path).map_err(|error| failed(Kind::Data, error.to_string()))?;
+    let bytes = File::open(path).and_then(|file| text::read_bytes(file, text::BYTES_MAX));
+    let bytes = bytes.map_err(|error| failed(Kind::Data, error.to_string()))?;
     let key = RecoveryKey::of_secret(&String::from_utf8_lossy(&bytes));
     key.ok_or_else(|| failed(Kind::BadInput, "it holds something else".into()))
 }

@@ -85,7 +85,7 @@ fn s3_access() -> Result<S3Access, Failure> {
         return Err(Failure::new(Kind::Usage, what, cause, "use a permanent access key"));
     }
     let read = |path: String| {
-        std::fs::read_to_string(&path).map_err(|error| {
+        quorate_bulk::text::read(&path).map_err(|error| {
             Failure::new(Kind::Data, format!("read {path}"), error, "check AWS_CA_BUNDLE")
         })
     };

@@ -32,7 +32,7 @@ pub(super) fn prepare(
         write_private(&keys, &format!("QUOR{id:016X} {high:016x}{low:016x} quorate\n"))
             .map_err(failed)?;
     }
-    let text = std::fs::read_to_string(&keys).map_err(failed)?;
+    let text = quorate_bulk::text::read(&keys).map_err(failed)?;
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let mut words = lines.flat_map(str::split_whitespace).map(str::to_owned);
     let scheme = if files.tls.is_some() { "https" } else { "http" };

@@ -85,6 +85,6 @@ fn installed_address() -> Option<SocketAddr> {
         id: NodeId,
         admin: SocketAddr,
     }
-    let config: Config = toml::from_str(&std::fs::read_to_string(INSTALLED_CONFIG).ok()?).ok()?;
+    let config: Config = toml::from_str(&quorate_bulk::text::read(INSTALLED_CONFIG).ok()?).ok()?;
     config.members.iter().find(|member| member.id == config.node).map(|member| member.admin)
 }

@@ -166,7 +166,7 @@ fn check_expiry(certificate: &Path, key: &Path) -> Result<(), String> {
 
 fn read_token(path: &Path) -> Result<String, String> {
     let place = format!("{}: {}", source(TOKEN_FILE), path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{place}: {error}"))?;
+    let text = quorate_bulk::text::read(path).map_err(|error| format!("{place}: {error}"))?;
     let token = text.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!("{place} does not contain a token"));

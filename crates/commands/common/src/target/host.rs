@@ -42,7 +42,7 @@ impl Node {
             data_dir: PathBuf,
         }
         let path = config.canonicalize().ok()?;
-        let config: Config = toml::from_str(&std::fs::read_to_string(&path).ok()?).ok()?;
+        let config: Config = toml::from_str(&quorate_bulk::text::read(&path).ok()?).ok()?;
         let beside = path.parent().filter(|_| config.managed)?;
         let data = beside.join(config.data_dir);
         // The configuration may be a copy, outside the node's directory.

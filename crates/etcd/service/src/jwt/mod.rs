@@ -93,7 +93,8 @@ impl EtcdJwt {
         crypto::install();
         let algorithm = self.algorithm;
         let key_of = |path: &PathBuf| {
-            std::fs::read(path).map_err(|error| JwtError::Unreadable { path: path.clone(), error })
+            quorate_bulk::text::read_key(path)
+                .map_err(|error| JwtError::Unreadable { path: path.clone(), error })
         };
         let unusable = |path: &Path| {
             let path = path.to_path_buf();

@@ -27,7 +27,11 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn put_policy(&mut self) -> Result<Response> {
-        let document = Bytes::from(self.body(SMALL_BODY_BYTES).await?);
+        let body = self.body(SMALL_BODY_BYTES).await?;
+        // Clients send the user's file as it is, with its byte order mark.
+        let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&body);
+        ensure!(!is_malformed, MalformedPolicy, "The policy is not UTF-8 text");
+        let document = Bytes::from(text.into_owned());
         let policy = Policy::parse(&document)?;
         policy.check_bucket(&self.request.bucket)?;
         self.require_versions("A policy")?;

@@ -37,7 +37,7 @@ pub fn listed_user(name: &str, grants: Vec<Grant>, credential: Credential) -> Us
 /// Reads a file's text. An error names the line.
 pub fn parse_credentials(text: &str, parse: ParseLine) -> Result<Users, String> {
     let mut access_keys = std::collections::BTreeSet::new();
-    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+    let lines = (1..).zip(text.lines().map(str::trim));
     let users = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let users = users.map(|(number, line)| {
         let user = parse(&Vec::from_iter(line.split_whitespace()));
@@ -53,7 +53,7 @@ pub fn parse_credentials(text: &str, parse: ParseLine) -> Result<Users, String> 
 
 fn read(path: &Path, parse: ParseLine) -> Result<Users, ConfigError> {
     let unreadable = |error: io::Error| ConfigError::Unreadable { path: path.into(), error };
-    let text = std::fs::read_to_string(path).map_err(unreadable)?;
+    let text = quorate_bulk::text::read(path).map_err(unreadable)?;
     parse_credentials(&text, parse)
         .map_err(|cause| ConfigError::Invalid(format!("{}, {cause}", path.display())))
 }

@@ -418,7 +418,7 @@ impl NodeConfig {
     /// Reads the members' shared secret, if one is configured.
     pub fn member_secret(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.member_secret_file else { return Ok(None) };
-        let text = std::fs::read(path)
+        let text = quorate_bulk::text::read_key(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?;
         let secret = text.trim_ascii();
         if secret.len() < SECRET_BYTES_MIN {

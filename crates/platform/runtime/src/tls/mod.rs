@@ -242,9 +242,19 @@ fn bad_authority(path: &Path, error: impl ToString) -> TlsError {
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
+/// The limit of a file. Revocation lists can be long.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let file = std::fs::File::open(path);
+    file.and_then(|file| quorate_bulk::text::read_bytes(file, FILE_BYTES_MAX)).map_err(|error| {
+        TlsError::Pem { path: path.to_path_buf(), error: rustls::pki_types::pem::Error::Io(error) }
+    })
+}
+
 fn identity(certificate: &Path, key: &Path) -> Result<Identity, TlsError> {
-    let path = key.to_path_buf();
-    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| TlsError::Pem { path, error })?;
+    let pem = |error| TlsError::Pem { path: key.to_path_buf(), error };
+    let key = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(pem)?;
     Ok((certificates(certificate)?, key))
 }
 
@@ -265,8 +275,8 @@ fn certified(
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
-    let all = CertificateDer::pem_file_iter(path).map_err(pem)?;
-    let all = all.collect::<Result<Vec<_>, _>>().map_err(pem)?;
+    let all =
+        CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>().map_err(pem)?;
     if all.is_empty() { Err(TlsError::Empty { path: path.to_path_buf() }) } else { Ok(all) }
 }
 
@@ -297,8 +307,7 @@ fn verifier(ca: &Path, crl: Option<&Path>, optional: bool) -> Result<Lenient, Tl
 /// contains one.
 fn taken_back(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
-    let bytes =
-        std::fs::read(path).map_err(|error| pem(rustls::pki_types::pem::Error::Io(error)))?;
+    let bytes = read(path)?;
     let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
     let lists = lists.collect::<Result<Vec<_>, _>>().map_err(pem)?;
     // If the file contains no PEM lists, treat it as DER and let rustls reject it if it is invalid.

@@ -51,7 +51,7 @@ pub(crate) fn commands() -> String {
 }
 
 pub(crate) fn run(script: &str, defeat: Option<Defeat>) -> Result<(Story, Verdict), Mistake> {
-    let script = script.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let script = script.replace("\r\n", "\n").replace('\r', "\n");
     let mut narrator = Narrator::default();
     narrator.defeat = defeat;
     let narrator = Rc::new(RefCell::new(narrator));
