@@ -7,7 +7,8 @@ import pytest
 from tests.harness import QUORATE, run, tools
 
 HISTORIES = tools.Outside("testdata/histories")
-EXIT_CODES = {"linearizable": 0, "none-upstream": 0, "not-linearizable": 1}
+# The history without an upstream verdict is empty.
+EXIT_CODES = {"linearizable": 0, "none-upstream": 65, "not-linearizable": 1}
 pytestmark = pytest.mark.needs(HISTORIES)
 
 

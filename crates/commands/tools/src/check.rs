@@ -30,7 +30,7 @@ const HISTORY_BYTES_MAX: u64 = 1 << 30;
   quorate check - --format jepsen < jepsen.log
 
 See docs/testing/histories.md for the formats and models.
-Exit codes: 0 linearizable, 1 not linearizable, 2 undecided, 65 invalid history file.")]
+Exit codes: 0 linearizable, 1 not linearizable, 2 undecided, 65 invalid or empty history.")]
 pub struct Check {
     /// History file, or `-` for standard input
     #[arg(value_name = "FILE")]
@@ -142,6 +142,12 @@ impl Check {
     /// Runs the command.
     pub fn run(&self) -> Result<Done, Failure> {
         let written = self.read()?;
+        if !written.history.operations().iter().any(|it| it.outcome.output().is_some()) {
+            let what = format!("check {}", self.file.display());
+            let cause = "it has no operation that succeeded, so it proves nothing";
+            let help = "did the recorder run to its end, and reach the system?";
+            return Err(Failure::new(Kind::BadInput, what, cause, help));
+        }
         let guess = guess_model(&written.history);
         match (self.model, guess) {
             (Some(ModelName::Register), _) | (None, Guess::Register) => {

@@ -125,13 +125,29 @@ fn weaker_promises_have_the_same_exit_codes() {
     assert_eq!(other.code, 65, "{other:?}");
 }
 
-/// An empty history is linearizable in every model.
 #[test]
-fn an_empty_history_is_linearizable_in_every_model() {
-    let empty = HistoryFile::new("empty", b"\n");
-    for model in ["register", "kv", "queue", "set", "lock", "expiring-lock", "txn"] {
-        let answer = empty.check(&["--model", model]);
-        assert_eq!(answer.code, 0, "{model}: {answer:?}");
+fn a_history_without_a_successful_operation_is_no_pass() {
+    for (history, flags) in [
+        ("", &[][..]),
+        ("\n", &["--model", "txn"]),
+        ("# nothing yet\n", &["--format", "edn"]),
+        (r#"{"note":"kill -9 n2"}"#, &["--promise", "fifo"]),
+        (r#"{"client":1,"f":"write","value":1,"call":0}"#, &[]),
+    ] {
+        let answer = HistoryFile::new("empty", history.as_bytes()).check(flags);
+        assert!(answer.code == 65 && answer.stderr.contains("proves nothing"), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_byte_order_mark_and_a_comment_may_start_any_format() {
+    let edn = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write}";
+    for history in [GOOD, edn, "0 :invoke :write 1\n0 :ok :write 1\n"] {
+        for start in ["\u{feff}", "\u{feff}# run 7\r\n", "#run 7\n\n; by ann\n// today\n"] {
+            let file = HistoryFile::new("marked", format!("{start}{history}").as_bytes());
+            let answer = file.check(&[]);
+            assert_eq!(answer.code, 0, "{start:?}{history}: {answer:?}");
+        }
     }
 }
 
@@ -157,7 +173,7 @@ fn bad_input_is_named_by_line_and_reason() {
         ("binary", b"{\"client\":1}\n\xff\xfe", "line 2: this is not UTF-8 text"),
         (
             "other",
-            b"{\"client\":1,\"f\":\"jump\",\"call\":0}",
+            b"{\"client\":1,\"f\":\"jump\",\"call\":0,\"return\":1}",
             "line 1: the register model has no operation `jump`",
         ),
     ];

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeSeq, Serializer};
 
 /// A value in a history. Cheap to clone.
@@ -16,7 +16,7 @@ pub enum Value {
     Bool(bool),
     /// An integer.
     Int(i64),
-    /// Text. Fractions, keywords and maps are also stored here, as their source text.
+    /// Text. Fractions, keywords and maps are also stored here, in one spelling each.
     Text(Arc<str>),
     /// A list of values.
     List(Arc<[Value]>),
@@ -33,6 +33,16 @@ impl Value {
             (Self::List(list), more) => Self::List(list.iter().chain([more]).cloned().collect()),
             (one, more) => Self::List([one.clone(), more.clone()].into()),
         }
+    }
+
+    /// Converts a number without an exponent, such as `+1.50`. Equal numbers give equal values.
+    pub(crate) fn of_decimal(number: &str) -> Self {
+        let number = number.trim_start_matches('+');
+        let shortest = match number.contains('.') {
+            true => number.trim_end_matches('0').trim_end_matches('.'),
+            false => number,
+        };
+        shortest.parse().map_or_else(|_| shortest.into(), Self::Int)
     }
 
     /// The value's size in memory, in bytes.
@@ -126,6 +136,9 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
+/// From here on, a float stands for several integers.
+const EXACT_FLOATS_END: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+
 struct AnyValue;
 
 impl<'de> Visitor<'de> for AnyValue {
@@ -146,8 +159,12 @@ impl<'de> Visitor<'de> for AnyValue {
     fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
         Ok(i64::try_from(number).map_or_else(|_| number.to_string().as_str().into(), Value::Int))
     }
-    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
-        Ok(number.to_string().as_str().into())
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
+        if number.abs() >= EXACT_FLOATS_END {
+            let reason = "this number is too large to compare exactly; write it as a string, or as an integer of 64 bits";
+            return Err(E::custom(reason));
+        }
+        Ok(Value::of_decimal(&number.to_string()))
     }
     fn visit_str<E>(self, text: &str) -> Result<Value, E> {
         Ok(text.into())

@@ -205,12 +205,22 @@ impl<'a> Reader<'a> {
             "nil" => Form::Value(Value::Nil),
             "true" => Form::Value(Value::Bool(true)),
             "false" => Form::Value(Value::Bool(false)),
-            _ => match word.trim_end_matches('N').parse() {
-                Ok(number) => Form::Value(Value::Int(number)),
-                Err(_) => Form::Symbol(word.to_owned()),
-            },
+            _ => number(word).map_or_else(|| Form::Symbol(word.to_owned()), Form::Value),
         })
     }
+}
+
+/// Parses `12`, `12N`, `1.5`, `1.5M` and `1.0E7`.
+fn number(word: &str) -> Option<Value> {
+    let word = word.trim_end_matches(['N', 'M']);
+    if !word.trim_start_matches(['+', '-']).starts_with(|it: char| it.is_ascii_digit()) {
+        return None;
+    }
+    let float: f64 = word.parse().ok()?;
+    Some(match word.contains(['e', 'E']) {
+        true => Value::of_decimal(&float.to_string()),
+        false => Value::of_decimal(word),
+    })
 }
 
 #[cfg(test)]

@@ -4,17 +4,18 @@
 //! Events are ordered as they appear in the file; `:time` (nanoseconds) is only for display.
 //! The events of `:nemesis` become notes.
 
-use super::ReadError;
 use super::edn::{Form, Reader};
 use super::events::{Details, Event, Events};
 use super::jepsen::{failed, finish};
+use super::{ReadError, after_comments};
 use crate::history::{ClientId, History};
 use crate::models::Invocation;
 use crate::value::Value;
 
 pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut events = Events::default();
-    let mut reader = Reader::new(text, 1);
+    let (text, line) = after_comments(text);
+    let mut reader = Reader::new(text, line);
     let in_vector = reader.accept('[');
     while !(in_vector && reader.accept(']')) {
         let line = line_of_next(&reader);

@@ -5,10 +5,10 @@
 //! Events are ordered as they appear in the log. A write marked `:timed-out` may still have taken
 //! effect. A read that timed out provides no information.
 
-use super::ReadError;
 use super::edn::Reader;
 use super::events::{Details, Event, Events};
 use super::jepsen::{failed, finish};
+use super::{ReadError, is_comment};
 use crate::history::{ClientId, History};
 use crate::models::Invocation;
 use crate::value::Value;
@@ -17,14 +17,13 @@ pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>),
     let mut events = Events::default();
     let mut nonsense = None;
     let mut any = false;
-    for (line, text) in (1..).zip(text.lines()) {
+    for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !is_comment(text)) {
         match operation_in(text) {
             Some(found) => {
                 any = true;
                 add(&mut events, line, found)?;
             }
-            None if !text.trim().is_empty() => nonsense = nonsense.or(Some(line)),
-            None => {}
+            None => nonsense = nonsense.or(Some(line)),
         }
     }
     match nonsense {

@@ -19,8 +19,8 @@ use std::ops::Deref;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::ReadError;
 use super::events::{Details, Event, Events};
+use super::{ReadError, is_comment};
 use crate::check::HistoryOf;
 use crate::history::{ClientId, History, Interval, Nanos, Outcome, Position};
 use crate::models::{HistoryFormat, Invocation};
@@ -99,7 +99,7 @@ impl Line<'_> {
 
 pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut reader = LineReader::default();
-    for (number, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+    for (number, text) in (1..).zip(text.lines()).filter(|(_, text)| !is_comment(text)) {
         if text.trim_start().starts_with('[') {
             let reason = "this is a JSON array; write one object per line, as `jq -c '.[]'` does";
             return Err(ReadError::new(number, reason));

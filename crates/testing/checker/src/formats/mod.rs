@@ -120,9 +120,32 @@ fn check_one_key(history: &History<Invocation, Value>, lines: &[u32]) -> Result<
     Err(ReadError::new(lines[other], reason))
 }
 
-/// Detects the format from the first non-blank line.
+/// Whether a line is blank, or a comment that starts with `#`, `;` or `//`.
+fn is_comment(line: &str) -> bool {
+    let line = line.trim_start();
+    match line.strip_prefix('#') {
+        // EDN has `#{set}`, `#_ discarded` and `#tag {map}`.
+        Some(rest) => {
+            let is_name = |it: char| it.is_alphanumeric() || "./-".contains(it);
+            let after_tag =
+                rest.strip_prefix(char::is_alphabetic).map(|tag| tag.trim_start_matches(is_name));
+            let is_tagged = after_tag.is_some_and(|it| it.trim_start().starts_with(['{', '[']));
+            !is_tagged && !rest.starts_with(['{', '_'])
+        }
+        None => line.is_empty() || line.starts_with(';') || line.starts_with("//"),
+    }
+}
+
+/// Skips the comments at the start. Returns the rest, and the number of its first line.
+fn after_comments(text: &str) -> (&str, u32) {
+    let comments = text.split_inclusive('\n').take_while(|line| is_comment(line));
+    comments.fold((text, 1), |(rest, line), comment| (&rest[comment.len()..], line + 1))
+}
+
+/// Detects the format from the first line that is no comment.
 fn format_of(text: &str) -> Format {
-    let first = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
+    let (text, _) = after_comments(text);
+    let first = text.lines().next().unwrap_or_default().trim();
     let after_brace = first.strip_prefix('{').map(str::trim_start);
     let start = text.chars().filter(|it| !it.is_whitespace()).take(3);
     let is_json_array = start.eq(['[', '{', '"']);
@@ -130,7 +153,7 @@ fn format_of(text: &str) -> Format {
         Some(rest) if rest.starts_with('"') => Format::JsonLines,
         Some(_) => Format::Edn,
         None if is_json_array => Format::JsonLines,
-        None if first.starts_with(['[', '#', ';', '(']) && !first.starts_with("[20") => Format::Edn,
+        None if first.starts_with(['[', '#', '(']) && !first.starts_with("[20") => Format::Edn,
         None => Format::JepsenLog,
     }
 }

@@ -130,3 +130,31 @@ fn blank_input_is_a_valid_history_in_every_format() {
         assert!(check(&Register::default(), &history, &Limits::default()).is_linearizable());
     }
 }
+
+#[test]
+fn equal_numbers_are_equal_however_they_are_written() {
+    let json = |number: &str| format!(r#"{{"client":1,"f":"write","value":{number},"call":0}}"#);
+    let edn = |number: &str| {
+        format!("#history.Op {{:process 1 :type :invoke :f :write :value {number}}}")
+    };
+    let value = |text: String| {
+        formats::read(&text, None).map(|it| it.history.operations()[0].input.value.clone())
+    };
+    for (number, expected) in [
+        ("100", Value::Int(100)),
+        ("100.0", Value::Int(100)),
+        ("1.0E2", Value::Int(100)),
+        ("-0.0", Value::Int(0)),
+        ("0.50", "0.5".into()),
+        ("5e-1", "0.5".into()),
+        ("[1.0]", vec![Value::Int(1)].into()),
+    ] {
+        assert_eq!(value(json(number)).as_ref(), Ok(&expected), "{number}");
+        assert_eq!(value(edn(number)), Ok(expected), "{number}");
+    }
+    assert_eq!(value(edn("9007199254740993.00M")), value(json("9007199254740993")));
+    for inexact in ["9007199254740993.0", "123456789012345678901234567890"] {
+        let error = value(format!("# line 1\n{}", json(inexact))).expect_err(inexact);
+        assert!(error.line == 2 && error.reason.contains("too large"), "{error}");
+    }
+}
