@@ -64,6 +64,7 @@ pub struct Client {
     watches: Arc<AtomicU64>,
     notifications: Arc<AtomicU64>,
     last_zxid: Arc<AtomicU64>,
+    timeout_ms: Arc<AtomicU64>,
     servers: Arc<Vec<String>>,
 }
 
@@ -86,6 +87,7 @@ impl Client {
         );
         let notifications = task.notifications.clone();
         let last_zxid = task.last_zxid.clone();
+        let timeout_ms = task.timeout_ms.clone();
         let distrust = task.distrust.clone();
         tokio::spawn(task.run(requests));
         let mut client = Self {
@@ -94,6 +96,7 @@ impl Client {
             watches: Arc::new(AtomicU64::new(0)),
             notifications,
             last_zxid,
+            timeout_ms,
             servers: Arc::new(servers),
         };
         client.wait_for_session(options.patience, &distrust).await?;
@@ -259,6 +262,11 @@ impl Client {
     /// The highest zxid that a server has sent to this client.
     pub fn last_zxid(&self) -> quorate_zk::command::Zxid {
         quorate_zk::command::Zxid(self.last_zxid.load(Ordering::Relaxed).cast_signed())
+    }
+
+    /// The session timeout that the server has granted.
+    pub fn session_timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.load(Ordering::Relaxed))
     }
 
     fn new_watch(&self) -> (WatchId, oneshot::Sender<Event>, Watch) {

@@ -53,6 +53,8 @@ pub(crate) struct Task {
     pub(crate) notifications: Arc<AtomicU64>,
     /// The highest zxid that a server has sent.
     pub(crate) last_zxid: Arc<AtomicU64>,
+    /// The session timeout that the server has granted.
+    pub(crate) timeout_ms: Arc<AtomicU64>,
     /// The first certificate error.
     pub(crate) distrust: Arc<OnceLock<String>>,
     /// Whether all client handles have been dropped.
@@ -97,6 +99,7 @@ impl Task {
             outputs: Vec::new(),
             notifications: Arc::default(),
             last_zxid: Arc::default(),
+            timeout_ms: Arc::default(),
             distrust: Arc::default(),
             abandoned: false,
         }
@@ -254,6 +257,7 @@ impl Task {
                 }
             }
             Output::State(state) => {
+                self.timeout_ms.store(self.session.timeout.as_millis() as u64, Ordering::Relaxed);
                 self.state.send_replace(state);
             }
         }

@@ -211,6 +211,9 @@ fn parse_arguments() -> Result<Arguments, clap::Error> {
 }
 
 fn main() -> ExitCode {
+    if let Some(code) = quorate_cli::child::run_if_keeper() {
+        return code;
+    }
     let arguments = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(error) => {

@@ -83,7 +83,8 @@ impl Held {
         self.place.leave().await
     }
 
-    /// Waits until the holder's session expires or is closed.
+    /// Waits until the holder's session expires or is closed. A client that reaches no server does
+    /// not learn of the expiry.
     pub async fn lost(&self) {
         let mut state = self.place.client.state();
         let over =

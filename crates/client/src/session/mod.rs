@@ -166,7 +166,7 @@ pub(crate) struct Session {
     id: SessionId,
     password: [u8; 16],
     /// The negotiated session timeout.
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) seen: Zxid,
     last_xid: i32,
     queue: VecDeque<Waiting>,

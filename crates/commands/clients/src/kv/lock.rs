@@ -5,11 +5,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use prost::Message;
-use quorate_cli::child::Running;
-use quorate_cli::failure::{Done, Failure, print, print_message};
+use quorate_cli::child::{Holding, Interrupts, Moment, Term};
+use quorate_cli::failure::{Done, Failure, print};
 use quorate_client::kv::{Code, Kv as Client, KvError, Refusal, pb, v3electionpb, v3lockpb};
 use serde_json::json;
-use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::explain;
 use super::text::{key_value, shown};
@@ -25,7 +24,7 @@ pub(super) enum Wanted {
     Lead { election: String, value: String },
 }
 
-/// Acquires the lock and holds it until the command exits or the user presses Ctrl-C.
+/// Acquires the lock and holds it until the command has ended, or a signal arrives.
 pub(super) async fn hold(
     client: &Client,
     wanted: &Wanted,
@@ -34,10 +33,9 @@ pub(super) async fn hold(
     json: bool,
 ) -> Result<Done, Failure> {
     let lease = client.lease_grant(pb::LeaseGrantRequest { ttl, id: 0 }).await.map_err(explain)?;
-    let held = tokio::select! {
-        held = take_and_hold(client, wanted, &lease, command, json) => held,
-        _ = tokio::signal::ctrl_c() => Ok(Done::Yes),
-    };
+    // The lease starts when the grant is applied, just before its reply.
+    let term = Term::new(Duration::from_secs(lease.ttl.unsigned_abs()), Moment::now());
+    let held = take_and_hold(client, wanted, lease.id, &term, command, json).await;
     // Revoking the lease releases the lock. If this client is still waiting, it is removed from the
     // queue instead.
     let given_back = client.lease_revoke(lease.id).await;
@@ -48,27 +46,29 @@ pub(super) async fn hold(
     }
 }
 
-/// Acquires the lock and runs the command while renewing the lease. If the lease is lost, the
-/// command is interrupted and its outcome is reported as unknown.
+/// Acquires the lock and runs the command while renewing the lease.
 async fn take_and_hold(
     client: &Client,
     wanted: &Wanted,
-    lease: &pb::LeaseGrantResponse,
+    lease: i64,
+    term: &Term,
     command: &[String],
     json: bool,
 ) -> Result<Done, Failure> {
-    let mut kept = pin!(keep_alive(client, lease.id, lease.ttl));
+    let mut interrupts = Interrupts::catch()?;
+    let mut lost = pin!(keep_alive(client, lease, term));
     let (key, revision) = tokio::select! {
-        taken = take(client, wanted, lease.id) => taken.map_err(explain)?,
-        lost = &mut kept => return Err(explain(lost)),
+        taken = take(client, wanted, lease) => taken.map_err(explain)?,
+        cause = &mut lost => return Err(explain(KvError::Ended(cause))),
+        () = term.ended() => return Err(explain(KvError::Ended("its lease cannot be kept alive".into()))),
+        _ = interrupts.next() => return Ok(if command.is_empty() { Done::Yes } else { Done::No }),
     };
-    tokio::select! {
-        done = run(command, &key, revision, json) => done,
-        lost = kept => {
-            print_message(&format!("the lock is lost: {lost}"));
-            Ok(Done::Undecided)
-        }
+    if command.is_empty() {
+        print(json, &json!({ "key": key, "revision": revision }), &format!("{key} {revision}"));
     }
+    let revision = revision.to_string();
+    let variables = [("QUORATE_LOCK_KEY", &*key), ("QUORATE_LOCK_REVISION", &revision)];
+    Holding { term, interrupts: &mut interrupts }.run(command, &variables, lost).await
 }
 
 /// Acquires the lock. Returns its key and the key's create revision.
@@ -148,32 +148,16 @@ fn print_leader(response: &v3electionpb::LeaderResponse, json: bool) {
     print(json, &key_value(&kv), &format!("{} {}", shown(&kv.key), shown(&kv.value)));
 }
 
-async fn run(command: &[String], key: &str, revision: i64, json: bool) -> Result<Done, Failure> {
-    if command.is_empty() {
-        print(json, &json!({ "key": key, "revision": revision }), &format!("{key} {revision}"));
-        return std::future::pending().await;
-    }
-    let revision = revision.to_string();
-    let variables = [("QUORATE_LOCK_KEY", key), ("QUORATE_LOCK_REVISION", &revision)];
-    Ok(Running::start(command, &variables)?.done().await)
-}
-
-/// Renews the lease repeatedly, and returns only when it can no longer be kept alive. This is
-/// detected at most one TTL after the last successful renewal.
-async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> KvError {
-    let ttl = Duration::from_secs(ttl.unsigned_abs());
-    let mut until = Instant::now() + ttl;
+/// Renews the lease repeatedly. Returns only when a server says that it has ended.
+async fn keep_alive(client: &Client, lease: i64, term: &Term) -> String {
     loop {
-        let asked = Instant::now();
-        match timeout_at(until, renewed(client, lease)).await {
-            Ok(Some(true)) => until = asked + ttl,
-            Ok(Some(false)) => return KvError::Ended("its lease has ended".to_string()),
-            Ok(None) if Instant::now() < until => {}
-            Ok(None) | Err(_) => {
-                return KvError::Ended("its lease cannot be kept alive".to_string());
-            }
+        let asked = Moment::now();
+        match renewed(client, lease).await {
+            Some(true) => term.renew(asked),
+            Some(false) => return "its lease has ended".into(),
+            None => {}
         }
-        sleep_until(until.min(asked + (ttl / 3).min(Duration::from_secs(1)))).await;
+        tokio::time::sleep(term.pause()).await;
     }
 }
 

@@ -141,9 +141,9 @@ enum Action {
     /// Manage leases; when a lease expires, its keys are deleted
     #[command(subcommand)]
     Lease(Lease),
-    /// Acquire a lock and hold it until the command exits or you press Ctrl-C
+    /// Acquire a lock and hold it until all processes of the command have ended, or you press Ctrl-C
     #[command(
-        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe lock's key and revision are passed to the command in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION.\nTo fence the command's writes, use transactions that check that the key's create revision equals QUORATE_LOCK_REVISION.\nIf the lock is lost, the command is interrupted and quorate exits with 2."
+        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe lock's key and revision are passed to the command in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION.\nTo fence the command's writes, use transactions that check that the key's create revision equals QUORATE_LOCK_REVISION.\nIf the lock is lost, the command's processes are ended and quorate exits with 2."
     )]
     Lock {
         /// Lock name
@@ -156,7 +156,7 @@ enum Action {
         #[arg(last = true)]
         command: Vec<String>,
     },
-    /// Wait to be elected, then hold leadership until the command exits or you press Ctrl-C
+    /// Wait to be elected, then hold leadership until all processes of the command have ended, or you press Ctrl-C
     #[command(
         after_help = "Example:\n  quorate kv elect controller $(hostname) -- ./controller.sh"
     )]

@@ -2,12 +2,11 @@
 //! leader.
 
 use clap::Args;
-use quorate_cli::child::Running;
+use quorate_cli::child::{Holding, Interrupts, Moment, Term};
 use quorate_cli::failure::{Done, Failure, Kind, print_message};
 use quorate_cli::servers::unreached;
 use quorate_client::recipes::{Election, Held, Lock as ZkLock, Sharing};
 use quorate_client::{Client, Options, Tls};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Run a command while holding a lock. The command receives a fencing token in QUORATE_TOKEN. Each
 /// new lock holder gets a higher token
@@ -71,7 +70,7 @@ impl Lock {
                     print_message("another client holds the lock");
                     Ok(Done::No)
                 }
-                Some(held) => hold(held, &self.command).await,
+                Some(held) => hold(client, held, &self.command).await,
             }
         })
     }
@@ -84,7 +83,7 @@ impl Elect {
             let lead = election.lead(self.name.as_bytes()).await;
             let held = lead.map_err(|error| failed("stand for election", &error))?;
             print_message(&format!("leads, with token {:#x}", held.token().0));
-            hold(held, &self.command).await
+            hold(client, held, &self.command).await
         })
     }
 }
@@ -109,37 +108,39 @@ fn with_client(
     })
 }
 
-/// Holds the lock while the command runs, or until Ctrl-C if there is no command. If the lock is
-/// lost, the command is interrupted and its outcome is reported as unknown.
-async fn hold(held: Held, command: &[String]) -> Result<Done, Failure> {
-    let done = tokio::select! {
-        done = run(command, &held) => done?,
-        () = held.lost() => {
-            print_message("the lock is lost: the session has ended");
-            return Ok(Done::Undecided);
+/// Holds the lock while the command runs, or until a signal arrives if there is no command.
+async fn hold(client: &Client, held: Held, command: &[String]) -> Result<Done, Failure> {
+    let asked = Moment::now();
+    client.sync(held.path()).await.map_err(|error| failed("confirm the lock", &error))?;
+    let term = Term::new(client.session_timeout(), asked);
+    let lost = async {
+        tokio::select! {
+            () = held.lost() => "the session has ended".to_owned(),
+            () = confirm(client, held.path(), &term) => "its znode was deleted".to_owned(),
         }
     };
-    held.release().await.map_err(|error| failed("release the lock", &error))?;
+    let token = held.token().0.to_string();
+    let holding = Holding { term: &term, interrupts: &mut Interrupts::catch()? };
+    let done = holding.run(command, &[("QUORATE_TOKEN", &token)], lost).await?;
+    if done != Done::Undecided {
+        held.release().await.map_err(|error| failed("release the lock", &error))?;
+    }
     Ok(done)
 }
 
-async fn run(command: &[String], held: &Held) -> Result<Done, Failure> {
-    if command.is_empty() {
-        return interrupted().await;
+/// Renews the term for as long as the holder's znode exists. A server that is cut off still answers
+/// pings and reads, but no `sync`.
+async fn confirm(client: &Client, path: &str, term: &Term) {
+    loop {
+        let asked = Moment::now();
+        if client.sync(path).await.is_ok() {
+            if matches!(client.exists(path).await, Ok(None)) {
+                return;
+            }
+            term.renew(asked);
+        }
+        tokio::time::sleep(term.pause()).await;
     }
-    let token = held.token().0.to_string();
-    Ok(Running::start(command, &[("QUORATE_TOKEN", &token)])?.done().await)
-}
-
-async fn interrupted() -> Result<Done, Failure> {
-    let failed = |error: std::io::Error| failed("wait for Ctrl-C", &error);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
-    Ok(Done::Yes)
 }
 
 const IF_DOWN: &str =

@@ -1,5 +1,7 @@
 //! Tests paused servers, locks and leases on real processes.
 
+use std::io::Write;
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use quorate_client::kv::{Kv, KvError, pb, v3electionpb, v3lockpb};
@@ -9,7 +11,7 @@ use rustix::process::Signal;
 
 use super::clients::{client, run};
 use super::cluster::{Cluster, ended, signal, until};
-use crate::quorate;
+use crate::{binary, quorate};
 
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 
@@ -161,6 +163,81 @@ fn a_command_does_not_outlive_its_lock() {
         assert!(ran.code == 2 && ran.stderr.contains("the lock is lost"), "{ran:?}");
         assert!(ended(pid), "the command runs on");
     });
+}
+
+/// Starts a script under a lock of `kv` or `zk`.
+fn under_lock(cluster: &Cluster, service: &str, script: &str) -> Child {
+    let (servers, options) = match service {
+        "kv" => (endpoint(&cluster.nodes()[0]), &["--ttl", "5"][..]),
+        _ => (cluster.servers(), &[][..]),
+    };
+    let mut command = binary();
+    command.args([service, "--servers", &servers, "lock", "/nightly"]).args(options);
+    command.args(["--", "sh", "-c", script]).current_dir(&cluster.directory.path);
+    command.stdin(Stdio::piped()).spawn().unwrap()
+}
+
+/// Starts a command with a daemon that ignores signals. Returns `quorate` and the daemon's id.
+fn daemon_under_lock(cluster: &Cluster, service: &str) -> (Child, u64) {
+    let file = cluster.directory.path.join(service);
+    _ = std::fs::remove_file(&file);
+    let daemon = format!("trap \"\" INT TERM; echo $$ > {service}.new; mv {service}.new {service}");
+    let holder = under_lock(
+        cluster,
+        service,
+        &format!("(setsid sh -c '{daemon}; exec sleep 100' &); sleep 100"),
+    );
+    until("the daemon runs", || file.exists());
+    (holder, std::fs::read_to_string(file).unwrap().trim().parse().unwrap())
+}
+
+#[test]
+fn the_next_holder_finds_no_process_of_one_that_got_a_signal() {
+    let cluster = Cluster::start(1);
+    for (service, how, code) in [
+        ("kv", Signal::TERM, Some(1)),
+        ("zk", Signal::INT, Some(1)),
+        ("kv", Signal::KILL, None),
+        ("kv", Signal::STOP, Some(2)),
+    ] {
+        let (mut first, daemon) = daemon_under_lock(&cluster, service);
+        signal(first.id().into(), how);
+        let next = under_lock(&cluster, service, &format!("! test -e /proc/{daemon}")).wait();
+        signal(first.id().into(), Signal::CONT);
+        assert!(
+            next.unwrap().success(),
+            "{service} {how:?}: the daemon ran beside the next holder"
+        );
+        assert_eq!(first.wait().unwrap().code(), code, "{service} {how:?}");
+    }
+}
+
+#[test]
+fn a_command_ends_if_no_server_confirms_its_lock() {
+    let cluster = Cluster::start(1);
+    let holders = ["kv", "zk"].map(|service| daemon_under_lock(&cluster, service));
+    let server = cluster.nodes()[0]["pid"].as_u64().unwrap();
+    signal(server, Signal::STOP);
+    until("the daemons have ended", || holders.iter().all(|(_, daemon)| ended(*daemon)));
+    signal(server, Signal::CONT);
+    for (mut holder, _) in holders {
+        assert_eq!(holder.wait().unwrap().code(), Some(2));
+    }
+}
+
+#[test]
+fn a_command_reads_its_input_and_its_lock_lasts_for_its_background_processes() {
+    let cluster = Cluster::start(1);
+    for service in ["kv", "zk"] {
+        let script = format!("read line; (sleep 0.5; echo $line > {service}) &");
+        let mut holder = under_lock(&cluster, service, &script);
+        holder.stdin.take().unwrap().write_all(b"typed\n").unwrap();
+        assert!(holder.wait().unwrap().success());
+        let written = std::fs::read_to_string(cluster.directory.path.join(service));
+        assert_eq!(written.unwrap(), "typed\n");
+    }
+    let ran = quorate(&["zk", "--servers", &cluster.servers(), "lock", "/l", "--", "no-such"]);
+    assert!(ran.code == 64 && ran.stderr.contains("No such file"), "{ran:?}");
 }
 
 /// `--user` applies to every server.
