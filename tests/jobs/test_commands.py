@@ -79,8 +79,10 @@ def test_output_is_compressed(ann, codec):
     assert ann.shell(f"hadoop fs -text '{codec}/part-*'") == "not to be\t\nto be or\t\n"
 
 
-def test_a_broken_pipeline_and_an_unknown_setting_give_warnings(ann):
-    said = ann.run("quorate mr run --mapper 'python3 add.py | cat' --input ./numbers --output partial", 0).stderr
+def test_a_broken_pipeline_needs_a_flag_and_an_unknown_setting_gives_a_warning(ann):
+    broken = "quorate mr run --mapper 'python3 add.py | cat' --input ./numbers"
+    ann.fails(f"{broken} --attempts 1 --output never", "`python3 add.py` exited with code 1", "--no-pipefail", code=1)
+    said = ann.run(f"{broken} --no-pipefail --output partial", 0).stderr
     assert "warning: `python3 add.py` in a pipeline exited with code 1" in said
     said = ann.shell("mapred streaming -D mapreduce.job.reduce=2 -input partial -output warned 2>&1")
     assert "WARN streaming.StreamJob: the setting mapreduce.job.reduce has no effect" in said

@@ -37,7 +37,8 @@ pub struct Options {
     pub reduce_environment: BTreeMap<String, String>,
     /// Replaces `reporter:` at the start of a command's counter lines.
     pub reporter_prefix: Option<String>,
-    /// Whether an attempt fails if any command of a pipeline fails. By default that is a warning.
+    /// Whether an attempt fails if any command of a pipeline fails. Otherwise that is a warning.
+    /// `quorate mr run` sets it, unless it gets `--no-pipefail`.
     pub pipefail: bool,
     /// The memory that a map task asks its node for.
     pub map_memory_bytes: Option<u64>,

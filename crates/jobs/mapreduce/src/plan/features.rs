@@ -61,7 +61,7 @@ fn first_feature(options: &Options) -> &'static str {
         (options.has_later_codecs, "zstd, Snappy or LZ4 input"),
         (options.has_nested_files, "a script in a subfolder"),
         (options.is_unicode, "a pattern that depends on Unicode"),
-        (options.pipefail, "--pipefail"),
+        (options.pipefail, "a pipeline without --no-pipefail"),
     ];
     features
         .iter()

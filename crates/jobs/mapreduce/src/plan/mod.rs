@@ -134,6 +134,18 @@ fn check(Request { job, reduces, .. }: &Request, options: &Options) -> Result<()
         steps::Pattern::new(pattern, true)?;
     }
     options.encoding.as_deref().map(encoding::find).transpose()?;
+    for step in [&job.mapper, &job.reducer].into_iter().chain(&job.combiner) {
+        if let Step::Command(command) = step
+            && options.pipefail
+            && steps::hides_failures(&command.words)
+        {
+            return Err(Error::Invalid(format!(
+                "a failure before a `|` in `{}` would go unnoticed: leave out `case`, functions and \
+                 here-documents, or use a script with bash's `set -o pipefail`, or pass --no-pipefail",
+                command.text
+            )));
+        }
+    }
     let converts = options.csv.is_some() || options.encoding.is_some();
     let problem = match &job.reducer {
         Step::Builtin(Builtin::Top(_)) if *reduces != Some(1) => "`top` needs exactly one reduce",

@@ -13,6 +13,7 @@ mod words;
 
 pub(crate) use environment::{INPUT_FILE, Role, variable_name};
 pub(crate) use pattern::Pattern;
+pub(crate) use pipeline::hides_failures;
 pub(crate) use pipes::GREETING;
 
 use crate::context::Context;

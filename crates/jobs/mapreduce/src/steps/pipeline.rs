@@ -27,12 +27,9 @@ pub(super) struct Pipelines<'a> {
 }
 
 impl<'a> Pipelines<'a> {
-    /// Recognises `sh -c SCRIPT`.
     pub(super) fn find(words: &'a [String]) -> Option<Self> {
-        let [shell, flag, script, ..] = words else { return None };
-        let is_script = flag == "-c" && ["sh", "dash", "bash"].contains(&name(shell));
-        let commands =
-            piped_commands(script.as_bytes()).filter(|found| is_script && !found.is_empty())?;
+        let script = script_of(words)?;
+        let commands = piped_commands(script.as_bytes()).filter(|found| !found.is_empty())?;
         Some(Self { script, commands })
     }
 
@@ -76,6 +73,19 @@ impl<'a> Pipelines<'a> {
     }
 }
 
+/// Recognises `sh -c SCRIPT`.
+fn script_of(words: &[String]) -> Option<&str> {
+    let [shell, flag, script, ..] = words else { return None };
+    (flag == "-c" && ["sh", "dash", "bash"].contains(&name(shell))).then_some(script)
+}
+
+/// Whether a command may have a pipeline that this module cannot check.
+pub(crate) fn hides_failures(words: &[String]) -> bool {
+    script_of(words).is_some_and(|script| {
+        script.replace("||", "").contains('|') && piped_commands(script.as_bytes()).is_none()
+    })
+}
+
 fn piped_commands(script: &[u8]) -> Option<Vec<Range<usize>>> {
     // `start` is where the current command starts, and `open` has the starts of the compound
     // commands around it.
@@ -86,13 +96,12 @@ fn piped_commands(script: &[u8]) -> Option<Vec<Range<usize>>> {
     while at < script.len() {
         let end = token_end(script, at)?;
         match (&script[at..end], start) {
-            (b" " | b"\t" | b"\\\n", _) => {}
+            (b" " | b"\t" | b"\\\n" | [b'#', ..], _) => {}
             (b"||" | b"&&" | b";" | b"&" | b"\n", _) => start = None,
             (b"|", _) => found.push(start.take()?..at),
             (b"(" | b"{" | b"if" | b"while" | b"until", None) => open.push(at),
             (b")", _) | (b"}" | b"fi" | b"done", None) => start = Some(open.pop()?),
-            (b"(" | [b'#', ..], _)
-            | (b"case" | b"[[" | b"function" | b"select" | b"time", None) => return None,
+            (b"(", _) | (b"case" | b"[[" | b"function" | b"select" | b"time", None) => return None,
             (b"then" | b"elif" | b"else" | b"do" | b"!", None) | (_, Some(_)) => {}
             (word, None) => {
                 open.extend((word == b"for").then_some(at));
@@ -104,12 +113,17 @@ fn piped_commands(script: &[u8]) -> Option<Vec<Range<usize>>> {
     open.is_empty().then_some(found)
 }
 
-/// The end of the operator or word at `start`. A redirection counts as part of a word.
+/// The end of the operator, comment or word at `start`. A redirection counts as part of a word.
 fn token_end(script: &[u8], start: usize) -> Option<usize> {
     const OPERATORS: &[u8] = b" \t\n;&|()";
     match script[start..] {
         [b'|', b'&', ..] | [b'&', b'>', ..] | [b'(', b'(', ..] => return None,
         [b'|', b'|', ..] | [b'&', b'&', ..] | [b'\\', b'\n', ..] => return Some(start + 2),
+        [b'#', ..] => {
+            return Some(
+                memchr::memchr(b'\n', &script[start..]).map_or(script.len(), |it| start + it),
+            );
+        }
         [byte, ..] if OPERATORS.contains(&byte) => return Some(start + 1),
         _ => {}
     }
@@ -162,7 +176,7 @@ mod tests {
             ("case $x in a|b) c;; esac", None),
             ("cat <<E | a\n|\nE", None),
             ("f() { a | b; }; f", None),
-            ("a # it's | b", None),
+            ("a # it's | b\nc#d | # e\n f", Some(&["c#d"])),
             ("a 'b | c", None),
         ];
         for (script, expected) in cases {

@@ -179,12 +179,12 @@ impl Process<'_> {
 
     fn judge_in_pipeline(&self, command: &str, code: u32) -> Result<()> {
         if self.context.options.pipefail {
-            return Err(
-                self.failure(&format!("failed, because `{command}` exited with code {code}"))
-            );
+            return Err(self.failure(&format!(
+                "failed, because `{command}` exited with code {code}; --no-pipefail accepts that"
+            )));
         }
         if !self.ignores_exit_code {
-            let details = "the output may be incomplete; --pipefail makes this an error";
+            let details = "the output may be incomplete";
             self.context.warn(Warning::Pipeline(command, code), details);
         }
         Ok(())

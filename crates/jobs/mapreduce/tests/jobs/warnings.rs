@@ -48,6 +48,18 @@ fn a_failure_before_a_pipe_is_a_warning_or_an_error() {
 }
 
 #[test]
+fn a_pipeline_that_cannot_be_checked_needs_consent() {
+    let folder = Folder::with_input("a\n");
+    let mut options = Options::default();
+    options.pipefail = true;
+    let unchecked = "f() { cat; }; f | cat";
+    let refusal = folder.plan((shell(unchecked), options.clone())).unwrap_err();
+    assert!(refusal.to_string().contains("--no-pipefail"), "{refusal}");
+    assert_eq!(folder.run(shell(unchecked)).text(), "a\n");
+    assert_eq!(folder.run((shell("f() { cat; }; f || true"), options)).text(), "a\n");
+}
+
+#[test]
 fn keys_that_do_not_fit_the_order_get_a_warning() {
     for (input, warning) in [
         ("a;10\nb;2\n", "no key has the field"),

@@ -28,6 +28,7 @@ impl Run {
             ),
             ("total-order", self.total_order, sorts && !is(Index)),
             ("pipefail", self.pipefail, has_mapper),
+            ("no-pipefail", self.no_pipefail, has_mapper),
         ];
         if let Some((name, ..)) =
             options.iter().find(|(_, is_given, applies)| *is_given && !applies)

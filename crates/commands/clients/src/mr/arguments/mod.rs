@@ -119,9 +119,12 @@ pub(super) struct Run {
     /// Set an environment variable for all tasks
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, help_heading = CODE)]
     env: Vec<(String, String)>,
-    /// Fail a task if a command before a `|` fails [default: warn]
+    /// Fail a task if a command before a `|` fails. This is the default
     #[arg(long, help_heading = CODE)]
     pipefail: bool,
+    /// Accept the incomplete output of a pipeline in which a command before a `|` fails
+    #[arg(long, conflicts_with = "pipefail", help_heading = CODE)]
+    no_pipefail: bool,
 
     /// Record format of the input files
     #[arg(long, value_enum, default_value = "text", help_heading = DATA)]

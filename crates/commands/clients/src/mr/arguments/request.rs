@@ -49,7 +49,8 @@ impl Run {
         let mut options = Options::default();
         options.csv = (self.format == InputFormat::Csv).then_some(csv);
         options.encoding.clone_from(&self.encoding);
-        options.pipefail = self.pipefail;
+        let mut commands = [&self.mapper, &self.combiner, &self.reducer].into_iter().flatten();
+        options.pipefail = !self.no_pipefail && commands.any(|it| it.contains('|'));
         options.map_memory_bytes = self.memory;
         options.reduce_memory_bytes = self.memory;
         options
