@@ -12,6 +12,8 @@ FILES = {
     "a: 100% [odd] name?": "to be or\r\nnot to be\n",
     "scores": "a\t9\nb\t1\na\t10\n",
     "table.csv": 'name;n\r\n"a;b";10\r\nc;2\r\n',
+    "titles.tsv": 'id\ttitle\n1\t"Heroes\n2\tSingle 12"\n',
+    "turned.tsv": "title\tid\nLow\t3\n",
     "numbers": "1\ntwo\n3\nfour\nfive\n",
     "add.py": "import sys\nfor line in sys.stdin:\n    print('sum', int(line), sep='\\t')\n",
     "one.py": "print(1)\n",
@@ -26,6 +28,7 @@ JOBS = {
     "a secondary sort": ("--mapper cat --reducer 'cut -f$N' --env N=2 --key-fields 2 --partition-by 1,1 --sort-by 2,2nr --reduces 2 --input ./scores", "1\n10\n9\n"),
     "local scripts": ("--mapper 'python3 -u one.py | ./jobs/two' --input ./text", "2\n"),
     "csv": ("sort --format csv --sort-by 2,2n --input ./table.csv", "c\t2\na;b\t10\n"),
+    "tsv": ("sort --format csv --quoting none --input ./titles.tsv ./turned.tsv", '1\t"Heroes\n2\tSingle 12"\n3\tLow\n'),
     "bad records": ("--mapper 'python3 -S add.py' --reducer builtin:sum --input ./numbers --skip-bad-records 3", "sum\t4\n"),
 }
 NEVER = "run --input ./text --output never"

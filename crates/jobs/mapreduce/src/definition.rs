@@ -71,6 +71,21 @@ pub struct Csv {
     pub skipped_lines: u64,
     /// The columns to read, by name or by number from 1. If this is empty, all are read.
     pub columns: Vec<String>,
+    /// What a `"` means. By default it encloses a cell, and a row fails the job if its quotes may
+    /// be text. Workers before level 15 refuse a job that sets this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quoting: Option<Quoting>,
+}
+
+/// What a `"` at the start of a cell means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Quoting {
+    /// It encloses the cell, as in RFC 4180.
+    Csv,
+    /// It is text.
+    None,
 }
 
 /// The parts of a record that a command reads.

@@ -77,9 +77,9 @@ impl Coordinator {
         self.call("submit the job", api::SUBMIT.json(spec))
     }
 
-    /// Whether all workers read a job's options. If no node answers, the submission reports the
+    /// Whether all workers have a feature. If no node answers, the submission reports the
     /// failure. An older worker that still got such a job would refuse it.
-    pub(super) fn is_upgraded(&self) -> bool {
+    pub(super) fn has(&self, feature: Feature) -> bool {
         let started = Instant::now();
         loop {
             let ask = |node: &Address| request::send(node, &NODE_STATUS.read_as(), REQUEST_TIMEOUT);
@@ -88,8 +88,8 @@ impl Coordinator {
             else {
                 return true;
             };
-            let is_on = Feature::Workers.is_on(cluster_level);
-            if is_on || !Feature::Workers.is_on(build_level) || started.elapsed() > LEVEL_TIMEOUT {
+            let is_on = feature.is_on(cluster_level);
+            if is_on || !feature.is_on(build_level) || started.elapsed() > LEVEL_TIMEOUT {
                 return is_on;
             }
             std::thread::sleep(RETRY_PAUSE);

@@ -2,6 +2,7 @@
 
 use quorate_cli::failure::{Failure, Kind};
 use quorate_client::files;
+use quorate_contracts::Feature;
 use quorate_jobs::api::{JobSpec, JobState, JobStatus};
 use quorate_mapreduce::Error;
 use quorate_mapreduce::job::Options;
@@ -41,8 +42,14 @@ impl<'a> Prepared<'a> {
             plan::check_absent(places, &output)?;
             request.job.output.path = files::resolve(&format!(".output-{}", plan::token()), user);
         }
+        let has_quoting = options.csv.as_ref().is_some_and(|csv| csv.quoting.is_some());
+        if has_quoting && !coordinator.has(Feature::SixthRelease) {
+            return Err(Error::Invalid(
+                "--quoting needs cluster level 15, which starts when all nodes are upgraded".into(),
+            ));
+        }
         let spec = plan::prepare_with(request, options, user, places.host(), &|| {
-            coordinator.is_upgraded()
+            coordinator.has(Feature::Workers)
         })?;
         Ok(Self { places, spec, output })
     }

@@ -48,8 +48,7 @@ impl<'a> Table<'a> {
         if has_rows {
             if has_header {
                 check_header(context, &rows, &first)?;
-                // Spreadsheets also save columns that were once used.
-                while first.pop_if(|name| name.is_empty()).is_some() {}
+                drop_unused(&mut first);
             }
             columns = select(&rows, &first, settings)?;
         } else {
@@ -76,6 +75,18 @@ impl<'a> Table<'a> {
             && self.first.len() > 1
             && self.rows.width() >= self.first.len()
             && self.rows.cells().zip(&self.first).all(|(cell, name)| cell.trim_ascii() == name)
+    }
+
+    /// Refuses the header of an appended file whose columns have another order.
+    fn check_order(&self) -> Result<()> {
+        let is_in_row = |name: &Vec<u8>| self.rows.cells().any(|cell| cell.trim_ascii() == name);
+        if self.has_header && self.first.len() > 1 && self.first.iter().all(is_in_row) {
+            return Err(self.rows.error(
+                "is a header with the columns in another order: split the file there, or pass \
+                 --no-header and --skip-lines if the row is data",
+            ));
+        }
+        Ok(())
     }
 
     fn check_width(&self) -> Result<()> {
@@ -124,6 +135,7 @@ impl Source for Table<'_> {
         {
             if !self.is_header() {
                 self.check_width()?;
+                self.check_order()?;
                 self.join_cells();
                 let label = self.rows.cell(0).trim_ascii();
                 self.is_total =
@@ -141,6 +153,23 @@ impl Source for Table<'_> {
     fn record(&self) -> (&[u8], &[u8]) {
         keyed(self.context.job, &self.line).unwrap_or((&[], &self.line))
     }
+}
+
+/// Reads the header, and returns the names of the columns that the job reads.
+pub(super) fn column_names(settings: &Csv, path: String, file: Reader) -> Result<Vec<String>> {
+    let mut rows = Rows::new(path, Scanner::new(file), settings)?;
+    if !rows.advance()? {
+        return Ok(Vec::new());
+    }
+    let mut names: Vec<_> = rows.cells().map(|cell| cell.trim_ascii().to_vec()).collect();
+    drop_unused(&mut names);
+    let columns = select(&rows, &names, settings)?;
+    Ok(columns.into_iter().map(|at| String::from_utf8_lossy(&names[at]).into()).collect())
+}
+
+/// Spreadsheets also save columns that were once used.
+fn drop_unused(names: &mut Vec<Vec<u8>>) {
+    while names.pop_if(|name| name.is_empty()).is_some() {}
 }
 
 /// Checks that the first row can be a header.

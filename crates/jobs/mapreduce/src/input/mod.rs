@@ -21,11 +21,12 @@ pub(crate) use scanner::Scanner;
 pub(crate) use split::{Split, stored_at};
 
 use crate::context::{Context, Progress};
+use crate::definition::{Csv, Options};
 use crate::error::{Error, IoContext, Result};
 use crate::fields::cut;
 use crate::job::{Format, Job};
 use crate::record::Source;
-use crate::storage::{Reader, Records};
+use crate::storage::{Entry, Reader, Records, Storage};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -39,12 +40,29 @@ pub(crate) fn open<'a>(context: &'a Context<'a>, split: &Split) -> Result<Box<dy
         return Ok(Box::new(Framed::new(context, path, file, range)?));
     }
     if is_first {
-        file = as_text(context, &path, file)?;
+        file = as_text(context.options, &path, file)?;
     }
     Ok(match &context.options.csv {
         Some(settings) => Box::new(csv::Table::new(context, settings, path, file)?),
         None => Box::new(text::Text::new(context, path, file, range, !is_first)?),
     })
+}
+
+/// The names of the columns that a job reads from a table. A file without rows has none.
+pub(crate) fn column_names(
+    options: &Options,
+    settings: &Csv,
+    storage: &dyn Storage,
+    Entry { path, length, .. }: &Entry,
+) -> Result<Vec<String>> {
+    if *length == 0 {
+        return Ok(Vec::new());
+    }
+    let mut file = storage.open(path, 0..*length).doing("read", path)?;
+    if let Some(codec) = options.codec(path) {
+        file = codec.reader(file).doing("read", path)?;
+    }
+    csv::column_names(settings, path.clone(), as_text(options, path, file)?)
 }
 
 /// Opens and decompresses a split. Returns the reader's position and the end of the split.
@@ -67,13 +85,13 @@ fn open_bytes(
 }
 
 /// Refuses a file that is not text, and converts it to UTF-8 if its encoding is known.
-fn as_text(context: &Context<'_>, path: &str, file: Reader) -> Result<Reader> {
+fn as_text(options: &Options, path: &str, file: Reader) -> Result<Reader> {
     let (head, file) = peek(file, formats::HEAD_BYTES).doing("read", path)?;
     let has_utf16_mark = matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
         && !head.starts_with(b"\xff\xfe\0\0");
     // A table is never split, so one reader sees the mark and converts the whole file.
-    let marked = (has_utf16_mark && context.options.csv.is_some()).then_some("utf-16");
-    let label = context.options.encoding.as_deref().or(marked);
+    let marked = (has_utf16_mark && options.csv.is_some()).then_some("utf-16");
+    let label = options.encoding.as_deref().or(marked);
     let problem = formats::binary_format(&head)
         .or_else(|| formats::other_data(&head).filter(|_| label.is_none()));
     match (problem, label) {

@@ -3,11 +3,13 @@
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 
 use super::Scanner;
-use crate::definition::Csv;
+use crate::definition::{Csv, Quoting};
 use crate::error::{Error, IoContext, Result};
 use crate::record::RECORD_BYTES_MAX;
 
 const DELIMITERS: [u8; 4] = *b"\t;,|";
+const QUOTING_HELP: &str =
+    "pass `--quoting none` if quotes are text, or `--quoting csv` if they enclose cells";
 const COLUMNS_MAX: usize = 1 << 16;
 
 pub(super) struct Rows {
@@ -16,6 +18,7 @@ pub(super) struct Rows {
     /// `None` until the delimiter is known.
     parser: Option<Reader>,
     pub(super) delimiter: u8,
+    quoting: Option<Quoting>,
     /// The number of lines that have been read.
     lines: u64,
     /// The line on which the current row starts.
@@ -35,6 +38,7 @@ impl Rows {
             scanner,
             parser: None,
             delimiter: b',',
+            quoting: settings.quoting,
             lines: 0,
             first_line: 0,
             bytes,
@@ -53,7 +57,8 @@ impl Rows {
     }
 
     fn set_delimiter(&mut self, delimiter: u8) {
-        self.parser = Some(ReaderBuilder::new().delimiter(delimiter).build());
+        let has_quotes = self.quoting != Some(Quoting::None);
+        self.parser = Some(ReaderBuilder::new().delimiter(delimiter).quoting(has_quotes).build());
         self.delimiter = delimiter;
     }
 
@@ -89,6 +94,8 @@ impl Rows {
     fn read_row(&mut self) -> Result<bool> {
         let mut length = 0;
         let mut is_open = false;
+        // The fewest cells that a line of this row has if its quotes are text.
+        let mut narrowest = usize::MAX;
         self.width = 0;
         while let Some(mut range) = self.scanner.line().doing("read", &self.path)? {
             self.lines += 1;
@@ -102,6 +109,17 @@ impl Rows {
                 }
             }
             let line = &self.scanner.bytes()[range];
+            let spans_lines = is_open;
+            if self.quoting.is_none() && (spans_lines || memchr::memchr(b'"', line).is_some()) {
+                if has_text_after_quote(line, self.delimiter, spans_lines) {
+                    return Err(
+                        self.error(&format!("has text after a closing quote: {QUOTING_HELP}"))
+                    );
+                }
+                if self.delimiter == b'\t' && !line.trim_ascii().is_empty() {
+                    narrowest = narrowest.min(1 + memchr::memchr_iter(b'\t', line).count());
+                }
+            }
             let parser = self.parser.as_mut().expect("a row has started");
             self.bytes.resize(self.bytes.len().max(length + line.len() + 2), 0);
             self.ends
@@ -116,6 +134,15 @@ impl Rows {
                 length += written;
                 self.width += ended;
                 match result {
+                    // Many TSV files have no quoting.
+                    ReadRecordResult::Record
+                        if spans_lines && (self.width..usize::MAX).contains(&narrowest) =>
+                    {
+                        let problem = format!(
+                            "opens a quote around lines that could be rows: {QUOTING_HELP}"
+                        );
+                        return Err(self.error(&problem));
+                    }
                     ReadRecordResult::Record => return Ok(true),
                     ReadRecordResult::InputEmpty => is_open = true,
                     _ => return Err(self.error(&format!("has more than {COLUMNS_MAX} cells"))),
@@ -125,7 +152,8 @@ impl Rows {
                 break;
             }
         }
-        if is_open { Err(self.error("opens a quote that is not closed")) } else { Ok(false) }
+        let problem = "opens a quote that is not closed: pass `--quoting none` if quotes are text";
+        if is_open { Err(self.error(problem)) } else { Ok(false) }
     }
 
     /// Whether a line is the start of a row. Chooses the delimiter if it is not known yet.
@@ -145,6 +173,32 @@ impl Rows {
             }
         }
         Ok(true)
+    }
+}
+
+/// Whether a cell goes on after its closing quote, as in `"Weird Al" sings`. The parser would drop
+/// those quotes.
+fn has_text_after_quote(mut rest: &[u8], delimiter: u8, mut is_quoted: bool) -> bool {
+    loop {
+        if !is_quoted && let Some(inside) = rest.strip_prefix(b"\"") {
+            rest = inside;
+            is_quoted = true;
+        }
+        if is_quoted {
+            let Some(quote) = memchr::memchr(b'"', rest) else { return false };
+            rest = &rest[quote + 1..];
+            if let Some(inside) = rest.strip_prefix(b"\"") {
+                rest = inside;
+                continue;
+            }
+        }
+        let end = memchr::memchr(delimiter, rest);
+        if is_quoted && !matches!(rest[..end.unwrap_or(rest.len())].trim_ascii(), b"" | b"\x1a") {
+            return true;
+        }
+        let Some(end) = end else { return false };
+        rest = &rest[end + 1..];
+        is_quoted = false;
     }
 }
 

@@ -4,6 +4,7 @@
 //! a hidden folder beside the output.
 
 mod features;
+mod headers;
 mod sampling;
 mod splits;
 
@@ -65,6 +66,7 @@ pub fn prepare_with(
     if !definition.options.fit_version_1() && !is_upgraded() {
         features::fall_back(&mut definition, host)?;
     }
+    headers::match_columns(&mut definition.options, storage, &files)?;
     suggest_csv(&definition, &files, host);
     let job = &mut definition.job;
     let bytes: u64 = files.iter().map(|file| file.length).sum();

@@ -1,6 +1,6 @@
 //! A table gives the same rows however it was saved, or an error that names the cause.
 
-use quorate_mapreduce::job::{Csv, Options};
+use quorate_mapreduce::job::{Csv, Options, Quoting};
 use quorate_mapreduce::plan::Request;
 use quorate_mapreduce::standard;
 
@@ -63,6 +63,7 @@ fn a_table_that_would_be_misread_fails_with_the_line() {
         (format!("{CLEAN}Total,12\n"), 5, "has 2 cells"),
         (format!("{CLEAN}Cy,Bern, CH,3\n"), 5, "has 4 cells"),
         (format!("{CLEAN}Cy,\"Bern,3\nDi,Rome,4\n"), 5, "not closed"),
+        (format!("{CLEAN}city,name,n\nBern,Cy,3\n"), 5, "another order"),
         ("a,b;c\n".into(), 1, "--delimiter"),
     ] {
         let ran = Folder::with_input(text).attempt(all_rows());
@@ -84,15 +85,53 @@ fn columns_are_found_by_name_in_each_file() {
     let ran = folder.run(table(standard::top(Some(1), 1), columns(&["city"])));
     assert_eq!(ran.text(), "Zürich, CH\t2\n");
     assert_eq!(
-        folder.run(table(standard::wordcount(None), columns(&["2"]))).text(),
-        "CH\t1\nCy\t1\nNew\t1\nYork\t1\nZürich,\t1\n"
+        Folder::with_input(CLEAN).run(table(standard::wordcount(None), columns(&["2"]))).text(),
+        "CH\t1\nNew\t1\nYork\t1\nZürich,\t1\n"
     );
+    let refusal = folder.refusal(table(standard::wordcount(None), columns(&["2"])));
+    assert!(refusal.contains("in/b has the columns \"name\""), "{refusal}");
     assert!(
         folder
             .attempt(table(standard::sort(), columns(&["town"])))
             .message()
             .contains("has no column `town`")
     );
+}
+
+#[test]
+fn files_give_the_columns_of_the_first_or_are_refused() {
+    let folder = Folder::with_input("name,city\nAnn,Rome\n");
+    folder.write("in/b", "City;name;\nBern;Bo;\n");
+    folder.write("in/c", "\n");
+    assert_eq!(folder.run(all_rows()).text(), "Ann\tRome\nBo\tBern\n");
+
+    folder.write("in/b", "name,town\nBo,Bern\n");
+    let refusal = folder.refusal(all_rows());
+    assert!(refusal.contains("in/b has the columns") && refusal.contains("--columns"), "{refusal}");
+    let by_name = table(standard::grep(""), |csv| csv.columns = vec!["name".into()]);
+    assert_eq!(folder.run(by_name).text(), "Ann\nBo\n");
+    let by_position = table(standard::grep(""), |csv| {
+        csv.has_no_header = true;
+        csv.skipped_lines = 1;
+    });
+    assert_eq!(folder.run(by_position).text(), "Ann\tRome\nBo\tBern\n");
+}
+
+#[test]
+fn quotes_that_may_be_text_need_an_option() {
+    let with = |quoting| table(standard::grep(""), move |csv| csv.quoting = Some(quoting));
+    for (rows, as_csv) in [
+        ("1\t\"Heroes\n2\tLow\n3\tSingle 12\"\n", "1\tHeroes\\n2\\tLow\\n3\\tSingle 12\n"),
+        ("1\t\"Weird Al\" sings\n", "1\tWeird Al sings\n"),
+    ] {
+        let folder = Folder::with_input(format!("id\ttitle\n{rows}"));
+        let ran = folder.attempt(all_rows());
+        assert!(ran.message().starts_with("line 2 ") && ran.message().contains("--quoting"));
+        assert_eq!(folder.run(with(Quoting::None)).text(), rows);
+        assert_eq!(folder.run(with(Quoting::Csv)).text(), as_csv);
+    }
+    let inches = "1\tSingle 12\"\n2\tthe \"B\" side\n";
+    assert_eq!(Folder::with_input(format!("id\ttitle\n{inches}")).run(all_rows()).text(), inches);
 }
 
 #[test]

@@ -83,6 +83,12 @@ impl Folder {
         plan::prepare_with(request, options, "tester", QUIET, &|| is_upgraded)
     }
 
+    /// Why the planner refuses a job.
+    pub(crate) fn refusal(&self, work: impl Into<Work>) -> String {
+        let _ = fs::remove_dir_all(self.path("out"));
+        self.plan(work).unwrap_err().to_string()
+    }
+
     /// Runs a job, which may fail.
     pub(crate) fn attempt(&self, work: impl Into<Work>) -> Ran {
         let _ = fs::remove_dir_all(self.path("out"));

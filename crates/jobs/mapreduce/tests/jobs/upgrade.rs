@@ -57,16 +57,31 @@ fn version_1_matches_bytes_and_ends_words_at_marks() {
 
 #[test]
 fn a_released_definition_of_version_2_runs() {
-    let folder = Folder::with_input(b"Title\nname;city\nAnn;Z\xfcrich\n");
+    let input = b"Title\nname;city\nAnn;Z\xfcrich\n";
+    assert_eq!(run_stored(include_str!("../fixtures/definition-2.json"), input), ["Zürich\t1\n"]);
+    let quoting = include_str!("../fixtures/definition-2-quoting.json");
+    assert_eq!(run_stored(quoting, b"title\n\"Heroes\n"), ["\"Heroes\t1\n"]);
+}
+
+#[test]
+fn a_table_without_a_quoting_option_is_stored_as_workers_of_level_14_read_it() {
+    let stored = serde_json::to_string(&Csv::default()).unwrap();
+    assert_eq!(
+        stored,
+        r#"{"delimiter":null,"has_no_header":false,"skipped_lines":0,"columns":[]}"#
+    );
+}
+
+fn run_stored(definition: &str, input: &[u8]) -> Vec<String> {
+    let folder = Folder::with_input(input);
     let mut spec = folder.plan(standard::sort()).unwrap();
     let planned: serde_json::Value = serde_json::from_str(&spec.definition).unwrap();
-    let mut stored: serde_json::Value =
-        serde_json::from_str(include_str!("../fixtures/definition-2.json")).unwrap();
+    let mut stored: serde_json::Value = serde_json::from_str(definition).unwrap();
     for place in ["output", "temporary", "staging_id"] {
         stored[place] = planned[place].clone();
     }
     spec.definition = stored.to_string();
     assert!(Job::decode(&spec.definition).is_err(), "the reader of version 1 must refuse it");
     local::run(&spec, QUIET, 1).unwrap();
-    assert_eq!(folder.parts(), ["Zürich\t1\n"]);
+    folder.parts()
 }

@@ -36,12 +36,13 @@ impl Run {
             return Err(Error::Invalid(format!("--{name} does not apply to this job")));
         }
         let has_table_option = self.delimiter.is_some()
+            || self.quoting.is_some()
             || self.no_header
             || self.skip_lines.is_some()
             || !self.columns.is_empty();
         let problem = match self.column() {
             _ if has_table_option && !is_csv => {
-                "--delimiter, --no-header, --skip-lines and --columns need --format csv"
+                "--delimiter, --quoting, --no-header, --skip-lines and --columns need --format csv"
             }
             _ if is_csv && self.separator.is_some() && !has_mapper => {
                 "the cells of a row are sorted as TAB-separated fields; name the file's separator with --delimiter"

@@ -49,6 +49,14 @@ enum InputFormat {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
+enum Quotes {
+    /// Quotes enclose cells
+    Csv,
+    /// Quotes are text, as in many TSV files
+    None,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
 enum Codec {
     Gzip,
     Bzip2,
@@ -165,6 +173,9 @@ pub(super) struct Run {
     /// Character between cells [default: a comma, semicolon, TAB or `|`, as in the first row]
     #[arg(long, value_name = "CHARACTER", value_parser = checks::delimiter, help_heading = CSV)]
     delimiter: Option<u8>,
+    /// What quotes mean [default: they enclose cells, and the job fails if they may be text]
+    #[arg(long, value_enum, value_name = "STYLE", help_heading = CSV)]
+    quoting: Option<Quotes>,
     /// Treat the first row as data
     #[arg(long, help_heading = CSV)]
     no_header: bool,

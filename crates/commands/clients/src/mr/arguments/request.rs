@@ -6,12 +6,12 @@ use std::path::Path;
 use quorate_jobs::api::{Policy, TaskPolicy};
 use quorate_mapreduce::fields::KeyFields;
 use quorate_mapreduce::job::{
-    Builtin, Command, Compression, Csv, Format, Job, Options, Partitioner, SideFile, Step,
+    Builtin, Command, Compression, Csv, Format, Job, Options, Partitioner, Quoting, SideFile, Step,
 };
 use quorate_mapreduce::plan::{Request, Splitting};
 use quorate_mapreduce::{Error, standard};
 
-use super::{Codec, InputFormat, Run, Standard, scripts};
+use super::{Codec, InputFormat, Quotes, Run, Standard, scripts};
 
 impl Run {
     pub(in crate::mr) fn request(&self) -> Result<Request, Error> {
@@ -43,6 +43,10 @@ impl Run {
     pub(in crate::mr) fn options(&self) -> Options {
         let mut csv = Csv::default();
         csv.delimiter = self.delimiter;
+        csv.quoting = self.quoting.map(|quotes| match quotes {
+            Quotes::Csv => Quoting::Csv,
+            Quotes::None => Quoting::None,
+        });
         csv.has_no_header = self.no_header;
         csv.skipped_lines = self.skip_lines.unwrap_or(0);
         csv.columns = self.columns.iter().chain(self.column()).cloned().collect();
