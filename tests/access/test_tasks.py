@@ -41,7 +41,7 @@ def start_sleepers(user, seconds):
 @pytest.mark.needs(CURL, OPENSSL)
 def test_a_job_runs_as_its_submitter_and_finds_no_secret():
     """There is one node, because only the node from `init` hides the file of an own CA's key."""
-    with Cluster(0) as cluster:
+    with Cluster(0, prepare=lambda node: node.configure({"jobs.readable": [str(node.cluster.dir)]})) as cluster:
         ca, key = issue(cluster.dir / "own", SIGNS)
         node = cluster.init(f"--voters 1 --ca {ca} --ca-key {key}")
         cluster.wait_until_healthy()

@@ -65,9 +65,9 @@ def test_only_root_and_the_owner_get_beyond_the_status(shared, uid):
 def test_a_task_cannot_reach_an_admin_port(shared, admin):
     own, neighbour = shared
     eventually(lambda: admin.webhdfs().put("/in", b"line\n"))
-    (shared.dir / "task.py").write_text(TASK)
+    (admin.home / "task.py").write_text(TASK)
     ports = f"{own.port('admin')} {neighbour.port('admin')} {own.port('webhdfs')}"
-    admin.quorate(f"mr run --mapper '/usr/bin/python3 -S {shared.dir}/task.py {ports}' --reduces 0 --input /in --output /out")
+    admin.quorate(f"mr run --mapper '/usr/bin/python3 -S task.py {ports}' --reduces 0 --input /in --output /out")
     reached = admin.quorate("fs cat '/out/part-*'").splitlines()
     findings = [it["what"] for it in json.loads(admin.run(f"quorate doctor --json --config {own.config_file}").stdout)["findings"]]
     assert any(own.address("webhdfs") in it and "without authentication" in it for it in findings)

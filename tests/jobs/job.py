@@ -32,13 +32,6 @@ def add_ann(cluster: Nodes, input: bytes = b"line\n") -> User:
     return ann
 
 
-def script(user: User, text: str) -> str:
-    """A quoted command that runs this shell script."""
-    path = user.home / f"task-{next(_numbers)}.sh"
-    path.write_text(text)
-    return f"'sh {path}'"
-
-
 def names_in(user: User, folder: str) -> list[str]:
     return [it["pathSuffix"] for it in user.webhdfs().ask("LISTSTATUS", folder)["FileStatus"]]
 

@@ -3,12 +3,13 @@
 Otherwise, workers that share a few cores would speed up when one of them fails.
 """
 
+import shlex
 import time
 from collections.abc import Callable
 
 from tests.harness import Cluster, Node, faults
 
-from .job import Job, add_ann, records, script
+from .job import Job, add_ann, records
 
 LINES_PER_MAP = 5000
 
@@ -22,7 +23,7 @@ class PacedSort:
 
     def pacer(self, lines: int, slow: int) -> str:
         pause = f"case $PWD in */n{slow}/*) pause=2;; *) pause=0.2;; esac"
-        return script(self.ann, f"""{pause}; exec awk -v pause=$pause 'NR % {lines // 5} == {lines // 10} {{ system("sleep " pause) }} 1'""")
+        return shlex.quote(f"""{pause}; exec awk -v pause=$pause 'NR % {lines // 5} == {lines // 10} {{ system("sleep " pause) }} 1'""")
 
     def seconds(self, flags: str = "", slow: int = 0, meanwhile: Callable[[Job], None] = lambda _: None) -> float:
         commands = f"--mapper {self.pacer(LINES_PER_MAP, slow)} --reducer {self.pacer(len(self.input) // 100 // self.reduces, slow)}"

@@ -5,6 +5,7 @@ Tasks wait for the removal of a file, so each fault falls into its phase however
 
 import os
 import random
+import shlex
 import signal
 import time
 from contextlib import ExitStack, contextmanager
@@ -14,7 +15,7 @@ import pytest
 from tests.cluster.groups import lead
 from tests.harness import Cluster, faults, step, wait_until
 
-from .job import EAGER, Job, add_ann, records, script, slots, task_processes, wait_until_clean, work_files
+from .job import EAGER, Job, add_ann, records, slots, task_processes, wait_until_clean, work_files
 
 INPUT = records(6000)
 
@@ -40,7 +41,7 @@ def sort(ann, held="reduce"):
     """Holds a job in one phase during the block. Then lets it end, and checks its output and counters."""
     ann.cluster.wait_until_healthy()
     (ann.home / "gate").touch()
-    commands = {"map": "cat", "reduce": "cat", held: script(ann, f"while [ -e {ann.home}/gate ]; do sleep 0.1; done; cat")}
+    commands = {"map": "cat", "reduce": "cat", held: shlex.quote(f"while [ -e {ann.home}/gate ]; do sleep 0.1; done; cat")}
     job = Job(ann, f"--mapper {commands['map']} --reducer {commands['reduce']} --split-size 100000 --reduces 4 --no-backups")
     if held == "reduce":
         wait_until("the end of the maps", lambda: (maps := job.get()["maps"])["done"] == maps["total"])
@@ -112,7 +113,7 @@ def test_a_map_runs_again_if_its_output_is_spoiled_or_if_it_hangs(cluster, ann):
                 file.write(bytes(8))
         assert {deleted.stem, damaged.stem} <= {it["id"] for it in job.attempts(state="output_lost")}
     with step("a backup task wins"):
-        mapper = script(ann, "case $PWD in *-map-0.0/*) sleep 600;; esac; cat")
+        mapper = shlex.quote("case $PWD in *-map-0.0/*) sleep 600;; esac; cat")
         job = Job(ann, f"--mapper {mapper} --reduces 0 --split-size 200000")
         assert b"".join(job.parts()) == INPUT
         assert [(it["state"], it["is_backup"]) for it in job.attempts("map-0.")] == [("stopped", False), ("won", True)]

@@ -1,13 +1,14 @@
 """What a task can touch, how much it may use, and that all of its processes end."""
 
 import os
+import shlex
 import sys
 
 import pytest
 
 from tests.harness import MIB, Cluster, ManualCluster, tools, wait_until
 
-from .job import EAGER, Job, add_ann, names_in, script, slots, wait_until_clean
+from .job import EAGER, Job, add_ann, names_in, slots, wait_until_clean
 
 # Runs its arguments under a filter that kills any process that calls seccomp(2).
 WITHOUT_SECCOMP = """
@@ -31,12 +32,13 @@ def ann():
 
 
 def submit(ann, text, flags=""):
-    return Job(ann, f"--mapper {script(ann, text)} --reduces 0 --attempts 1 {flags}")
+    return Job(ann, f"--mapper {shlex.quote(text)} --reduces 0 --attempts 1 {flags}")
 
 
 def wrapped(*wrapper):
     def prepare(node):
         node.wrapper, node.variables = ["setsid", *wrapper], {"NODE_ONLY": "1"}
+        node.configure({"jobs.readable": [str(node.cluster.dir)]})  # the node stays hidden inside it
 
     return Cluster(1, prepare=prepare)
 
@@ -82,6 +84,15 @@ def test_a_task_cannot_touch_its_node(wrapper):
         job = submit(add_ann(cluster), "".join(f"if ({probe}) >/dev/null; then echo yes; else echo no; fi\n" for probe in allowed + refused))
         assert [probe for probe, answer in zip(allowed + refused, job.parts()[0].split(), strict=True) if answer == b"yes"] == allowed
         assert identity.stat().st_ctime_ns == before.st_ctime_ns
+
+
+def test_a_task_reads_no_folder_of_a_user_and_the_error_names_the_setting(ann):
+    failure = submit(ann, f"cat {ann.folder}/token").wait("failed")["cause"]["failure"]
+    assert "Permission denied" in failure["stderr"] and "`readable`" in failure["message"]
+
+
+def test_a_task_runs_the_virtualenv_on_the_path_of_its_node(ann):
+    assert submit(ann, "python3 -c 'import mrjob, sys; print(sys.prefix)'").parts() == [f"{sys.prefix}\n".encode()]
 
 
 def test_no_task_runs_if_systemd_forbids_seccomp():

@@ -1,6 +1,7 @@
 """Jobs run on workers in three racks. The voters have no slots and store no chunks."""
 
 import random
+import shlex
 import time
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from tests.cluster.groups import lead
 from tests.harness import Cluster, faults, step, wait_until
 
-from .job import EAGER, Job, add_ann, records, script, wait_until_clean
+from .job import EAGER, Job, add_ann, records, wait_until_clean
 
 RACKS = 3
 INPUT = records(6000)
@@ -42,7 +43,7 @@ def cluster():
 
 def sort(ann, command, maps, reduces):
     """Starts a sort whose tasks run this shell command first."""
-    task = script(ann, f"{command}; cat")
+    task = shlex.quote(f"{command}; cat")
     return Job(ann, f"--mapper {task} --reducer {task} --split-size {len(INPUT) // maps} --reduces {reduces} --no-backups")
 
 

@@ -45,7 +45,12 @@ pub struct Config {
     pub task_nice: u8,
     /// If a worker is silent for this long, its tasks run again on others.
     pub worker_timeout_ms: u64,
-    /// Files and directories that tasks cannot read, besides the node's data and secrets.
+    /// Files and directories that tasks can read, besides the system's directories and the programs
+    /// on the node's `PATH`. Use absolute paths.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub readable: Vec<PathBuf>,
+    /// Files and directories that tasks cannot read even if they are inside readable ones, besides
+    /// the node's data and secrets.
     pub hidden: Vec<PathBuf>,
     /// Directories that tasks can write to, besides their own, `/tmp` and `/dev/shm`.
     pub writable: Vec<PathBuf>,
@@ -75,6 +80,7 @@ impl Default for Config {
             task_disk_bytes: 64 << 30,
             task_nice: 10,
             worker_timeout_ms: 3_000,
+            readable: Vec::new(),
             hidden: Vec::new(),
             writable: Vec::new(),
             allow_unconfined: false,
@@ -102,7 +108,7 @@ fn add_named_files(setting: &Value, paths: &mut Vec<PathBuf>) {
         Value::Object(table) => {
             for (key, value) in table {
                 match key.as_str() {
-                    "ca" | "writable" => {}
+                    "ca" | "readable" | "writable" => {}
                     "directories" => {
                         paths.extend(Vec::<PathBuf>::deserialize(value).unwrap_or_default())
                     }

@@ -14,6 +14,7 @@ mod filter;
 mod keeper;
 mod ports;
 mod processes;
+mod readable;
 mod supervisor;
 
 use std::collections::HashSet;
@@ -31,20 +32,23 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use ports::ClosedPorts;
 pub use ports::can_close_ports;
+pub(crate) use readable::usual_paths;
 
 /// Temporary directories that programs expect to be writable, regardless of TMPDIR. For example,
 /// `mrjob` keeps a lock file in `/tmp`.
-pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
+const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
 /// The devices that tasks may use. The rest of `/dev` is hidden, because the node's data could also
 /// be read through a block device.
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
 
-/// The paths that a task may access. A task can read everything that is not hidden.
+/// The paths that a task may access.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sandbox {
     pub(super) hidden: Vec<PathBuf>,
-    /// Paths that are readable even though they are inside hidden folders.
+    /// Paths that are readable, apart from what is hidden.
     pub(super) readable: Vec<PathBuf>,
+    /// The job's files, which are readable although they are inside a hidden folder.
+    pub(super) job_folder: Option<PathBuf>,
     pub(super) writable: Vec<PathBuf>,
     pub(super) allow_unconfined: bool,
     /// Whether jobs come from users who must not gain the node's rights. No gap is tolerated then.
@@ -157,14 +161,16 @@ impl Sandbox {
         let hidden = [real(&self.hidden), vec!["/dev".into()]].concat();
         let writable = real(&self.writable).into_iter().flat_map(|folder| around(folder, &hidden));
         let writable: HashSet<_> = writable.chain(DEVICES.map(PathBuf::from)).collect();
-        let read_only = around("/".into(), &hidden).into_iter().filter(|it| !writable.contains(it));
+        let is_visible = |path: &PathBuf| !hidden.iter().any(|it| path.starts_with(it));
+        let readable = real(&self.readable).into_iter().filter(is_visible);
+        let read_only = readable.flat_map(|path| around(path, &hidden));
         let rules = Ruleset::default()
             .handle_access(all)?
             .scope(Scope::Signal)?
             .create()?
             .add_rules(path_beneath_rules(["/"], AccessFs::ReadDir))?
             .add_rules(path_beneath_rules(read_only, read))?
-            .add_rules(path_beneath_rules(&self.readable, read))?
+            .add_rules(path_beneath_rules(&self.job_folder, read))?
             .add_rules(path_beneath_rules(&writable, all))?
             .add_rules(path_beneath_rules(self.exposed(), create))?;
         Ok(match rules.restrict_self()?.landlock {
@@ -172,6 +178,15 @@ impl Sandbox {
             _ => ABI::Unsupported,
         })
     }
+}
+
+/// The temporary directories that tasks share. If a node with users lives in one of them, its users'
+/// folders are likely to be there too, so that one stays closed.
+pub(crate) fn temporary_folders(hidden: &[PathBuf], is_strict: bool) -> Vec<PathBuf> {
+    let hidden = real(hidden);
+    let mut folders = real(&TEMPORARY.map(PathBuf::from));
+    folders.retain(|folder| !(is_strict && contains_any(folder, &hidden)));
+    folders
 }
 
 /// Returns the paths that exist, with symbolic links resolved.

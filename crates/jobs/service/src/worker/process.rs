@@ -252,6 +252,13 @@ impl<'a> Process<'a> {
         });
         if let Ending::Failed(failure) = &mut ending {
             failure.stderr = String::from_utf8_lossy(self.log.make_contiguous()).into();
+            // The errors that name a user come from the file service.
+            let is_denied = |text: &str| {
+                text.replace("Permission denied: user=", "").contains("Permission denied")
+            };
+            if is_denied(&failure.stderr) || is_denied(&failure.message) {
+                failure.message += "; tasks can use further paths of a node only if `readable` or `writable` of `[jobs]` lists them";
+            }
         }
         ending
     }
@@ -260,7 +267,7 @@ impl<'a> Process<'a> {
 async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result<Child> {
     let id = order.assignment.id;
     let mut sandbox = setup.sandbox.clone();
-    sandbox.readable.push(setup.folders.job(id.job));
+    sandbox.job_folder = Some(setup.folders.job(id.job));
     sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
     std::fs::create_dir_all(&order.folder)?;
     std::fs::create_dir_all(&order.shared)?;

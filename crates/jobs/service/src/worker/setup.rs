@@ -16,7 +16,7 @@ use quorate_runtime::threads::sync::lock;
 use super::folders::Folders;
 use crate::budget::{Limits, Meters, TaskMemory};
 use crate::config::{Config, private_paths};
-use crate::sandbox::{ClosedPorts, Sandbox, TEMPORARY};
+use crate::sandbox::{ClosedPorts, Sandbox, temporary_folders, usual_paths};
 
 pub(crate) const LANE: Lane = Lane(3);
 
@@ -46,15 +46,18 @@ impl Setup {
         meters: &Meters,
         session: u64,
     ) -> Result<Self, ServeError> {
-        let writable = config.writable.iter().cloned().chain(TEMPORARY.map(Into::into)).collect();
+        let hidden = private_paths(&config, node.config, node.settings);
+        let temporary = temporary_folders(&hidden, node.config.managed);
+        let writable = [&config.writable[..], &temporary].concat();
         Ok(Self {
             node: node.node(),
             limits: Mutex::new(limits),
             memory: TaskMemory::new(meters.tasks.clone(), limits.asked_memory_bytes),
             folders: Folders::open(node.data_dir.path(), session, &limits, meters)?,
             sandbox: Sandbox {
-                hidden: private_paths(&config, node.config, node.settings),
-                readable: Vec::new(),
+                hidden,
+                readable: [&config.readable[..], &usual_paths()].concat(),
+                job_folder: None,
                 writable,
                 allow_unconfined: config.allow_unconfined,
                 is_strict: node.config.managed,
