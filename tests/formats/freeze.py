@@ -36,7 +36,7 @@ HOST = "127.0.0.1"
 FILLER = "filler" * 5000
 YEAR_2128_S = 5_000_000_000
 # The fields of answers that differ after a restart or a restore.
-UNSTABLE = {"ttl", "memory_bytes", "keys", "chain", "serving", "credentials", "others", "runs", "last_error", "next_unix_ms", "running_on"}
+UNSTABLE = {"ttl", "memory_bytes", "keys", "chain", "serving", "placed", "primary", "credentials", "others", "runs", "last_error", "next_unix_ms", "running_on"}
 
 
 def stable(value: Any) -> Any:
@@ -50,25 +50,36 @@ def has_verb(binary: Path, verb: str) -> bool:
 
 
 @contextlib.contextmanager
-def started(binary: Path) -> Iterator[Node]:
+def initialised(binary: Path, voters: int) -> Iterator[Cluster]:
+    """A cluster from `init`, on loopback and with small log segments."""
+
     def prepare(node: Node) -> None:
         node.config_file.write_text(node.config_file.read_text().replace("0.0.0.0", HOST))
         # The node allocates them again, in the small size.
         for spare in [*node.data_dir.glob("log/*.prepared"), *node.data_dir.glob("log/reserve")]:
             spare.unlink()
 
+    with Cluster(0, hosts=False, prepare=prepare, binary=binary, config=SMALL_LOG, compare_digests=False) as cluster:
+        # The CA is valid from ten years ago, so a test machine's clock may be behind this one.
+        in_the_past = cluster.admin.but(variables=faults.preload_variables(cluster.dir / "clock"))
+        faults.set_clock(cluster.dir / "clock", -3650 * 86_400)
+        in_the_past.quorate("certs --dir certs --days 3650")
+        cluster.init(f"--voters {voters} --ca certs/ca.pem --ca-key certs/ca.key")
+        for _ in range(voters - 1):
+            cluster.join()
+        yield cluster
+
+
+@contextlib.contextmanager
+def started(binary: Path) -> Iterator[Node]:
     if not has_verb(binary, "init"):
         with LocalCluster(1, binary=binary, config=SMALL_LOG, compare_digests=False) as local:
             variables = {"HADOOP_USER_NAME": "admin", "QUORATE_FILES": local.addresses("webhdfs"), "QUORATE_JOBS": local.addresses("admin")}
             local.admin = local.admin.but(variables=variables)
             yield local[1]
         return
-    with Cluster(0, hosts=False, prepare=prepare, binary=binary, config=SMALL_LOG, compare_digests=False) as cluster:
-        # The CA is valid from ten years ago, so a test machine's clock may be behind this one.
-        in_the_past = cluster.admin.but(variables=faults.preload_variables(cluster.dir / "clock"))
-        faults.set_clock(cluster.dir / "clock", -3650 * 86_400)
-        in_the_past.quorate("certs --dir certs --days 3650")
-        yield cluster.init("--voters 1 --ca certs/ca.pem --ca-key certs/ca.key")
+    with initialised(binary, voters=1) as cluster:
+        yield cluster[1]
 
 
 class Writer:
@@ -115,12 +126,13 @@ class Writer:
     def read(self, kind: str, *requests: str) -> None:
         self.reads += [(kind, request) for request in requests if (kind, request) not in self.reads]
 
+    def answer(self, kind: str, request: str) -> Any:
+        if kind == "json":
+            return [stable(json.loads(line)) for line in re.split(r"\n(?=[\[{\"])", self.quorate(f"{request} --json"))]
+        return self.s3("GET", request) if kind == "s3" else self.redis(request) if kind == "redis" else self.quorate(request)
+
     def answers(self, without: tuple[str, ...] = ()) -> str:
-        def answer(kind: str, request: str) -> Any:
-            if kind == "json":
-                return [stable(json.loads(line)) for line in re.split(r"\n(?=[\[{\"])", self.quorate(f"{request} --json"))]
-            return self.s3("GET", request) if kind == "s3" else self.redis(request) if kind == "redis" else self.quorate(request)
-        return json.dumps([[kind, request, answer(kind, request)] for kind, request in self.reads if not request.startswith(without)], indent=1)
+        return json.dumps([[kind, request, self.answer(kind, request)] for kind, request in self.reads if not request.startswith(without)], indent=1)
 
     def set_up(self) -> None:
         eventually(lambda: self.run("zk ls /", "kv status"))

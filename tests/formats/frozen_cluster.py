@@ -1,0 +1,100 @@
+"""Freezes three voters of a release, with a guest, and starts a later build on them. `freeze.py` does the same for one node.
+
+    python -m tests.formats.frozen_cluster BINARY tests/formats/clusters/COMMIT
+
+`quorate-guest` must be beside the binary, and the example guests must be built. All files are compressed:
+
+    n1/, n2/, n3/         the directories from `init` and `join`, with `DIR` in the configuration. n3 was killed before the
+                          second round of writes, and the others after it
+    backup/               a repository with the first round
+    reads.json            the nodes' port offsets, and the reads of both rounds with what the release answered
+    password, recovery-secret, app.json      as in `freeze.py`
+"""
+
+import json
+import shutil
+import socket
+import sys
+from pathlib import Path
+from typing import Any
+
+from tests.guests.replicas import MODULES, report_of
+from tests.harness import PATIENCE_S, Cluster, Node, User, eventually, expect_error, verdict, wait_until
+from tests.workloads.guests import Lines
+
+from .fixtures import pack, unpack
+from .freeze import Writer, initialised
+
+CLUSTERS = Path(__file__).with_name("clusters")
+GUEST = "kv"
+
+
+def ask_guest(cluster: Cluster, line: str) -> str:
+    address = wait_until("the guest's port", lambda: (report_of(cluster[1], GUEST) or {}).get("address"))
+    host, _, port = address.rpartition(":")
+    with Lines(socket.create_connection((host, int(port)), PATIENCE_S)) as guest:
+        return guest.ask(line)
+
+
+def write_round(cluster: Cluster, writer: Writer, name: str) -> None:
+    writer.write(name)
+    assert ask_guest(cluster, f"SET {name} kept") == "+OK"
+
+
+def freeze(binary: Path, to: Path) -> None:
+    assert not to.exists(), f"{to} exists"
+    with initialised(binary.absolute(), voters=3) as cluster:
+        writer = Writer(cluster[1])
+        writer.set_up()
+        writer.run(f"guest run {GUEST} {MODULES}/kv.wasm --port 7100")
+        write_round(cluster, writer, "first")
+        writer.take_snapshots()
+        writer.back_up()
+        reads = {"offsets": [node.port_offset for node in cluster], "backup": json.loads(writer.answers())}
+        cluster.wait_until_healthy()
+        cluster[3].kill()
+        eventually(lambda: writer.run("zk set /filler x", "kv put filler x"))
+        write_round(cluster, writer, "second")
+        (writer.place / "reads.json").write_text(json.dumps(reads | {"nodes": json.loads(writer.answers())}, indent=1))
+        cluster.kill()
+        for node in cluster:
+            node.config_file.write_text(node.config_file.read_text().replace(str(node.dir), "DIR"))
+            pack(node.dir, to / node.dir.name)
+        for name in ("reads.json", "backup", "password", "recovery-secret", "app.json"):
+            pack(writer.place / name, to / name)
+
+
+def thaw(cluster: Cluster, frozen: Path) -> Any:
+    """Starts the frozen nodes in a cluster that has none. Returns `reads.json`; the other files are in the administrator's home."""
+    home = cluster.admin.home
+    unpack(frozen, home)
+    reads = json.loads((home / "reads.json").read_text())
+    for id, offset in enumerate(reads["offsets"], 1):
+        node = cluster.new_node()
+        node.port_offset = offset
+        shutil.move(home / f"n{id}", node.dir)
+        node.config_file.write_text(node.config_file.read_text().replace("DIR", str(node.dir)))
+        node.configure(cluster.config)
+        # The node issues this folder again, so that its certificate is valid on any date.
+        shutil.rmtree(node.dir / "local")
+        cluster.nodes.append(node)
+        node.spawn()
+    cluster.admin = host_administrator(cluster[1])
+    # The cluster may have been down for years.
+    expect_error("the cluster's time has jumped")
+    for node in cluster:
+        node.wait_until_answering()
+    eventually(lambda: cluster.quorate("clock confirm $(date -u +%F)"))
+    return reads
+
+
+def host_administrator(node: Node) -> User:
+    wait_until("the host's folder", (node.dir / "local/user.json").exists)
+    return node.cluster.admin.with_folder(node.dir / "local")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    with verdict.judged():
+        freeze(Path(sys.argv[1]), Path(sys.argv[2]))

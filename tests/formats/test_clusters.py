@@ -1,0 +1,49 @@
+"""This build answers as each frozen cluster did, from its three directories and from its backup."""
+
+import json
+
+import pytest
+
+from tests.harness import Cluster, eventually, tools, wait_until
+
+from .fixtures import unpack
+from .freeze import Writer, stable
+from .frozen_cluster import CLUSTERS, ask_guest, thaw
+
+pytestmark = [pytest.mark.needs(tools.GUESTS), pytest.mark.parametrize("frozen", sorted(CLUSTERS.iterdir()), ids=lambda it: it.name)]
+REPOSITORY = "backup --password-file password"
+
+
+def known_part(found, expected):
+    """A later build may add fields."""
+    if isinstance(found, dict) and isinstance(expected, dict):
+        return {key: known_part(it, expected[key]) for key, it in found.items() if key in expected}
+    if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
+        return [known_part(*pair) for pair in zip(found, expected, strict=True)]
+    return found
+
+
+def check_reads(node, reads):
+    """The user `app` logs in with the secrets that the release gave it."""
+    writer, app = Writer(node), json.loads((node.cluster.admin.home / "app.json").read_text())
+    writer.app = writer.admin.but(s3_key=(app["access_key"], app["secret_key"]))
+    for kind, request, expected in stable(reads):
+        assert known_part(writer.answer(kind, request), expected) == expected, request
+
+
+def test_the_nodes_have_all_data_and_reach_the_new_level(frozen):
+    with Cluster(0, hosts=False) as cluster:
+        reads = thaw(cluster, frozen)
+        cluster.wait_until_healthy()
+        wait_until("the new level", lambda: all(it["cluster_level"] == it["build_level"] for it in (node.status() for node in cluster)))
+        check_reads(cluster[3], reads["nodes"])
+        assert [ask_guest(cluster, f"EXISTS {name}") for name in ("first", "second")] == [":1", ":1"]
+
+
+def test_the_backup_is_restored(frozen):
+    with Cluster(0, hosts=False) as cluster:
+        unpack(frozen, cluster.admin.home)
+        node = cluster.init(f"--voters 1 --from {REPOSITORY} --recovery-secret-file recovery-secret --keep-revisions")
+        eventually(lambda: cluster.quorate(f"restore --finish --repository {REPOSITORY}"))
+        check_reads(node, json.loads((cluster.admin.home / "reads.json").read_text())["backup"])
+        assert [ask_guest(cluster, f"EXISTS {name}") for name in ("first", "second")] == [":1", ":0"]
