@@ -108,7 +108,7 @@ def test_each_verb_answers_and_the_services_keep_taking_writes(fault, verbs, ans
             cluster.quorate("redis create queue --replicas 1 --shards 3 --maxmemory 48M")
             with cluster.admin.redis(2, "queue") as queue:
                 assert all(queue.set(key, key) for key in KEYS)
-            cluster.admin.fails("quorate node remove 3", "only replica of a chain", code=REFUSED)
+            cluster.admin.fails("quorate node remove 3", "last replica of the chain queue-", "quorate node drain 3", code=REFUSED)
         if verbs != VERBS:
             cluster.admin.shell(f"echo a long password for the backups >password; quorate backup {REPOSITORY}")
         cluster.wait_until_healthy()
@@ -118,8 +118,9 @@ def test_each_verb_answers_and_the_services_keep_taking_writes(fault, verbs, ans
             with step(command):
                 check_verb(cluster, command, code, text, answer_s)
                 check_writes(cluster)
-        with step("the silent voter leaves with only its own shard"):
-            cluster.quorate("node remove 1")
+        with step("the silent voter leaves only by force, and with only its own shard"):
+            cluster.admin.fails("quorate node remove 1", "last replica of the chain queue-", "--force", code=REFUSED)
+            cluster.quorate("node remove 1 --force")
             wait_until("all shards", lambda: "data_unavailable" not in cluster[2].get("/findings"))
             with cluster.admin.redis(2, "queue") as queue:
                 assert 0 < sum(queue.get(key) == key.encode() for key in KEYS) < len(KEYS)

@@ -69,7 +69,7 @@ def test_a_member_with_the_only_replica_of_a_chunk_must_be_drained_before_it_is_
         admin.webhdfs(holder).put("/only-copy", data, replication=1)
         admin.webhdfs(other).put("/three-copies", data)
         wait_until("reports of all replicas", lambda: sum(it["chunks"] for it in servers(cluster).values()) == 4)
-        admin.fails(f"quorate member remove {holder.id}", "quorate fs drain", code=1)
+        admin.fails(f"quorate member remove {holder.id}", "last replica of some files", f"quorate node drain {holder.id}", code=1)
         with step("a drained node can be lost"):
             admin.quorate(f"fs drain {other.id} --no-wait")
             assert admin.json(f"fs drain {other.id}")["state"] == "drained"
@@ -90,3 +90,28 @@ def test_a_member_with_the_only_replica_of_a_chunk_must_be_drained_before_it_is_
         admin.quorate(f"member remove {holder.id}")
         cluster.forget(holder)
         assert admin.webhdfs().get("/only-copy") == data
+
+
+def test_a_dead_node_with_the_only_replica_of_a_chunk_is_removed_only_by_force():
+    with Cluster(1, 2, prepare=store_only_on_workers) as cluster:
+        admin, (master, holder, other) = cluster.admin, cluster
+        wait_for_replicas(cluster)
+        admin.webhdfs(holder).put("/only-copy", random.randbytes(MIB), replication=1)
+        admin.webhdfs(other).put("/two-copies", random.randbytes(MIB), replication=2)
+        wait_until("reports of all replicas", lambda: sum(it["chunks"] for it in servers(cluster).values()) == 3)
+        cluster.forget(holder)
+        remove, causes = f"quorate node remove {holder.id}", ("last replica of some files", f"quorate node remove {holder.id} --force")
+        eventually(lambda: admin.fails(remove, *causes, code=1))
+        with step("a new host does not take its place either"):
+            admin.fails(f"quorate join {cluster.invite()} --replace {holder.id} --dir new --advertise 10.77.0.200 --no-start", *causes)
+        with step("a master that has never had its report refuses too"):
+            master.restart()
+            eventually(lambda: admin.fails(remove, *causes, code=1))
+        with step("a dead node needs no flag if its chunks have other replicas"):
+            cluster.nodes.append(cluster.former_nodes.pop())
+            holder.start()
+            wait_for_replicas(cluster)
+            cluster.forget(other)
+            eventually(lambda: cluster.quorate(f"node remove {other.id}"))
+        cluster.forget(holder)
+        assert "is removed" in admin.shell(f"{remove} --force")

@@ -1,11 +1,11 @@
-"""A node is removed without a drain, and keeps running."""
+"""A node with a replica is removed without a drain."""
 
 import pytest
 
-from tests.harness import Cluster, expect_error, tools, wait_until
+from tests.harness import Cluster, eventually, expect_error, tools, wait_until
 from tests.workloads.guests import GuestLoad
 
-from .replicas import expose_guests, protected, report_of
+from .replicas import MODULES, expose_guests, protected, report_of
 
 pytestmark = pytest.mark.needs(tools.GUESTS)
 
@@ -24,3 +24,15 @@ def test_a_removed_node_loses_its_replica(role):
 
         wait_until("two replicas on the other nodes", is_protected_without_it)
         cluster.forget(removed)
+
+
+def test_the_dead_hosts_of_both_replicas_are_removed_only_by_force():
+    with Cluster(1, 2, prepare=expose_guests) as cluster:
+        cluster.quorate("node drain 1 --no-wait")
+        cluster.quorate(f"guest run kv {MODULES}/kv.wasm --port 7100")
+        wait_until("both replicas on the workers", lambda: {report_of(cluster[1], "kv").get(role) for role in ("primary", "backup")} == {2, 3})
+        cluster.kill(*cluster.workers)
+        for worker in cluster.workers:
+            cluster.forget(worker)
+        eventually(lambda: cluster.admin.fails("quorate node remove 2", "last replica of the guest kv", "--force", code=1))
+        assert "is removed" in cluster.quorate("node remove 2 --force")

@@ -49,7 +49,7 @@ pub(crate) struct Remove {
     #[command(flatten)]
     node: Subject,
 
-    /// Remove a running worker that has not been drained. Data that only it holds is lost
+    /// Remove the node even if it is not drained, or has the last replica of some data. That data is lost
     #[arg(long)]
     force: bool,
 
@@ -154,11 +154,11 @@ impl Remove {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let id = self.node.id().0;
         let what = format!("remove node {id}");
-        let done = if self.is_member(&what)? {
+        let done = if !self.force && self.is_member(&what)? {
             member::remove(&self.node, &what)?;
             format!("node {id} is removed; stop it if it runs")
         } else {
-            self.remove_worker(&what)?
+            self.remove_by_admin_port(&what)?
         };
         print(self.json, &json!({ "removed": id }), &done);
         Ok(Done::Yes)
@@ -170,11 +170,12 @@ impl Remove {
         Ok(list.roles.get(&self.node.id()).is_some_and(|role| *role != Role::Worker))
     }
 
-    fn remove_worker(&self, what: &str) -> Result<String, Failure> {
+    /// etcd's API knows neither workers nor `--force`.
+    fn remove_by_admin_port(&self, what: &str) -> Result<String, Failure> {
         let id = self.node.id().0;
         let query = if self.force { "force=true" } else { "" };
         let help = format!(
-            "nothing was changed; `quorate node drain {id}` empties a node, and --force removes a worker with what it holds"
+            "nothing was changed; `quorate node drain {id}` empties a node, and --force removes it with what it holds"
         );
         Ok(self.node.send(api::REMOVE.at(id).query(query), what, &help)?.done)
     }

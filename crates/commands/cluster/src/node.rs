@@ -40,8 +40,8 @@ pub enum Node {
     /// Remove a node for good
     #[command(after_help = "Example:
   quorate node remove 4
-A worker must be drained or dead. A voter or a learner is removed unless that would cost the
-majority, or the last replica of a file's chunk.")]
+A running worker must be drained. A voter stays if the majority needs it. Any node, running or
+not, stays if it may have the last replica of a file, a Redis shard or a guest, unless you pass --force.")]
     Remove(Remove),
     /// Make a learner or a worker a voter. A learner must have caught up; a worker restarts as a
     /// learner first

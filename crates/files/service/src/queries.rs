@@ -44,27 +44,27 @@ impl Query for Holdings {
     type Answer = u64;
 }
 
-const UNDRAINED: &str =
-    "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
-const UNKNOWN: &str = "the file service cannot tell whether the member holds the only replica of \
-    some chunks; see `quorate status`";
+const SOME_FILES: &str = "some files (`quorate fs fsck /` lists those without a running replica)";
+const UNKNOWN: &str = "some files (the file service does not answer; see `quorate status`)";
 
-/// Objects if the leaving members hold the only replica of a chunk, or may hold one.
+/// Objects if the leaving nodes hold the only replica of a chunk, or may hold one.
 pub(super) async fn loss_by(
     inbox: &Inbox,
     file_system: &FileSystem,
     departure: &Departure,
-) -> Option<&'static str> {
+) -> Option<String> {
     let leaving = departure.leaving.iter().copied().collect();
     let loses = async {
+        // A master that has just started knows no chunks yet.
+        catch_up(inbox).await.then_some(())?;
         match inbox.query(GROUP, IsUsed).await? {
             true => file_system.would_lose_data(leaving).await.ok(),
             false => Some(false),
         }
     };
     match timeout(GUARD_TIMEOUT, loses).await {
-        Ok(Some(loses)) => loses.then_some(UNDRAINED),
-        _ => Some(UNKNOWN),
+        Ok(Some(loses)) => loses.then(|| SOME_FILES.into()),
+        _ => Some(UNKNOWN.into()),
     }
 }
 

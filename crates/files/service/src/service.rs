@@ -278,7 +278,7 @@ impl Running for RunningFiles {
         Box::pin(catch_up(&self.inbox))
     }
 
-    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(loss_by(&self.inbox, &self.file_system, departure))
     }
 

@@ -36,11 +36,11 @@ impl Query for Holdings {
     type Answer = u64;
 }
 
-/// Asks whether a guest would lose its last replica.
-pub(super) struct IsLoss(pub(super) Departure);
+/// Asks for the guests that would lose their last replica.
+pub(super) struct Losses(pub(super) Departure);
 
-impl Query for IsLoss {
-    type Answer = bool;
+impl Query for Losses {
+    type Answer = Vec<String>;
 }
 
 /// What the calls in progress share.
@@ -84,10 +84,13 @@ impl Shared {
         })
     }
 
-    fn is_loss(&self, departure: &Departure) -> bool {
+    fn losses(&self, departure: &Departure) -> Vec<String> {
         let guests = self.guests.borrow();
-        let mut records = guests.values().map(|it| &it.record).filter(|it| it.has_replicas());
-        records.any(|it| departure.takes_last_of(it.view.serving().map(|it| it.node)))
+        let lost = guests.iter().filter(|(_, guest)| {
+            let holders = guest.record.view.serving().map(|it| it.node);
+            guest.record.has_replicas() && departure.takes_last_of(holders)
+        });
+        lost.map(|(name, _)| name.clone()).collect()
     }
 
     fn replicas_on(&self, node: NodeId) -> usize {
@@ -177,7 +180,7 @@ impl Member {
                 pending.answer(|Holdings(node)| Some(shared.replicas_on(node) as u64));
             }
             // Without a leader, the last known views must do.
-            pending.answer(|IsLoss(departure)| Some(shared.is_loss(&departure)));
+            pending.answer(|Losses(departure)| Some(shared.losses(&departure)));
         });
     }
 

@@ -201,13 +201,15 @@ impl Running for RunningGuests {
         self.edges.iter().for_each(JoinHandle::abort);
     }
 
-    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(async move {
-            let query = calls::IsLoss(departure.clone());
-            let is_loss = timeout(GUARD_TIMEOUT, self.inbox.query(GROUP, query)).await.ok()??;
-            is_loss.then_some(
-                "the member holds the only replica of a guest; run `quorate node drain ID` first",
-            )
+            let query = self.inbox.query(GROUP, calls::Losses(departure.clone()));
+            match &timeout(GUARD_TIMEOUT, query).await.map(Option::unwrap_or_default).as_deref() {
+                Ok([]) => None,
+                Ok([name]) => Some(format!("the guest {name}")),
+                Ok(names) => Some(format!("the guests {}", names.join(", "))),
+                Err(_) => Some("a guest (their service does not answer)".into()),
+            }
         })
     }
 

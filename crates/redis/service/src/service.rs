@@ -387,7 +387,7 @@ impl Running for RunningRedis {
         Box::pin(self.default.chain.back_up(status))
     }
 
-    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(async { self.default.chain.loss_by(departure) })
     }
 

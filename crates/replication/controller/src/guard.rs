@@ -108,14 +108,11 @@ pub fn may_change(survey: Survey<'_>, change: MemberChange<'_>) -> Result<(), Ob
     keeps_majority(survey, &new, well)
 }
 
-/// What the services must check before the members change, unless all running ones stay.
-pub fn departure(survey: Survey<'_>, members: &List) -> Option<Departure> {
-    let placement = survey.view.placement;
-    let running = placement.addresses().into_keys().filter(|node| survey.is_up(*node));
-    let leaves =
-        |it: &NodeId| placement.roster.members.contains_key(it) && !members.contains_key(it);
-    let (leaving, staying): (BTreeSet<_>, _) = running.partition(leaves);
-    (!leaving.is_empty()).then_some(Departure { leaving, staying })
+/// What the services must check before these nodes leave the cluster.
+pub fn departure(survey: Survey<'_>, leaving: BTreeSet<NodeId>) -> Departure {
+    let nodes = survey.view.placement.addresses().into_keys();
+    let running = BTreeSet::from_iter(nodes.filter(|node| survey.is_up(*node)));
+    Departure { down: &leaving - &running, staying: &running - &leaving, leaving }
 }
 
 /// Checks that the other voters would be a majority, if they were all well.

@@ -79,17 +79,19 @@ impl Edit {
     }
 }
 
-/// A removal of members, as the services that keep data on them see it.
+/// A removal of nodes, as the services that keep data on them see it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Departure {
-    /// The running members that leave. Removing one that is down gives up its data.
+    /// The nodes that leave.
     pub leaving: BTreeSet<NodeId>,
+    /// Those of them that do not run.
+    pub down: BTreeSet<NodeId>,
     /// The running nodes that stay.
     pub staying: BTreeSet<NodeId>,
 }
 
 impl Departure {
-    /// Whether data with replicas on `holders` would lose the last one that runs.
+    /// Whether data with replicas on `holders` would lose one, and keep none that runs.
     pub fn takes_last_of(&self, holders: impl IntoIterator<Item = NodeId>) -> bool {
         let holders = BTreeSet::from_iter(holders);
         !holders.is_disjoint(&self.leaving) && holders.is_disjoint(&self.staying)
@@ -97,7 +99,7 @@ impl Departure {
 }
 
 /// The reason why a roster change failed. Except with `Unknown`, nothing was changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum NotChanged {
     /// The roster does not have the expected version.
     #[error("the member list has changed in the meantime")]
@@ -116,7 +118,7 @@ pub enum NotChanged {
     NoQuorum,
     /// A service still needs a member that would be removed. The text explains what to do.
     #[error("{0}")]
-    StillNeeded(&'static str),
+    StillNeeded(String),
     /// The placement table does not allow the change.
     #[error("{0}")]
     Refused(&'static str),

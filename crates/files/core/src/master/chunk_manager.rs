@@ -25,8 +25,8 @@ use crate::topology::Topology;
 
 /// A worker gets the list of primaries when it changes, and with every heartbeat of this many.
 const PRIMARIES_EVERY: u64 = 8;
-/// The most replicas that are examined at once to see whether a removal loses data.
-const SCANNED_MAX: usize = 1 << 20;
+/// The most chunks that are examined at once to see whether a removal loses data.
+const SCANNED_MAX: u64 = 1 << 19;
 
 pub(super) struct ChunkManager {
     node: NodeId,
@@ -141,27 +141,33 @@ impl ChunkManager {
         state.namespace().chunk(id).map(health).unwrap_or_default()
     }
 
-    /// In a large cluster, the answer is yes for any running server that has replicas.
+    /// Whether the removed servers may hold a chunk that has no complete replica on another live one.
+    /// A server without a complete report may hold any chunk. In a large cluster, the answer is yes for
+    /// any server with replicas, until it is down and a later sweep has found no chunk missing.
     pub(super) fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
-        let leaving = removed.iter().filter_map(|node| self.servers.by_id.get(node));
-        let slots: Vec<_> =
-            leaving.filter(|it| it.is_live() && it.chunks > 0).map(|it| it.slot).collect();
-        let is_lost = |id: ChunkId| {
-            let chunk = state.namespace().chunk(id).filter(|chunk| chunk.live_bytes > 0);
-            chunk.is_some_and(|chunk| {
-                let intact = self.servers.holders(id).filter(|(server, replica)| {
-                    server.is_live() && server.is_complete(id, chunk, *replica)
-                });
-                let is_in_cluster = |node: &NodeId| self.servers.is_in_cluster(*node);
-                let intact: Vec<NodeId> =
-                    intact.map(|(server, _)| server.node).filter(is_in_cluster).collect();
-                !intact.is_empty() && intact.iter().all(|node| removed.contains(node))
-            })
+        let servers = &self.servers;
+        let leaving = || removed.iter().map(|node| servers.by_id.get(node));
+        let is_known = |it: &Server| it.loaded || (it.is_heard() && !it.is_chunkserver());
+        let may_hold_any = !leaving().all(|it| it.is_some_and(is_known));
+        if !may_hold_any && leaving().flatten().all(|it| it.chunks == 0) {
+            return false;
+        }
+        if state.namespace().chunk_count() > SCANNED_MAX {
+            let found = &self.sweep.found;
+            let is_swept = |it: &Server| !it.is_live() && found.began >= Some(it.changed);
+            let is_complete = found.census.chunks > 0 && found.census.missing == 0;
+            return !(is_complete && leaving().flatten().all(is_swept));
+        }
+        let is_lost = |id, chunk| {
+            let complete =
+                servers.holders(id).filter(|(it, held)| it.is_complete(id, chunk, *held));
+            let (going, staying): (Vec<_>, Vec<_>) =
+                complete.map(|(server, _)| server).partition(|it| removed.contains(&it.node));
+            let is_kept = staying.iter().any(|it| it.is_live() && servers.is_in_cluster(it.node));
+            (may_hold_any || !going.is_empty()) && !is_kept
         };
-        let mut replicas = self.servers.locations().starting_at(ChunkId(0)).enumerate();
-        !slots.is_empty()
-            && replicas
-                .any(|(at, (id, slot))| at >= SCANNED_MAX || (slots.contains(&slot) && is_lost(id)))
+        let mut chunks = state.namespace().chunks_from(ChunkId(0));
+        chunks.any(|(id, chunk)| chunk.live_bytes > 0 && is_lost(id, chunk))
     }
 
     /// A server that is down cannot delete its replicas. It holds nothing once a pass that began

@@ -57,7 +57,7 @@ admin_routes! {
     DRAIN = POST "/drain/{id}", Grant(MEMBERS), Change, () => DrainProgress;
     /// Cancels a drain.
     CANCEL_DRAIN = DELETE "/drain/{id}", Grant(MEMBERS), Change, () => DrainProgress;
-    /// Removes a worker; with `?force=true`, even one that holds data.
+    /// Removes a node; with `?force=true`, even one with the last replica of some data.
     REMOVE = POST "/remove/{id}", Grant(MEMBERS), Change, () => Completed;
     /// Makes a member a worker.
     DEMOTE = POST "/demote/{id}", Grant(MEMBERS), Change, () => Completed;

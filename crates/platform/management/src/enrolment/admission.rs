@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use quorate_contracts::NodeId;
 use quorate_controller::addresses::next_change;
+use quorate_controller::guard::departure;
 use quorate_controller::joining::{Admitted, Application, Enrolled, admit, removal};
 use quorate_roster::{Placement, node_name};
 use quorate_runtime::config::address::host_of;
@@ -69,7 +70,12 @@ impl Enrolment {
         authority.check_names(hosts)?;
         let certificates = authority.issue_node(node, public_key, hosts)?;
         let removal = match replaced {
-            Some(dead) => Some(removal(self.roles.survey_members().await.survey(), dead)?),
+            Some(dead) => {
+                let known = self.roles.survey_members().await;
+                let change = removal(known.survey(), dead)?;
+                self.roles.check_data(&departure(known.survey(), [dead].into())).await?;
+                Some(change)
+            }
             None => None,
         };
         self.records.commit(edits).await?;

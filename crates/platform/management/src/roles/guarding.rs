@@ -1,11 +1,15 @@
-//! Puts a client's change of the members before the controller's guard.
+//! Puts a client's change of the members before the controller's guard, and asks the services
+//! whether a removal would lose data.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use quorate_contracts::NodeId;
 use quorate_controller::guard::{MemberChange, Obstacle, departure, may_change};
-use quorate_roster::{Convergence, List, NotChanged};
+use quorate_roster::{Convergence, Departure, List, NotChanged};
 use quorate_runtime::cluster::membership::Guard;
+use quorate_runtime::status::names;
 
 use super::Roles;
 
@@ -13,6 +17,8 @@ use super::Roles;
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long new voters may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the services may take to elect a leader, or to go on without a node that has just failed.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 const RESTARTING: &str =
     "a rolling restart is under way; wait for it, or run `quorate restart --cancel`";
@@ -23,19 +29,30 @@ impl Roles {
         let roles = Rc::downgrade(self);
         Box::new(move |members, stage| {
             let roles = roles.upgrade().ok_or(NotChanged::Refused("the node is stopping"));
-            Box::pin(async move { roles?.check_change(&members, stage).await })
+            Box::pin(async move {
+                let roles = roles?;
+                let departure = roles.check_majority(&members, stage).await?;
+                roles.check_data(&departure).await
+            })
         })
     }
 
-    async fn check_change(&self, members: &List, stage: Convergence) -> Result<(), NotChanged> {
+    /// Checks that the groups can work with these members. Returns the members that would leave.
+    pub(super) async fn check_majority(
+        &self,
+        members: &List,
+        stage: Convergence,
+    ) -> Result<Departure, NotChanged> {
         let present = self.placement().roster.members;
         let adds = members.keys().any(|id| !present.contains_key(id));
         let deadline = Instant::now() + if adds { START_TIMEOUT } else { OBSTACLE_TIMEOUT };
-        let departure = loop {
+        let leaving =
+            BTreeSet::from_iter(present.into_keys().filter(|id| !members.contains_key(id)));
+        loop {
             let known = self.survey_members().await;
             let applicants = &self.node.client.members.applicants();
             match may_change(known.survey(), MemberChange { members, stage, applicants }) {
-                Ok(()) => break departure(known.survey(), members),
+                Ok(()) => return Ok(departure(known.survey(), leaving)),
                 Err(Obstacle::Restarting) => return Err(NotChanged::Refused(RESTARTING)),
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
                 Err(obstacle) => {
@@ -43,10 +60,33 @@ impl Roles {
                     return Err(NotChanged::NoQuorum);
                 }
             }
+        }
+    }
+
+    /// Checks that all data has a running replica without the nodes that leave.
+    pub(crate) async fn check_data(&self, departure: &Departure) -> Result<(), NotChanged> {
+        let Departure { leaving, down, .. } = departure;
+        let Some(NodeId(id)) = leaving.first() else { return Ok(()) };
+        let deadline = Instant::now() + FAILOVER_TIMEOUT;
+        let data = loop {
+            let losses = self.node.services.losses_by(departure).await;
+            if losses.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                break losses.join(", and of ");
+            }
+            tokio::time::sleep(PAUSE).await;
         };
-        let Some(departure) = departure else { return Ok(()) };
-        let Some(loss) = self.node.services.loss_by(&departure).await else { return Ok(()) };
-        tracing::warn!(removed = ?departure.leaving, "refused to change the members: {loss}");
-        Err(NotChanged::StillNeeded(loss))
+        let nodes = names(&Vec::from_iter(leaving.iter().copied()));
+        let first_step = match down.is_empty() {
+            true => format!("run `quorate node drain {id}` first"),
+            false => "start the node or another one with that data".into(),
+        };
+        let cause = format!(
+            "{nodes} may hold the last replica of {data}; {first_step}, or accept the loss with `quorate node remove {id} --force`"
+        );
+        tracing::warn!("refused a removal: {cause}");
+        Err(NotChanged::StillNeeded(cause))
     }
 }

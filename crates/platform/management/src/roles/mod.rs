@@ -7,7 +7,7 @@
 //! | `reporting` | this node's report, and surveys of the others |
 //! | `leading` | each member's round, in which the system group's leader takes the next steps |
 //! | `operations` | what operators ask for; a worker forwards it to a voter |
-//! | `guarding` | checks the changes of members that come by etcd's and ZooKeeper's protocols |
+//! | `guarding` | checks that a change of the members keeps the majority, and that a removal keeps all data |
 //! | `draining` | what a draining node holds; hands its leaderships over |
 //! | `restarting` | this node's own restart |
 //! | `skipping` | skips an entry of a parked group; passes the skips to this node's groups |

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{Feature, NodeId, wire_format};
+use quorate_controller::guard::departure;
 use quorate_controller::joining::dismissal;
 use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::{Demotion, demote};
 use quorate_controller::restarts::{self, Restart};
 use quorate_controller::{Refusal, View};
-use quorate_roster::{NotChanged, Role, TableEdit};
+use quorate_roster::{Change, Convergence, Edit, List, NotChanged, Role, TableEdit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -29,11 +30,11 @@ pub enum Operation {
     Progress(NodeId),
     /// Starts or stops draining it, and returns its [`DrainProgress`].
     Drain(NodeId, bool),
-    /// Removes a worker, or a node that has never started, from the cluster.
+    /// Removes a node from the cluster.
     Remove {
-        /// The worker.
+        /// The node.
         node: NodeId,
-        /// Whether to do so even if it runs and has not been drained.
+        /// Whether to accept the loss of the data that only it holds.
         force: bool,
     },
     /// Makes a voter or learner a worker.
@@ -223,7 +224,20 @@ impl Roles {
             return Ok(json!(Completed { done: format!("node {} is removed", node.0) }));
         }
         let progress = self.require_progress(node).await?;
-        self.propose(progress.removal(force)?).await?;
+        let (change, departure) = if progress.role == Role::Worker {
+            let change = progress.removal(force)?;
+            (change, departure(self.survey_members().await.survey(), [node].into()))
+        } else {
+            let roster = self.placement().roster;
+            let edit = Edit::Merge { joining: List::new(), leaving: [node].into() };
+            let staying = edit.applied_to(&roster.members).ok_or(NotChanged::InvalidMembership)?;
+            let departure = self.check_majority(&staying, Convergence::Waiting).await?;
+            (Change { from: Some(roster.version), edit }, departure)
+        };
+        if !force {
+            self.check_data(&departure).await?;
+        }
+        self.propose(change).await?;
         let next = if progress.up { "; stop it" } else { "" };
         Ok(json!(Completed { done: format!("node {} is removed{next}", node.0) }))
     }

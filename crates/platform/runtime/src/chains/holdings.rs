@@ -6,9 +6,6 @@ use super::Chain;
 use super::supervisor::Supervisor;
 use crate::service::Departure;
 
-const LAST_REPLICA: &str =
-    "the member holds the only replica of a chain; run `quorate node drain ID` first";
-
 impl Supervisor {
     /// 1 if a replica has yet to move off a node, 0 if not, and `None` if that is not known.
     fn replicas_on(&self, node: NodeId) -> Option<u64> {
@@ -30,16 +27,22 @@ impl Chain {
         counts.into_iter().sum()
     }
 
-    /// Objects if a chain would lose its last serving replica, and another node could take the data.
-    pub fn loss_by(&self, departure: &Departure) -> Option<&'static str> {
-        let mut is_loss = false;
+    /// Names the chains that may lose their last replica. A chain that serves drops a failed member
+    /// within seconds. So one that still lists such a member is down, and may need that member's disk.
+    pub fn loss_by(&self, departure: &Departure) -> Option<String> {
+        if !self.supervisor.views.is_current() {
+            return Some("a chain (this node does not have the current views)".into());
+        }
+        let mut chains = Vec::new();
         self.for_each(|supervisor| {
             let view = supervisor.views.latest(&supervisor.chain).unwrap_or_default();
-            is_loss |= departure.takes_last_of(view.serving().map(|member| member.node));
+            let members = || view.serving().map(|member| member.node);
+            let is_awaited = members().any(|node| departure.down.contains(&node));
+            if is_awaited || departure.takes_last_of(members()) {
+                chains.push(supervisor.chain.clone());
+            }
         });
-        let placement = self.placement.borrow();
-        let mut others = placement.table.nodes.keys().filter(|it| !departure.leaving.contains(it));
-        let can_move = others.any(|node| self.supervisor.name.key().can_run(&placement, *node));
-        (is_loss && can_move).then_some(LAST_REPLICA)
+        let noun = if chains.len() == 1 { "chain" } else { "chains" };
+        (!chains.is_empty()).then(|| format!("the {noun} {}", chains.join(", ")))
     }
 }

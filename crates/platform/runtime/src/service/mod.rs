@@ -89,14 +89,13 @@ impl Services {
         holdings
     }
 
-    /// Returns the first answer to [`Running::loss_by`].
-    pub async fn loss_by(&self, departure: &Departure) -> Option<&'static str> {
+    /// Returns the services' answers to [`Running::loss_by`].
+    pub async fn losses_by(&self, departure: &Departure) -> Vec<String> {
+        let mut losses = Vec::new();
         for service in &*self.running {
-            if let Some(loss) = service.loss_by(departure).await {
-                return Some(loss);
-            }
+            losses.extend(service.loss_by(departure).await);
         }
-        None
+        losses
     }
 
     /// Creates what a user needs to use the granted services.

@@ -101,8 +101,8 @@ pub trait Running {
         Box::pin(async { Vec::new() })
     }
 
-    /// Says what would lose its last replica if these members left, and what to do first.
-    fn loss_by<'a>(&'a self, _: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+    /// Names the data that may lose its last replica if these nodes leave, as in "the guest chat".
+    fn loss_by<'a>(&'a self, _: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(async { None })
     }
 

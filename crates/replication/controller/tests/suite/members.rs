@@ -82,20 +82,20 @@ fn a_change_needs_a_majority_that_is_well() {
 }
 
 #[test]
-fn a_running_member_does_not_leave_with_the_last_running_replica() {
+fn no_member_leaves_with_data_that_has_no_other_running_replica() {
     for (silent, holders, is_loss) in [
         (None, &[3][..], true),
         (None, &[3, 4], false),
         (None, &[2], false),
         (Some(4), &[3, 4], true),
         (Some(4), &[4], false),
-        (Some(3), &[3], false),
+        (Some(3), &[3], true),
+        (Some(3), &[3, 4], false),
     ] {
         let mut cluster = Cluster::new();
         silent.into_iter().for_each(|id| cluster.stop(id, 0));
-        let departure = cluster.survey(|it| departure(it, &members("1 2")));
-        let found =
-            departure.is_some_and(|it| it.takes_last_of(holders.iter().copied().map(NodeId)));
+        let departure = cluster.survey(|it| departure(it, [NodeId(3)].into()));
+        let found = departure.takes_last_of(holders.iter().copied().map(NodeId));
         assert_eq!(found, is_loss, "n3 leaves {holders:?}, and {silent:?} is silent");
     }
 }
