@@ -106,6 +106,7 @@ ROUTES = {
     "/redis/instances": [("GET", "/redis/instances", "status")],
     "/redis/instances/{name}": [(method, "/redis/instances/default", "admin") for method in ("POST", "PATCH", "DELETE")],
     "/redis/instances/{name}/password": [("GET", "/redis/instances/none/password", "admin")],
+    "/redis/recover/{chain}": [("POST", "/redis/recover/none", "admin")],
     "/backup/redis": [("GET", "/backup/redis", "backup")],
     "/backup/redis/{name}/{shard}": [("GET", "/backup/redis/none/0", "backup")],
     "/backup/guests": [("GET", "/backup/guests", "backup")],

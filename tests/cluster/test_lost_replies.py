@@ -37,6 +37,7 @@ ROWS = [
     ("DELETE /users/{name}/keys/{id}", "user key remove ann $(quorate user key add ann | sed -n 's/.*KEY_ID=//p')", UNKNOWN),
     ("POST /redis/instances/{name}", "redis create shop --maxmemory 8M", UNKNOWN),
     ("PATCH /redis/instances/{name}", "redis set shop --policy allkeys-lru", UNKNOWN),
+    ("POST /redis/recover/{chain}", "redis recover shop --accept-loss", UNKNOWN),
     ("POST /jobs", "mr run --mapper 'sleep 600' --input /words --output /counts --detach", "1"),
     ("POST /jobs/{id}/kill", "mr kill 1", "1"),
     ("PUT /guests/{name}", f"guest run kv {MODULES}/kv.wasm --port 7100", "kv runs on"),
@@ -74,8 +75,8 @@ ROWS = [
 ]
 # This cluster refuses these requests, which the command cannot know. It accepts all others.
 REFUSED = {"POST /clock/confirm/{unix_ms}", "POST /skip/{group}/{index}", "POST /demote/{id}", "POST /authority/retire"}
-# A command sends these only if the cluster seems to be old, or a move seems to hang for a minute.
-HIDDEN_FIELDS = {"POST /restart/{id}": "cluster_level", "DELETE /guests/{name}/move": "primary"}
+# A command sends these only if the cluster seems to be old, a move seems to hang for a minute, or Redis seems to be down.
+HIDDEN_FIELDS = {"POST /restart/{id}": "cluster_level", "DELETE /guests/{name}/move": "primary", "POST /redis/recover/{chain}": "state"}
 LONG = {"DELETE /guests/{name}/move"}
 # Only nodes, browsers and ZooKeeper's tools send these.
 WITHOUT_COMMAND = {

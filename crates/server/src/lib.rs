@@ -36,8 +36,8 @@ pub use quorate_management::offline::{
 pub use quorate_management::serve::{Ended, Stop};
 pub use quorate_redis_service::{
     CHAIN as REDIS_CHAIN, Described as RedisInstance, DescribedShard as RedisShard,
-    InstanceStatus as RedisReplicaStatus, Options as RedisOptions, State as RedisState,
-    Status as RedisStatus, api as redis_api, run_replica as run_redis_replica,
+    InstanceStatus as RedisReplicaStatus, LastEntry as RedisLastEntry, Options as RedisOptions,
+    State as RedisState, Status as RedisStatus, api as redis_api, run_replica as run_redis_replica,
 };
 pub use quorate_runtime::budget::{Capacity, MeterStatus, Plan, Unit as MeterUnit};
 pub use quorate_runtime::chains::Directory as ChainDirectory;

@@ -20,6 +20,7 @@ mod node;
 mod playground;
 mod recover;
 mod redis;
+mod redis_recovery;
 mod restart;
 mod schedule;
 mod serve;

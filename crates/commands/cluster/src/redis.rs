@@ -79,6 +79,17 @@ enum Action {
     /// Print an instance's URL with its password, in a cluster without users
     #[command(after_help = "Example:\n  redis-cli -u \"$(quorate redis url cache)\" ping")]
     Url(Name),
+    /// Restart an instance that waits for lost replicas, from the best one that runs
+    #[command(after_help = "Examples:
+  quorate redis recover default                  says what would be lost, and exits with 1
+  quorate redis recover default --accept-loss")]
+    Recover {
+        #[command(flatten)]
+        name: Name,
+        /// Give up the writes that only absent replicas have
+        #[arg(long)]
+        accept_loss: bool,
+    },
     /// Delete an instance with all its data
     #[command(after_help = "Example:\n  quorate redis delete cache --yes")]
     Delete {
@@ -151,6 +162,9 @@ impl Redis {
                 settings.options(durability.as_deref(), *shards)?,
             )?,
             Action::Url(Name { name }) => show_url(&cluster, name)?,
+            Action::Recover { name: Name { name }, accept_loss } => {
+                crate::redis_recovery::recover(cluster, name, *accept_loss)?
+            }
             Action::Delete { name: Name { name }, yes } => delete(&cluster, name, *yes)?,
         };
         print(self.json, &value, &text);

@@ -90,6 +90,8 @@ pub enum Sim {
     ChainSupervision(Recorded),
     /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
     ChainDurability(ScenarioOptions),
+    /// Test that a chain keeps every acknowledged write, or waits, after a total outage has damaged disks
+    ChainOutage(ScenarioOptions),
     /// Test that a Raft group notices and rebuilds replicas whose state changes silently
     Divergence(ScenarioOptions),
     /// Test that a Raft group panics, stalls and is parked without harm to its neighbours
@@ -219,6 +221,7 @@ impl Sim {
             Self::ChainPlacement(recorded) => recorded.run(chain::placed::NAME),
             Self::ChainSupervision(recorded) => recorded.run(chain::supervised::NAME),
             Self::ChainDurability(storm) => storm.run(chain::durability::NAME),
+            Self::ChainOutage(storm) => storm.run(chain::outage::NAME),
             Self::Divergence(storm) => storm.run(divergence::NAME),
             Self::Isolation(storm) => storm.run(isolation::NAME),
             Self::ChainDivergence(storm) => storm.run(chain::divergence::NAME),

@@ -43,4 +43,4 @@ pub use config::Config;
 pub use instances::{Described, DescribedShard, InstanceStatus, Options, api};
 pub use replica::run_replica;
 pub use service::{CHAIN, DESCRIPTOR, WEB};
-pub use status::{State, Status};
+pub use status::{LastEntry, State, Status};

@@ -41,6 +41,15 @@ pub enum State {
     Leaving,
 }
 
+/// The id of the last entry in a replica's log.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct LastEntry {
+    /// The epoch in which the head has written it.
+    pub epoch: u64,
+    /// Its index.
+    pub index: u64,
+}
+
 /// The status of this node's replica. It is at most 250 ms out of date.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -57,6 +66,8 @@ pub struct Status {
     pub epoch: u64,
     /// The index of the last entry that the replica has applied.
     pub applied: u64,
+    /// The last entry in its log. Of two replicas, the one with the greater entry has more writes.
+    pub last_entry: LastEntry,
     /// The number of entries on this replica that are not yet known to be committed.
     pub in_flight: u64,
     /// How many times the replica has asked the tail which entries are committed.
@@ -169,6 +180,7 @@ impl Report {
             },
             epoch: chain.epoch.0,
             applied: chain.applied.index.0,
+            last_entry: LastEntry { epoch: chain.last.term.0, index: chain.last.index.0 },
             in_flight: chain.last.index.distance_from(chain.applied.index),
             version_queries: chain.version_queries,
             digests: replica.findings().into(),

@@ -36,7 +36,7 @@ pub struct Config {
     /// can return without a copy.
     pub absence_max: Duration,
     /// How long a restarted replica waits for the other members before it restores the chain
-    /// without them. The wait begins when the replica gets its first view.
+    /// without them, if an intact member has answered. The wait begins with the replica's first view.
     pub restore_wait: Duration,
     /// Whether entries can be read back from the disk.
     pub stores_log: bool,

@@ -24,6 +24,7 @@
 //! | `dirty` | objects with uncommitted writes | CRAQ 2.3 |
 //! | `view_change` | adopts a new view | 2004, section 3.2 |
 //! | `plan`, `reason` | which view a replica proposes next, and why | 2004, section 3.2 |
+//! | `restoring` | which replica restarts the chain after a total outage | |
 //! | `placement` | which nodes run a replica, and when one may leave for good | |
 //! | `supervision` | what a node does for its replica's process: starts, restarts and clients' routes | |
 //! | `rejoining`, `outline` | a newcomer keeps its log, and fetches the rest | |
@@ -46,8 +47,7 @@
 //!
 //! A restarted replica may have lost entries that it had already forwarded, so it leaves the chain
 //! and rejoins at the tail. If no member is serving, the member with the longest log restarts the
-//! chain. It waits for absent members only for [`Config::restore_wait`], because every member with
-//! an undamaged disk has all acknowledged writes.
+//! chain. It goes on without absent members only if a member with an undamaged log has answered.
 //!
 //! Two features from the papers are not implemented: joining in the middle of the chain, and
 //! multicast.
@@ -78,6 +78,7 @@ mod rejoining;
 mod replica;
 mod replication;
 mod request;
+mod restoring;
 mod slow_links;
 mod snapshots;
 mod state_transfer;
@@ -95,6 +96,7 @@ pub use placement::{
 pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};
+pub use restoring::Recovery;
 pub use slow_links::ARRIVAL_INTERVAL;
 pub use supervision::{
     ChainRoute, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, SupervisorAction,

@@ -80,6 +80,12 @@ pub enum Body<M> {
         /// otherwise.
         last: LogIndex,
     },
+    /// The reply to a roll call from a restarted replica whose log has no torn tail. It is sent only
+    /// from level 15 on.
+    Intact {
+        /// The sender's last log index.
+        last: LogIndex,
+    },
     /// A newcomer's request for a piece of the tail's snapshot.
     WantCopy {
         /// The snapshot must cover at least this index.
@@ -179,6 +185,7 @@ wire_format!(enum Body<M> {
     21 => Resume { last, commit },
     22 => Receiving { sender, bytes_per_second },
     23 => Echo { is_reply, padding },
+    24 => Intact { last },
     30 => Digest(message),
 });
 
@@ -232,6 +239,7 @@ mod tests {
             Body::Resume { last: id(5), commit: last },
             Body::Receiving { sender: NodeId(3), bytes_per_second: 6 },
             Body::Echo { is_reply: true, padding: vec![0; 2].into() },
+            Body::Intact { last },
         ]
         .map(|body| {
             let message = Message { epoch: Epoch(4), body };
@@ -266,6 +274,7 @@ mod tests {
             "000000000000000415000000000000000500000000000000020000000000000009",
             "00000000000000041600000000000000030000000000000006",
             "00000000000000041701000000020000",
+            "0000000000000004180000000000000009",
         ];
         assert_eq!(encoded, expected);
     }

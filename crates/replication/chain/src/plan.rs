@@ -14,6 +14,8 @@ type Plan = (Vec<Member>, Reason);
 /// Another replica's answer to a roll call.
 pub(crate) struct Answer {
     pub(crate) serving: bool,
+    /// Whether it has restarted with an undamaged log. See `restoring`.
+    pub(crate) is_intact: bool,
     pub(crate) last: LogIndex,
     pub(crate) at: Time,
 }
@@ -28,12 +30,6 @@ pub(crate) struct DiskLag {
 }
 
 impl<S: ChainService> Replica<S> {
-    pub(crate) fn presence(&self) -> Body<S::Message> {
-        let may_found = matches!(self.replica_state, ReplicaState::Restarted { .. });
-        let last = if may_found { self.log.last().index } else { LogIndex::ZERO };
-        Body::Present { serving: self.is_serving(), last }
-    }
-
     /// A member with a lagging disk stays silent, so that no other leaves in its favour. When all
     /// disks are slow at once, a shorter chain is no faster.
     pub(crate) fn answer_roll_call(&self, now: Time, from: NodeId, out: &mut Vec<Output<Self>>) {
@@ -62,7 +58,7 @@ impl<S: ChainService> Replica<S> {
         if now < self.propose_at || self.epoch() == Epoch(0) {
             return;
         }
-        if self.must_take_over() {
+        if self.takeover().is_some() {
             self.replica_state = ReplicaState::Restarted { first: Some(self.epoch()) };
             self.place = Place::default();
         }
@@ -72,39 +68,32 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
+    /// Why this replica must restart the chain with the data that it has, if it must.
+    fn takeover(&self) -> Option<Reason> {
+        let ordered = self.must_recover().then_some(Reason::Recovers);
+        self.must_take_over().then_some(Reason::TakesOver).or(ordered)
+    }
+
     fn next_members(&self, now: Time) -> Option<Plan> {
         let view = &self.leased_view.view;
         let node = self.config.node;
         if self.must_leave() {
             return (!self.has_diverged()).then(|| self.left(Reason::Contradicted));
         }
-        if self.must_take_over() {
-            return self
-                .files
-                .is_loaded()
-                .then(|| (vec![self.as_member(Role::Serving)], Reason::TakesOver));
+        if let Some(reason) = self.takeover() {
+            return self.files.is_loaded().then(|| (vec![self.as_member(Role::Serving)], reason));
         }
         match &self.replica_state {
             ReplicaState::Restarted { .. } if view.serving().all(|member| member.node != node) => {
                 self.joined(now, now)
             }
             ReplicaState::Restarted { .. } => {
-                let others = || view.serving().filter(|member| member.node != node);
-                let answer = |member: &Member| self.roll.get(&member.node);
-                if others().any(|member| answer(member).is_some_and(|it| it.serving)) {
+                let serves = |it: &Member| self.roll.get(&it.node).is_some_and(|it| it.serving);
+                if view.serving().any(serves) {
                     return Some(self.left(Reason::Restarted));
                 }
-                // Only the replica with the longest log may restart the chain. A shorter log may
-                // have lost its last write to corruption, which is indistinguishable from a torn
-                // write. A member without a lease may only be starting late, so it gets some time.
-                let has_waited = now >= self.first_view_at + self.config.restore_wait;
-                let is_shorter = |it: &Answer| it.last <= self.log.last().index;
-                let is_out = |member: &Member| {
-                    (has_waited && self.leased_view.silent.contains(&member.node))
-                        || answer(member).is_some_and(is_shorter)
-                };
-                let founds = self.files.is_usable() && others().all(is_out);
-                founds.then(|| (vec![self.as_member(Role::Serving)], Reason::Restores))
+                let alone = || (vec![self.as_member(Role::Serving)], Reason::Restores);
+                self.may_restore(now).then(alone)
             }
             ReplicaState::Outside { join_at } => self.joined(now, *join_at),
             ReplicaState::Serving if self.has_lease(now) => self.repaired(now),

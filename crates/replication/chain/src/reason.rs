@@ -11,6 +11,7 @@ pub enum Reason {
     Creates,
     Restores,
     TakesOver,
+    Recovers,
     Restarted,
     Joins,
     CaughtUp(NodeId),
@@ -52,6 +53,10 @@ impl fmt::Display for Reason {
             Self::TakesOver => write!(
                 f,
                 "this replica restarts the chain with the data that it has, because all members were removed from the cluster: the writes that only they had are lost"
+            ),
+            Self::Recovers => write!(
+                f,
+                "this replica restarts the chain with the data that it has, because an operator has accepted the loss: the writes that only absent replicas had are lost"
             ),
             Self::Restarted => {
                 write!(f, "this replica has restarted, so it leaves its position and joins again")

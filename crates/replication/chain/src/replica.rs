@@ -24,6 +24,7 @@ use crate::reading::Reads;
 use crate::reason::CopyCause;
 use crate::rejoining::Joins;
 use crate::replication::Predecessor;
+use crate::restoring::Recovery;
 use crate::slow_links::SlowLinks;
 use crate::snapshots::Files;
 use crate::view_change::{Place, ReplicaState};
@@ -52,6 +53,11 @@ pub struct Replica<S: ChainService> {
     pub(crate) reported_max: LogIndex,
     is_upgraded: bool,
     pub(crate) reports_arrivals: bool,
+    pub(crate) reports_intact: bool,
+    /// Whether recovery has discarded the end of the log. See `restoring`.
+    pub(crate) has_torn_tail: bool,
+    /// An operator's latest order to restart the chain from this replica.
+    pub(crate) recovery: Option<Recovery>,
     pub(crate) slow_links: SlowLinks,
     /// The predecessor's progress.
     pub(crate) predecessor: Predecessor,
@@ -126,6 +132,8 @@ impl<S: ChainService> Process for Replica<S> {
             }
             Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,
             Input::Requested(ChainRequest::ReportArrivals) => self.reports_arrivals = true,
+            Input::Requested(ChainRequest::ReportIntact) => self.reports_intact = true,
+            Input::Requested(ChainRequest::Recover(recovery)) => self.recovery = Some(recovery),
             Input::Requested(ChainRequest::WritesMin(count)) => self.config.set_writes_min(count),
             Input::Requested(ChainRequest::Assign(assignment)) => self.assignment = assignment,
             Input::Persisted { mark } => self.persisted(mark, out),
@@ -167,6 +175,9 @@ impl<S: ChainService> Replica<S> {
             reported_max: LogIndex(u64::MAX),
             is_upgraded: false,
             reports_arrivals: false,
+            reports_intact: false,
+            has_torn_tail: false,
+            recovery: None,
             slow_links: SlowLinks::default(),
             predecessor: Predecessor::default(),
             successor: None,
@@ -336,7 +347,10 @@ impl<S: ChainService> Replica<S> {
             }
             Body::RollCall => self.answer_roll_call(now, from, out),
             Body::Present { serving, last } => {
-                _ = self.roll.insert(from, Answer { serving, last, at: now })
+                self.roll.insert(from, Answer { serving, is_intact: false, last, at: now });
+            }
+            Body::Intact { last } => {
+                self.roll.insert(from, Answer { serving: false, is_intact: true, last, at: now });
             }
             Body::WantCopy { at_least, copy, offset } => {
                 self.give_copy(now, from, at_least, CopyCause::Asked, (copy, offset), out);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_contracts::{EntryId, NodeId, Time};
 use quorate_views::{Epoch, Member, View};
 
-use crate::{Assignment, Reason, Transfer};
+use crate::{Assignment, Reason, Recovery, Transfer};
 
 /// The latest view and lease that a node has received from the configuration service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -39,6 +39,10 @@ pub enum ChainRequest<R> {
     Upgrade,
     /// Every member of the cluster understands [`Body::Receiving`](crate::Body::Receiving).
     ReportArrivals,
+    /// Every member of the cluster understands [`Body::Intact`](crate::Body::Intact).
+    ReportIntact,
+    /// An operator accepts the loss of the writes that this replica lacks.
+    Recover(Recovery),
     /// The head refuses writes while fewer replicas than this are serving.
     WritesMin(usize),
     /// What the placement table says about the chain, or `None` if the chain has no row.

@@ -115,6 +115,7 @@ impl<D: Disk> Storage<D> {
             what,
             headers_lost: false,
         });
+        storage.had_blank_segment = scan.has_blank_file || scan.lacks_first_batch;
         Ok((storage, recovered))
     }
 }
@@ -139,6 +140,9 @@ pub(crate) struct Scan {
     pub(crate) damage: Vec<Damage>,
     /// The torn write at the end of the latest segment.
     torn: Option<TornReport>,
+    /// Whether the newest file has no readable header, and whether the latest segment has no whole batch.
+    has_blank_file: bool,
+    lacks_first_batch: bool,
     /// Whether the headers of any batch were lost.
     headers_lost: bool,
     /// Groups that may have lost entries. A group is removed from this set if a later record shows
@@ -159,6 +163,7 @@ impl Scan {
                 // The first batch of a segment always lists all groups, even though older builds
                 // did not set the flag on it.
                 self.all_named |= decoded.all_groups || location.offset == segment::HEADER_BYTES;
+                self.lacks_first_batch = false;
                 self.take_batch(decoded, location);
             }
             Step::Damage(damage) => {
@@ -171,8 +176,11 @@ impl Scan {
                 self.damage.push(damage);
             }
             Step::Torn { offset, what } => self.torn = Some(TornReport { byte: offset, what }),
-            Step::Segment(_) => self.torn = None,
-            Step::NeverWritten { .. } => {}
+            Step::Segment(_) => {
+                self.torn = None;
+                self.lacks_first_batch = true;
+            }
+            Step::NeverWritten { .. } => self.has_blank_file = true,
         }
     }
 

@@ -197,6 +197,8 @@ pub struct Storage<D> {
     damage: Vec<Damage>,
     /// The incomplete write that the log ended with at startup.
     pub(crate) torn: Option<Damage>,
+    /// Whether the first write to the newest segment was unreadable at startup. That write has no mark.
+    pub(crate) had_blank_segment: bool,
     counters: Counters,
 }
 
@@ -267,6 +269,7 @@ impl<D: Disk> Storage<D> {
             failed: false,
             damage,
             torn: None,
+            had_blank_segment: false,
             counters: Counters::default(),
         };
         let next = segment::prepared_name(extent.newest + 1);
@@ -364,6 +367,13 @@ impl<D: Disk> Storage<D> {
         self.torn.as_ref()
     }
 
+    /// Whether recovery has discarded the end of the log: a torn batch, or a segment whose first write
+    /// is unreadable. If the log is [alone](StorageOptions::alone), later startups find the same, until a
+    /// record is written.
+    pub fn has_discarded_write(&self) -> bool {
+        self.torn.is_some() || self.had_blank_segment
+    }
+
     /// The cumulative I/O counters.
     pub fn counters(&self) -> Counters {
         self.counters
@@ -426,7 +436,10 @@ impl<D: Disk> Storage<D> {
             return;
         }
         if self.queue.is_empty() {
-            return if self.frees_by_moving_on() {
+            // A new segment would hide the discarded write from the next startup.
+            let must_stay =
+                self.options.alone && self.counters.batches == 0 && self.has_discarded_write();
+            return if !must_stay && self.frees_by_moving_on() {
                 self.begin_segment(0)
             } else {
                 self.write_idle_mark()

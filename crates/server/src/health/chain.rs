@@ -2,7 +2,7 @@
 
 use quorate_contracts::NodeId;
 
-use super::{Cluster, Findings, Name};
+use super::{ChainOutage, Cluster, Findings, Name};
 use crate::{NodeStatus, REDIS_CHAIN, RedisState, RedisStatus, ViewStatus};
 
 /// The newest view of the chain, and the most up-to-date replica.
@@ -25,10 +25,11 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     }
     let running = view.serving.iter().filter_map(|id| cluster.answer_of(*id));
     let states = Vec::from_iter(running.map(|node| node.services.redis.state));
-    if states.contains(&RedisState::Joining) && !states.contains(&RedisState::Serving) {
+    if let Some(outage) = ChainOutage::find(cluster.answers(), REDIS_CHAIN.name)
+        && (states.is_empty() || states.contains(&RedisState::Joining))
+    {
         let cause = "Redis has no replica that serves, so its keys are unavailable";
-        let next = "start its nodes; a restarted replica waits some seconds for the others";
-        found.add(Name::DataUnavailable, cause, next);
+        found.add(Name::DataUnavailable, cause, outage.advice());
         found.limit(0, "Redis");
     }
     found.limit(states.len().saturating_sub(needs.max(1)), "Redis");

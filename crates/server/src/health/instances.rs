@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::NodeId;
 
-use super::{Cluster, Findings, Name};
+use super::{ChainOutage, Cluster, Findings, Name};
 use crate::{NodeStatus, RedisReplicaStatus, RedisState};
 
 /// The replicas of one shard, by the nodes that have answered.
@@ -63,7 +63,10 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         for shard in shards {
             shard.missing().for_each(|id| _ = missing.entry(id).or_default().insert(name));
             let Some(replica) = shard.newest() else { continue };
-            unserved.remove(&replica.chain);
+            // A replica that is leaving has only its files, and answers no client.
+            if shard.serving().any(|(_, it)| it.state == RedisState::Serving) {
+                unserved.remove(&replica.chain);
+            }
             let spare = shard.serving().count().saturating_sub(replica.min_replicas.max(1));
             found.limit(spare, format!("the Redis instance {name}"));
             if let Some(cause) = &replica.writes_refused {
@@ -74,7 +77,8 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     }
     for chain in unserved {
         let cause = format!("{chain} has no replica that serves, so its keys are unavailable");
-        let next = "start its nodes; if they are lost, `quorate node remove` gives up their keys";
+        let outage = ChainOutage::find(cluster.answers(), chain);
+        let next = outage.map_or("start its nodes".into(), |it| it.advice());
         found.add(Name::DataUnavailable, cause, next);
         found.limit(0, chain);
     }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | here | etcd's alarms, unfinished imports, stores that are nearly full, and readiness |
 //! | `chain`, `instances` | the default Redis, and the named ones |
+//! | `outages` | a chain of either that is down |
 //! | `files` | chunks, their disks and the scrub |
 //! | `guests` | the guests' replicas |
 
@@ -11,6 +12,7 @@ mod chain;
 mod files;
 mod guests;
 mod instances;
+mod outages;
 
 use quorate_admin::HealthModel;
 use quorate_management::health::hears_majority;
@@ -20,6 +22,7 @@ pub use chain::newest as newest_chain;
 pub use files::newest as newest_files;
 pub use guests::GuestSurvey;
 pub use instances::{Shard, shards};
+pub use outages::{ChainOutage, IdleReplica};
 pub use quorate_management::health::{
     Finding, Findings, Health, Impairment, Name, Node, Severity, clocks, impairment,
 };

@@ -80,6 +80,7 @@ pub fn by_name(name: &str) -> Option<Scenario> {
         chain::durability::NAME => chain::durability::run,
         chain::instances::NAME => chain::instances::run,
         chain::on_views::NAME => chain::on_views::run,
+        chain::outage::NAME => chain::outage::run,
         chain::placed::NAME => chain::placed::run,
         chain::redis::GATEWAY_NAME => chain::redis::run_with_gateways,
         chain::redis::NAME => chain::redis::run,

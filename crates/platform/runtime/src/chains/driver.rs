@@ -386,6 +386,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
                 self.driver.env_mut().adapter.refuse(operation);
             }
             NodeMessage::Assign(assignment) => self.driver.assign(now, assignment),
+            NodeMessage::Recover(recovery) => self.driver.recover(now, recovery),
             NodeMessage::BackUp(number) => self.back_up(number),
             NodeMessage::Stop if !self.is_stopping => {
                 self.is_stopping = true;
@@ -414,6 +415,9 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         }
         if Feature::FifthRelease.is_on(level) {
             self.driver.report_arrivals();
+        }
+        if Feature::SixthRelease.is_on(level) {
+            self.driver.report_intact();
         }
     }
 

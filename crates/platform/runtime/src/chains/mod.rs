@@ -69,7 +69,7 @@ use crate::status::NodeStatus;
 use crate::threads::tasks::{keep_running, spawn_essential, spawn_local};
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
-use protocol::Start;
+use protocol::{NodeMessage, Start};
 use proxy::Proxy;
 use supervisor::{Lifecycle, Supervisor, Task};
 
@@ -79,7 +79,7 @@ pub use gateways::GatewayDialler;
 pub use instances::{InstanceChains, InstanceService, InstanceState, ReplicaSettings};
 pub use limits::ChainLimits;
 pub use marker::{Marker, Operation};
-pub use quorate_chain::{ChainRoute, Durability, Instances, LENGTH_MAX};
+pub use quorate_chain::{ChainRoute, Durability, Instances, LENGTH_MAX, Recovery};
 
 /// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
@@ -319,6 +319,19 @@ impl Chain {
     /// Follows where this node should send its clients.
     pub fn route(&self) -> watch::Receiver<ChainRoute> {
         self.supervisor.route.subscribe()
+    }
+
+    /// Orders this node's replica of the view `name` to restart its chain. Returns false if the node
+    /// runs no such replica.
+    pub fn recover(&self, name: &str, recovery: &Recovery) -> bool {
+        let mut is_sent = false;
+        self.for_each(|supervisor| {
+            if supervisor.chain == name && supervisor.has_process() {
+                supervisor.send(&NodeMessage::Recover(recovery.clone()));
+                is_sent = true;
+            }
+        });
+        is_sent
     }
 
     /// Calls `visit` for the service's own chain, and for those of its instances.

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use quorate_chain::{Assignment, Durability};
+use quorate_chain::{Assignment, Durability, Recovery};
 use quorate_contracts::{NodeId, wire_format};
 use quorate_node::clock::Reading;
 use quorate_views::{Change, LeaseRequest, ViewServerRequest, ViewUpdate};
@@ -44,6 +44,8 @@ pub(super) enum NodeMessage {
     BackUp(u64),
     /// What the placement table says about the chain.
     Assign(Option<Assignment>),
+    /// An operator orders the replica to restart its chain.
+    Recover(Recovery),
     /// The descriptor is a file with the cluster's users, which may exceed a packet.
     Users,
     /// Answer pending requests, leave the chain if enough replicas remain, and exit.
@@ -52,7 +54,7 @@ pub(super) enum NodeMessage {
 
 wire_format!(enum NodeMessage {
     20 => Gateway, 21 => Accept(accepts), 22 => Users, 23 => Time(reading),
-    24 => Limits(start),
+    24 => Limits(start), 25 => Recover(recovery),
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop, 11 => Assign(assignment),

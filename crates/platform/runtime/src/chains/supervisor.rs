@@ -375,8 +375,12 @@ impl Supervisor {
 
     /// Keeps a process running whenever one is needed, until the node stops.
     pub(super) async fn supervise(self: Rc<Self>) {
-        // Another replica may keep the node's lease alive before this one asks, or if it never does.
-        self.views.ended(&self.chain);
+        // Another replica may keep the node's lease alive, so a replica without files must leave its
+        // view. One with files stays while it loads them: after a total outage, it may be the only one
+        // with the last writes.
+        if !self.directory.exists() {
+            self.views.ended(&self.chain);
+        }
         loop {
             match self.next_action() {
                 SupervisorAction::Idle => self.wait_until_needed().await,

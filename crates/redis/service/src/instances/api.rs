@@ -1,5 +1,8 @@
 //! Declares the admin port's routes for instances.
 
+use std::collections::BTreeSet;
+
+use quorate_contracts::NodeId;
 use quorate_runtime::cluster::users::{ADMIN, BACKUP, STATUS};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +23,8 @@ quorate_contracts::admin_routes! {
     DELETE = DELETE "/redis/instances/{name}", Grant(ADMIN), Change, () => InstanceReply;
     /// An instance with its password.
     PASSWORD = GET "/redis/instances/{name}/password", Grant(ADMIN), Secret, () => InstanceReply;
+    /// Restarts a chain that is down from this node's replica. It takes the view's `epoch`, and the `idle` nodes.
+    RECOVER = POST "/redis/recover/{chain}", Grant(ADMIN), Change, RecoverRequest => ();
     /// The instances, with the options that create them again.
     BACKUP_LIST = GET "/backup/redis", Grant(BACKUP), Secret, () => Vec<Listed>;
     /// A snapshot of a shard.
@@ -51,6 +56,15 @@ pub struct Refused {
     pub name: String,
     /// The cause, for people.
     pub cause: String,
+}
+
+/// See [`quorate_chain::Recovery`].
+#[derive(Serialize, Deserialize)]
+pub struct RecoverRequest {
+    /// The view in which the chain is down.
+    pub epoch: u64,
+    /// The nodes whose replicas do not serve in that view.
+    pub idle: BTreeSet<NodeId>,
 }
 
 /// An instance as a backup sees it. Its JSON is a stored format.

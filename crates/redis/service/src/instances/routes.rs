@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
-use quorate_chain::{Instance, Instances};
+use quorate_chain::{Instance, Instances, Recovery};
 use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::{Feature, hex};
 use quorate_redis::DEFAULT_INSTANCE;
@@ -16,9 +16,10 @@ use quorate_runtime::chains::InstanceChains;
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
+use quorate_views::Epoch;
 use tokio::time::{sleep, timeout};
 
-use super::api::{self, InstanceReply, Listed, Refused, Wanted};
+use super::api::{self, InstanceReply, Listed, RecoverRequest, Refused, Wanted};
 use super::options::missing;
 use super::{Described, Options, Stored};
 use crate::process::secret_bytes;
@@ -50,6 +51,7 @@ pub(crate) fn backup_routes() -> Router<AdminHandle> {
         .serve(api::CHANGE, change)
         .serve(api::TRY, dry_run)
         .serve(api::DELETE, delete)
+        .serve(api::RECOVER, recover)
         .serve(api::PASSWORD, password)
         .serve(api::BACKUP_LIST, list_for_backup)
         .serve(api::SNAPSHOT, back_up)
@@ -155,6 +157,18 @@ async fn delete(State(admin): Admin, Path(name): Path<String>) -> Answer<Instanc
         let instance = Described::new(&name, &deleted.await?)?;
         tracing::info!(name, "deleted a Redis instance");
         Ok(Json(InstanceReply { instance, password: None }))
+    })
+    .await
+}
+
+async fn recover(State(admin): Admin, Path(chain): Path<String>, body: Bytes) -> Answer<()> {
+    let RecoverRequest { epoch, idle } =
+        serde_json::from_slice(&body).map_err(ApiError::invalid)?;
+    ask(&admin, async move |manager| {
+        match manager.chains.recover(&chain, &Recovery { epoch: Epoch(epoch), idle }) {
+            true => Ok(Json(())),
+            false => Err(ApiError::conflict(format!("this node runs no replica of {chain}"))),
+        }
     })
     .await
 }

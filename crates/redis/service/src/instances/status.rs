@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::grant_name;
 use crate::status::Report;
-use crate::{State, Status};
+use crate::{LastEntry, State, Status};
 
 /// The status of this node's replica of one shard.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub struct InstanceStatus {
     pub epoch: u64,
     /// The index of the last entry that it has applied.
     pub applied: u64,
+    /// The last entry in its log.
+    pub last_entry: LastEntry,
     /// The number of its keys.
     pub keys: usize,
     /// The memory that counts against `maxmemory`.
@@ -107,6 +109,7 @@ impl ChainObserver for Observer {
             min_replicas: self.min_replicas.get(),
             epoch: replica.epoch,
             applied: replica.applied,
+            last_entry: replica.last_entry,
             keys: replica.keys,
             memory_bytes: replica.memory_bytes,
             maxmemory: replica.details.memory_max_bytes,

@@ -89,6 +89,12 @@ impl<D: Disk> LogStore<D> {
         Ok((log, identity.incarnation, groups.remove(&config.group).unwrap_or_default()))
     }
 
+    /// Whether recovery has discarded a write that may have been acknowledged. In `memory` mode, the
+    /// disk promises nothing.
+    pub(super) fn has_torn_tail(&self) -> bool {
+        self.durability != Durability::Memory && self.storage.has_discarded_write()
+    }
+
     pub(super) fn persist(&mut self, mark: WriteMark, record: Record) {
         match self.durability {
             Durability::Always => return self.storage.persist(self.group, mark, record),

@@ -24,7 +24,7 @@ use quorate_storage::{StorageEvent, StorageOptions, finished_name};
 use quorate_views::{LeaseTerms, ViewServerRequest, ViewUpdate};
 
 use crate::leased_replica::{LeasedReplica, LeasedReply, LeasedRequest};
-use crate::{ChainRequest, Config, Message, Reason, Replica};
+use crate::{ChainRequest, Config, Message, Reason, Recovery, Replica};
 pub use durability::Durability;
 use durability::LogStore;
 use early::EarlyMessages;
@@ -113,7 +113,8 @@ impl<E: ChainEnvironment> Driver<E> {
         }
         let durable = recovered.mark;
         let (service, nonce) = env.start_service()?;
-        let replica = Replica::new(settings, recovered, Default::default(), service);
+        let mut replica = Replica::new(settings, recovered, Default::default(), service);
+        replica.has_torn_tail = log.has_torn_tail();
         let leased = LeasedReplica::new(config.name, replica, config.terms, nonce);
         Ok(Self {
             config,
@@ -223,6 +224,17 @@ impl<E: ChainEnvironment> Driver<E> {
     /// See [`ChainRequest::ReportArrivals`].
     pub fn report_arrivals(&mut self) {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::ReportArrivals)));
+    }
+
+    /// See [`ChainRequest::ReportIntact`].
+    pub fn report_intact(&mut self) {
+        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::ReportIntact)));
+    }
+
+    /// See [`ChainRequest::Recover`]. A round must follow.
+    pub fn recover(&mut self, now: Time, recovery: Recovery) {
+        self.set_time(now);
+        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Recover(recovery))));
     }
 
     /// See [`ChainRequest::Upgrade`].

@@ -27,13 +27,15 @@ impl<S: ChainService> Replica<S> {
 
     /// Whether this replica must restart the chain, because no serving member will return.
     pub(crate) fn must_take_over(&self) -> bool {
-        let Some(row) = self.assignment.as_ref().filter(|it| !it.removed.is_empty()) else {
-            return false;
-        };
-        let is_gone = |node| row.removed.contains(node) && self.leased_view.silent.contains(node);
-        self.is_placed()
-            && !row.removed.contains(&self.config.node)
-            && self.view().serving().all(|it| is_gone(&it.node))
+        let is_gone = |node| self.is_removed(node) && self.leased_view.silent.contains(&node);
+        self.view().serving().all(|it| is_gone(it.node))
+            && self.is_placed()
+            && !self.is_removed(self.config.node)
+    }
+
+    /// Whether a member of the view has been removed from the cluster.
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
+        self.assignment.as_ref().is_some_and(|it| it.removed.contains(&node))
     }
 
     fn is_replaced(&self, now: Time, is_confirmed: impl Fn(NodeId) -> bool) -> bool {

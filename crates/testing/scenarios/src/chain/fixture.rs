@@ -60,6 +60,11 @@ impl Fixture {
         statuses.all(|it| it.is_some_and(|it| it.serving && it.epoch == self.view(chain).epoch))
     }
 
+    /// Whether any replica of the main chain serves.
+    pub(super) fn serves(&self) -> bool {
+        self.run.setting.members().filter_map(|id| self.run.status(id)).any(|it| it.serving)
+    }
+
     /// Returns the serving nodes of the main chain, from head to tail.
     pub(super) fn line(&self) -> Vec<NodeId> {
         self.view(MAIN).serving().map(|member| member.node).collect()

@@ -67,6 +67,15 @@ impl Volume {
         self.has_files = false;
     }
 
+    /// Flips a bit in the log's last batch. Recovery takes that for a torn write.
+    pub(super) fn damage_last_batch(&self, is_in_header: bool) {
+        let offset = if is_in_header { 8 } else { 72 };
+        let mut segments = self.disk.batches();
+        segments.retain(|(_, batches)| !batches.is_empty());
+        let (file, batches) = segments.pop().expect("the log has a batch");
+        assert!(self.disk.rot(&file, batches[batches.len() - 1] + offset, 0));
+    }
+
     /// On a full disk, no file can grow.
     pub(super) fn fill(&self, is_full: bool) {
         self.disk.set_capacity(if is_full { 0 } else { u64::MAX });

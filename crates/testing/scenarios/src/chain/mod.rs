@@ -28,6 +28,7 @@
 //! | `fixture` | a chain and a client for scripted runs |
 //! | `one_register` | the same for the lessons |
 //! | [`durability`] | the scenario for durability modes, graceful shutdowns and backups |
+//! | [`outage`] | the scenario for total outages that damage some disks |
 //! | [`divergence`] | the scenario for replicas whose state changes silently |
 //! | [`shared_lease`] | the scenario for two chains on the same nodes |
 //! | [`instances`] | the scenario for named instances, whose chains share nodes and their memory |
@@ -48,6 +49,7 @@ mod machine;
 mod node;
 pub mod on_views;
 mod one_register;
+pub mod outage;
 pub mod placed;
 pub mod redis;
 mod register;

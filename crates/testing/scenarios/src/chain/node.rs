@@ -3,7 +3,7 @@
 
 use std::io;
 
-use quorate_chain::{Assignment, Driver, End, Replica};
+use quorate_chain::{Assignment, Driver, End, Recovery, Replica};
 use quorate_contracts::{Input, NodeId, Output, Time, When};
 use quorate_views::{
     Message as ViewsMessage, SharedLease, ViewServerInput, ViewServerRequest, ViewUpdate,
@@ -19,6 +19,8 @@ pub(super) enum Command<R> {
     Client(R),
     /// An operator wants this node to leave the chain.
     Remove(NodeId),
+    /// An operator wants this replica to restart the chain.
+    Recover(Recovery),
     BackUp,
     /// Shuts the replica down gracefully.
     Stop,
@@ -208,6 +210,7 @@ impl<W: Workload> Node<W> {
             (Command::Client(_), Ok(driver)) if driver.is_moving() => {}
             (Command::Client(request), Ok(driver)) => driver.env_mut().requests.push(request),
             (Command::Remove(node), Ok(driver)) => driver.remove(now, node),
+            (Command::Recover(recovery), Ok(driver)) => driver.recover(now, recovery),
             (Command::SetWritesMin(count), Ok(driver)) => driver.set_writes_min(count),
             (Command::BackUp, Ok(driver)) => {
                 driver.back_up(now, driver.replica().status().applied.index);
@@ -232,6 +235,7 @@ impl<W: Workload> Node<W> {
         if self.setting.is_upgraded && !driver.replica().is_upgraded() {
             driver.upgrade();
             driver.report_arrivals();
+            driver.report_intact();
         }
         driver.env_mut().finish_operations(now);
         if slot.hold == Hold::Nothing {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use quorate_chain::{Durability, Replica, Status};
+use quorate_chain::{Durability, Recovery, Replica, Status};
 use quorate_checker::models::Kv;
 use quorate_contracts::{
     EntryId, LogIndex, NodeId, Progress, Random, Service, Snapshottable, StateMachine, Time,
@@ -327,6 +327,11 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
+    /// Allows the chain to lose entries and to reuse their indexes. Call this while no replica runs.
+    pub(super) fn forget_applied(&mut self) {
+        self.applied.clear();
+    }
+
     /// Checks that a node's epoch never decreases, even across restarts. This matters because a
     /// restarted replica assumes that the first epoch it sees is at least as new as any epoch it
     /// took part in before.
@@ -415,6 +420,9 @@ impl<W: Workload> Run<W> {
             }
             self.tick()?;
             self.setting.members().for_each(|id| self.restart(id));
+            if self.peers.now() + RECOVERY_TIMEOUT / 2 >= end && self.waits_for_dead_node() {
+                self.recover();
+            }
         }
         self.clients.stop();
         while !self.clients.are_idle() || !self.is_level() {
@@ -424,6 +432,18 @@ impl<W: Workload> Run<W> {
             self.tick()?;
         }
         if W::DIVERGES { Ok(()) } else { self.are_equal() }
+    }
+
+    /// Does what `quorate redis recover` does: the longest log of any running replica restarts the
+    /// chain, unless one of them serves.
+    pub(super) fn recover(&mut self) {
+        let status = |id| Some((id, self.status(id)?));
+        let running: BTreeMap<_, _> = self.setting.members().filter_map(status).collect();
+        let longest = running.iter().max_by_key(|(_, it)| (it.last.term, it.last.index));
+        let Some((&node, _)) = longest else { return };
+        let is_idle = |it: &Status| !it.serving && it.epoch == self.epochs;
+        let idle = running.iter().filter(|(_, it)| is_idle(it)).map(|(id, _)| *id).collect();
+        self.command(node, Command::Recover(Recovery { epoch: self.epochs, idle }));
     }
 
     /// The nodes that must serve once the faults have stopped.

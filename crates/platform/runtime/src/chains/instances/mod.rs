@@ -18,7 +18,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_chain::{ChainRoute, Cluster, Instance, Instances};
+use quorate_chain::{ChainRoute, Cluster, Instance, Instances, Recovery};
 use quorate_contracts::NodeId;
 use tokio::sync::watch;
 
@@ -134,6 +134,11 @@ impl InstanceChains {
         let supervisor = supervisor
             .ok_or_else(|| io::Error::other(format!("this node does not know {chain}")))?;
         supervisor.snapshot(&Purpose::Backup.connector(&self.connector, chain)).await
+    }
+
+    /// See [`Chain::recover`].
+    pub fn recover(&self, name: &str, recovery: &Recovery) -> bool {
+        self.chain.recover(name, recovery)
     }
 
     pub(super) fn connector(&self) -> Connector {

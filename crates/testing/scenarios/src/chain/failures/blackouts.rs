@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_chain::Recovery;
 use quorate_contracts::NodeId;
 
-use super::{Fixture, LEASE, MORE, VIEW_SERVER};
+use super::{Command, Fixture, LEASE, MORE, VIEW_SERVER};
 
 /// Crashes all servers right after an acknowledged write, and restarts only the view server.
 /// Returns the replicas from head to tail.
@@ -20,14 +21,12 @@ fn black_out(fixture: &mut Fixture) -> [NodeId; 3] {
 
 /// Damage in a log's last batch looks like a torn write, so its replica does not know what it lacks.
 #[test]
-fn the_only_replica_with_the_last_write_may_return_seconds_late() {
-    for late in [2 * LEASE, 9 * LEASE] {
+fn the_only_replica_with_the_last_write_may_return_however_late() {
+    for late in [2 * LEASE, 9 * LEASE, 30 * LEASE] {
         let mut fixture = Fixture::new(1);
         let [head, middle, tail] = black_out(&mut fixture);
         fixture.run.volume(head).wipe();
-        let disk = fixture.run.volume(middle).disk.clone();
-        let (file, batches) = disk.batches().remove(0);
-        assert!(disk.rot(&file, batches[batches.len() - 1] + 8, 0));
+        fixture.run.volume(middle).damage_last_batch(true);
         fixture.run.restart(head);
         fixture.run.restart(middle);
         fixture.pass(late);
@@ -46,7 +45,7 @@ fn the_chain_is_restored_as_soon_as_all_members_have_returned() {
             fixture.run.volume(line[0]).wipe();
         }
         line.iter().for_each(|node| fixture.run.restart(*node));
-        fixture.until("the chain is restored", MORE, is_restored);
+        fixture.until("the chain is restored", MORE, Fixture::serves);
     }
 }
 
@@ -62,13 +61,60 @@ fn the_chain_is_restored_without_a_member_that_stays_down() {
         fixture.pass(views_late);
         fixture.run.restart(VIEW_SERVER);
         let wait = fixture.run.setting.config.restore_wait;
-        let took = fixture.until("the chain is restored", wait + LEASE, is_restored);
+        let took = fixture.until("the chain is restored", wait + LEASE, Fixture::serves);
         assert!(took >= wait, "{took:?}");
         fixture.until("both serve", 3 * LEASE, |fixture| fixture.line().len() == 2);
         assert_eq!(fixture.list(fixture.line()[0]), [1]);
     }
 }
 
-fn is_restored(fixture: &Fixture) -> bool {
-    fixture.run.setting.members().filter_map(|id| fixture.run.status(id)).any(|it| it.serving)
+/// Only the longest log restores the chain, so the intact member must vouch for it.
+#[test]
+fn a_torn_replica_with_the_longest_log_restores_beside_an_intact_one() {
+    let mut fixture = Fixture::new(4);
+    let [head, middle, tail]: [NodeId; 3] = fixture.line().try_into().expect("three serve");
+    fixture.run.crash(middle);
+    fixture.run.crash(tail);
+    for _ in 0..2 {
+        fixture.write(head);
+        fixture.pass(LEASE / 50);
+    }
+    fixture.run.crash(head);
+    fixture.run.volume(head).damage_last_batch(true);
+    fixture.run.restart(head);
+    fixture.run.restart(middle);
+    let wait = fixture.run.setting.config.restore_wait;
+    fixture.until("the chain is restored", wait + LEASE, Fixture::serves);
+    assert_eq!(fixture.line(), [head]);
+}
+
+#[test]
+fn a_former_member_restarts_the_chain_only_on_an_operators_order() {
+    let mut fixture = Fixture::new(5);
+    let [head, middle, former] = black_out(&mut fixture);
+    fixture.run.restart(head);
+    fixture.run.restart(middle);
+    fixture.until("two serve", 15 * LEASE, |it| it.serves() && it.line().len() == 2);
+    fixture.run.crash(head);
+    fixture.run.crash(middle);
+    fixture.run.restart(former);
+    fixture.pass(15 * LEASE);
+    assert!(!fixture.serves());
+    fixture.run.recover();
+    fixture.until("the chain is recovered", LEASE, Fixture::serves);
+    fixture.pass(2 * LEASE);
+    assert_eq!(fixture.list(former), [1]);
+}
+
+/// The operator may not reach the member that serves.
+#[test]
+fn an_order_to_recover_does_not_displace_a_member_that_serves() {
+    let mut fixture = Fixture::new(6);
+    let [head, middle, tail]: [NodeId; 3] = fixture.line().try_into().expect("three serve");
+    fixture.run.command(head, Command::Remove(tail));
+    fixture.until("the tail leaves", LEASE, |it| it.line() == [head, middle]);
+    let epoch = fixture.run.epochs;
+    fixture.run.command(tail, Command::Recover(Recovery { epoch, idle: [tail].into() }));
+    fixture.until("the chain heals", 3 * LEASE, |fixture| fixture.run.is_whole());
+    assert_eq!(fixture.line(), [head, middle, tail]);
 }

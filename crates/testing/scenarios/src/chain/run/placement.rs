@@ -246,6 +246,15 @@ impl<W: Workload> Run<W> {
         }
     }
 
+    /// Whether the view still lists a worker that never returns. After a blackout that has torn the other
+    /// members' logs, only an operator can end the wait for it.
+    pub(super) fn waits_for_dead_node(&self) -> bool {
+        let Some((placing, view)) = self.placing.as_ref().zip(self.committed_view()) else {
+            return false;
+        };
+        view.serving().any(|member| placing.is_dead(member.node))
+    }
+
     /// Whether the chain has its length, on nodes that are not draining, no other node has files, and
     /// exactly the nodes with a replica serve their own clients.
     pub(super) fn is_placed(&self) -> bool {
