@@ -22,9 +22,15 @@ pub struct Pruned {
     pub is_postponed: bool,
 }
 
+/// Applies the rules to the backups that `is_covered` accepts. The others stay, and displace none.
 /// Unless this is a dry run, the repository must be open for [`crate::Access::Prune`].
-pub fn prune(repository: &Repository, rules: Retention, is_dry_run: bool) -> Result<Pruned, Fault> {
-    let (mut pruned, pieces) = choose(repository, rules)?;
+pub fn prune(
+    repository: &Repository,
+    rules: Retention,
+    is_covered: &dyn Fn(&Manifest) -> bool,
+    is_dry_run: bool,
+) -> Result<Pruned, Fault> {
+    let (mut pruned, pieces) = choose(repository, rules, is_covered)?;
     let forgotten = [&pruned.removed[..], &pruned.empty].concat();
     let unused = unused_pieces(repository, pieces, &pruned.kept).map_err(Unreadable)?;
     let freed = if is_dry_run {
@@ -40,9 +46,14 @@ pub fn prune(repository: &Repository, rules: Retention, is_dry_run: bool) -> Res
 }
 
 /// Decides which backups stay, and lists all pieces.
-fn choose(repository: &Repository, rules: Retention) -> Result<(Pruned, Pieces), Fault> {
-    let survey =
-        repository.summarize(|it| Manifest { parts: Vec::new(), chunks: Vec::new(), ..it });
+fn choose(
+    repository: &Repository,
+    rules: Retention,
+    is_covered: &dyn Fn(&Manifest) -> bool,
+) -> Result<(Pruned, Pieces), Fault> {
+    let survey = repository.summarize(|it| {
+        (is_covered(&it), Manifest { parts: Vec::new(), chunks: Vec::new(), ..it })
+    });
     let survey = survey.map_err(Unreadable)?;
     if let Some(error) = survey.damaged.into_iter().next() {
         return Err(Fault::DamagedManifest(error));
@@ -51,8 +62,12 @@ fn choose(repository: &Repository, rules: Retention) -> Result<(Pruned, Pieces),
     let pieces = repository.pieces().map_err(Unreadable)?;
     let damaged = damaged_backups(repository, &pieces).map_err(Unreadable)?;
     let is_sound = |it: &Manifest| settled.contains(&it.id) && !damaged.contains(&it.id);
-    let ids = rules.keep(&survey.readable, &is_sound);
-    let (kept, removed) = survey.readable.iter().map(|it| it.id).partition(|id| ids.contains(id));
+    let mut kept = Vec::from_iter(survey.readable.iter().map(|(_, it)| it.id));
+    let covered = survey.readable.into_iter().filter(|(is_covered, _)| *is_covered);
+    let covered = Vec::from_iter(covered.map(|(_, it)| it));
+    let staying = rules.keep(&covered, &is_sound);
+    let removed = Vec::from_iter(covered.iter().map(|it| it.id).filter(|id| !staying.contains(id)));
+    kept.retain(|id| !removed.contains(id));
     Ok((Pruned { kept, removed, empty: survey.empty, freed_bytes: 0, is_postponed: false }, pieces))
 }
 

@@ -8,6 +8,9 @@ use super::{PieceId, Stored};
 pub(super) const RANGES: &str = "ranges";
 /// The part that names the pieces of those ranges, so that a prune need not read the lists.
 pub(super) const CONTENTS: &str = "contents";
+/// The empty part that marks a backup of a schedule. As a part, it lets builds below level 15 list,
+/// verify and prune that backup.
+pub const SCHEDULED: &str = "scheduled";
 
 /// What a backup consists of.
 #[derive(Default, PartialEq, Debug)]
@@ -72,9 +75,14 @@ impl Manifest {
         self.parts.iter().find(|part| part.name == name)
     }
 
+    /// Whether the cluster's schedule has taken the backup, at level 15 or above.
+    pub fn is_scheduled(&self) -> bool {
+        self.part(SCHEDULED).is_some()
+    }
+
     /// The parts that are restored.
     pub fn saved_parts(&self) -> impl Iterator<Item = &Part> {
-        self.parts.iter().filter(|part| !part.is_of_ranges())
+        self.parts.iter().filter(|part| !part.is_of_ranges() && part.name != SCHEDULED)
     }
 
     /// The pieces that the backup needs, with repeats.
@@ -88,5 +96,22 @@ impl Manifest {
         let of_chunks = self.chunks.iter().map(|stored| u64::from(stored.range.length));
         let parts = self.parts.iter().filter(|part| part.name != RANGES);
         parts.map(|part| part.bytes).chain(of_chunks).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::WireFormat;
+
+    use super::*;
+
+    #[test]
+    fn the_mark_of_a_schedule_keeps_its_encoding_and_is_not_restored() {
+        let before_parts = [0; 36];
+        let parts = [&b"\0\0\0\x01\0\0\0\x09scheduled"[..], &[0; 12]].concat();
+        let manifest =
+            Manifest::from_slice(&[&before_parts[..], &parts, &[0; 4]].concat()).unwrap();
+        assert!(manifest.is_scheduled());
+        assert_eq!(manifest.saved_parts().count(), 0);
     }
 }

@@ -33,7 +33,7 @@ pub use adding::NewBackup;
 pub use index::{Index, Stored};
 pub use listing::Survey;
 pub(crate) use manifest::Journal;
-pub use manifest::{Manifest, Part};
+pub use manifest::{Manifest, Part, SCHEDULED};
 pub(crate) use pieces::Pieces;
 pub use pieces::{PIECE_BYTES, PieceId};
 pub use ranges::RANGES_PER_LIST;

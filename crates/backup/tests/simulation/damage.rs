@@ -88,10 +88,23 @@ fn a_mark_deletes_nothing_and_ends_when_its_piece_can_be_read() {
 }
 
 #[test]
+fn a_backup_that_the_rules_do_not_cover_stays_whole_and_displaces_none() {
+    let bucket = Bucket::new();
+    for id in 1..=4 {
+        bucket.back_up(id, &[id as _]);
+    }
+    let rules = Retention { last: 1, ..Retention::default() };
+    let is_covered = |it: &Manifest| [2, 3].contains(&it.id);
+    let pruned = prune(&bucket.open(Access::Prune), rules, &is_covered, false).unwrap();
+    assert_eq!((pruned.kept, pruned.removed), (vec![1, 3, 4], vec![2]));
+    assert!(bad_files(bucket.verify(None)).is_empty());
+}
+
+#[test]
 fn a_damaged_backup_displaces_no_whole_one() {
     let bucket = Bucket::new();
     let rules = Retention { last: 1, ..Retention::default() };
-    let kept = || prune(&bucket.open(Access::Prune), rules, false).unwrap().kept;
+    let kept = || prune(&bucket.open(Access::Prune), rules, &|_| true, false).unwrap().kept;
     bucket.back_up(1, &[1]);
     bucket.back_up(2, &[2]);
     bucket.flip(&bucket.pieces_written_on(2)[0]);

@@ -174,6 +174,7 @@ fn a_prune_spares_a_backup_whose_listed_manifest_is_not_delivered() {
     add(&open(&scratch.0, None, Access::Add).unwrap(), 1, &["one"]);
     let store = Box::new(Withholding(Directory::new(&scratch.0, Box::new(SHELL.clone()))));
     let repository = Repository::open(store, Box::new(SHELL.clone()), None, Access::Prune).unwrap();
-    let pruned = prune(&repository, Retention { last: 1, ..Retention::default() }, false);
+    let rules = Retention { last: 1, ..Retention::default() };
+    let pruned = prune(&repository, rules, &|_| true, false);
     assert!(matches!(pruned, Err(Fault::DamagedManifest(_))), "{pruned:?}");
 }

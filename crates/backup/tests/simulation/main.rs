@@ -70,8 +70,8 @@ fn back_up_in_lists(process: &Process, ranges_per_list: fn(u64) -> usize) -> Res
 
 fn prune_old(process: &Process) -> Result<(), Fault> {
     let last = process.world.state().random.between(1, 3) as u16;
-    let pruned =
-        prune(&process.open(Access::Prune)?, Retention { last, daily: 0, weekly: 0 }, false)?;
+    let rules = Retention { last, daily: 0, weekly: 0 };
+    let pruned = prune(&process.open(Access::Prune)?, rules, &|_| true, false)?;
     let outcome = match pruned.freed_bytes {
         _ if pruned.is_postponed => "postponed prunes",
         0 => "idle prunes",

@@ -18,6 +18,7 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
         left("cluster"),
         right("size"),
         right("added"),
+        left("origin"),
         left("state"),
     ]);
     rows.into_iter().for_each(|row| table.row(row));
@@ -38,7 +39,8 @@ pub(super) fn warn<T>(survey: &Survey<T>) {
         .for_each(|error| print_message(&format!("a backup cannot be read: {error}")));
 }
 
-fn row(it: &Manifest) -> [Cell; 6] {
+fn row(it: &Manifest) -> [Cell; 7] {
+    let origin = if it.is_scheduled() { "scheduled" } else { "manual" };
     let state = if it.omitted.is_empty() { "complete" } else { "incomplete" };
     [
         it.name(),
@@ -46,6 +48,7 @@ fn row(it: &Manifest) -> [Cell; 6] {
         it.cluster.clone(),
         bytes(it.bytes()),
         bytes(it.added),
+        origin.into(),
         state.into(),
     ]
     .map(Cell::from)
@@ -57,5 +60,6 @@ pub(super) fn json(manifest: &Manifest) -> Value {
     json!({
         "id": manifest.name(), "begun_unix_ms": manifest.begun_ms, "cluster": manifest.cluster,
         "bytes": manifest.bytes(), "added_bytes": manifest.added, "parts": parts, "omitted": manifest.omitted,
+        "is_scheduled": manifest.is_scheduled(),
     })
 }

@@ -91,6 +91,10 @@ pub struct Backup {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     limit_rate: Option<u64>,
 
+    /// Let the schedule's rules remove this backup (used internally by nodes)
+    #[arg(long, hide = true, conflicts_with = "to")]
+    scheduled: bool,
+
     /// File to write, with only the users and the data of ZooKeeper, etcd and the default Redis
     #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "limit_rate"])]
     to: Option<PathBuf>,

@@ -1,7 +1,7 @@
 //! `quorate backup prune`.
 
-use clap::{Args, value_parser};
-use quorate_backup::{Access, Pruned, Retention, prune};
+use clap::{Args, ValueEnum, value_parser};
+use quorate_backup::{Access, Manifest, Pruned, Retention, prune};
 use quorate_cli::failure::{Done, Failure, print};
 use quorate_cli::terminal::{bytes, counted};
 use serde_json::json;
@@ -23,9 +23,26 @@ pub(super) struct Prune {
     #[command(flatten)]
     rules: Rules,
 
+    /// Apply the rules only to these backups, and keep the others
+    #[arg(long, value_name = "ORIGIN")]
+    only: Option<Origin>,
+
+    /// Apply the rules only to the backups of this cluster, as `quorate backup list` names it
+    #[arg(long, value_name = "ID")]
+    of_cluster: Option<String>,
+
     /// Only say what would be removed
     #[arg(long)]
     dry_run: bool,
+}
+
+/// What has taken a backup.
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Origin {
+    /// Those that a schedule has taken
+    Scheduled,
+    /// Those taken by hand, and all from before version 0.3.0
+    Manual,
 }
 
 #[derive(Args)]
@@ -55,9 +72,16 @@ impl Prune {
     pub(super) fn run(&self) -> Result<Done, Failure> {
         let repository =
             self.location.open(if self.dry_run { Access::Read } else { Access::Prune })?;
-        let pruned = prune(&repository, self.rules.retention(), self.dry_run);
+        let pruned =
+            prune(&repository, self.rules.retention(), &|it| self.covers(it), self.dry_run);
         self.report(pruned.map_err(|fault| explain("prune the repository", fault))?);
         Ok(Done::Yes)
+    }
+
+    fn covers(&self, backup: &Manifest) -> bool {
+        let origin = if backup.is_scheduled() { Origin::Scheduled } else { Origin::Manual };
+        self.only.is_none_or(|only| only == origin)
+            && self.of_cluster.as_ref().is_none_or(|id| *id == backup.cluster)
     }
 
     fn report(&self, pruned: Pruned) {

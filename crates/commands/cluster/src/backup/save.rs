@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_backup::{Access, Fault, Manifest, RANGES_PER_LIST, Step};
+use quorate_backup::{Access, Fault, Manifest, RANGES_PER_LIST, SCHEDULED, Step};
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
@@ -38,10 +38,15 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let repository = options.password.open(root, Access::Add)?;
     let backup = repository.begin(manifest.id, options.limit_rate);
     let mut backup = backup.map_err(|fault| explain("begin the backup", fault))?;
-    if cluster.survey.nodes().any(|node| Feature::FifthRelease.is_on(node.cluster_level)) {
+    let has = |feature: Feature| cluster.survey.nodes().any(|it| feature.is_on(it.cluster_level));
+    if has(Feature::FifthRelease) {
         backup.ranges_per_list = RANGES_PER_LIST;
     }
-    let taken = backup.take(&cluster, &steps(records.as_deref()), &mut manifest);
+    let mut steps = steps(records.as_deref());
+    if options.scheduled && has(Feature::SixthRelease) {
+        steps.push(Step::Bytes(SCHEDULED, &[]));
+    }
+    let taken = backup.take(&cluster, &steps, &mut manifest);
     let read = backup.read_bytes();
     let is_inside_cluster = backup.is_inside_cluster();
     backup.end();

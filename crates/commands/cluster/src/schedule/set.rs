@@ -19,6 +19,7 @@ const DEFAULT_KEEP: Keep = Keep { last: 3, daily: 7, weekly: 8 };
 #[command(after_help = "Example:
   quorate backup schedule set --repository s3://backups/prod --password-file secret --every 6h
 Without a --keep option, 3 latest, 7 daily and 8 weekly backups stay.
+The rules remove only backups that this cluster's schedule has taken.
 
 An s3:// repository takes its server and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID,
 AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION and AWS_CA_BUNDLE.

@@ -54,6 +54,7 @@ struct Steps {
 #[derive(Deserialize)]
 struct Saved {
     id: String,
+    cluster: String,
     omitted: Vec<String>,
     is_inside_cluster: bool,
 }
@@ -147,8 +148,9 @@ impl Steps {
             let listed = self.take::<IgnoredAny>(&["list".into()]).await;
             listed.map_err(|cause| format!("{cause}; is it mounted on this host?"))?;
         }
-        let rate = Vec::from_iter(limit_rate.map(|rate| format!("--limit-rate={rate}")));
-        let saved: Saved = self.take(&rate).await?;
+        let mut save = Vec::from_iter(limit_rate.map(|rate| format!("--limit-rate={rate}")));
+        save.push("--scheduled".into());
+        let saved: Saved = self.take(&save).await?;
         *backup = Some(saved.id.clone());
         let mut verify = vec!["verify".into(), "--repair".into()];
         verify.extend(last_verified(runs).map(|id| format!("--since={id}")));
@@ -159,10 +161,11 @@ impl Steps {
         if let Some(damage) = summary(&found.bad_files) {
             tracing::warn!(?damage, "older backups stay damaged; see `quorate backup verify`");
         }
+        let own_cluster = format!("--of-cluster={}", saved.cluster);
+        let mut prune = vec!["prune".into(), "--only=scheduled".into(), own_cluster];
         let rules = keep.rules().into_iter().filter(|(_, count)| *count > 0);
-        let rules = rules.map(|(name, count)| format!("--keep-{name}={count}"));
-        self.take::<IgnoredAny>(&Vec::from_iter(std::iter::once("prune".into()).chain(rules)))
-            .await?;
+        prune.extend(rules.map(|(name, count)| format!("--keep-{name}={count}")));
+        self.take::<IgnoredAny>(&prune).await?;
         if saved.is_inside_cluster {
             // Only the first run fails, because each repetition would save the repository once more.
             if !has_stored {

@@ -47,7 +47,7 @@ function set(old) {
   const rules = Object.keys(DEFAULT_KEEP);
   return {
     title: old ? "Replace the schedule" : "Schedule backups",
-    text: "The first run begins at once. Each run deletes the repository's backups that no rule keeps. Keep the password elsewhere too: the cluster never shows it.",
+    text: "The first run begins at once. Each run deletes the scheduled backups that no rule keeps. Keep the password elsewhere too: the cluster never shows it.",
     destroys: Boolean(old),
     fields: [
       { name: "repository", label: "Repository", value: old?.repository, hint: "s3://BUCKET/PREFIX, or the absolute path of a directory that all voters share." },
