@@ -1,8 +1,13 @@
 """Backups, restores and imports refuse what would lose data, unless a flag names the loss."""
 
+import contextlib
+import socket
+import socketserver
+
 import pytest
 
-from tests.harness import Cluster, LocalCluster
+from tests.files.relay import traffic
+from tests.harness import Cluster, LocalCluster, background
 
 from .repository import Repository, password_flag
 
@@ -24,3 +29,38 @@ def test_a_schedule_prunes_only_its_own_backups(single, tmp_path):
     assert repository.ids() == [*foreign, *manual, latest]
     assert repository.run("backup prune --only manual --keep-last 1")["removed"] == manual[:1]
     assert not repository.run(f"restore --backup {latest} --to {tmp_path}/n1")["left_out"]
+
+
+@contextlib.contextmanager
+def proxy_to_s3(node):
+    """Yields its URL."""
+
+    def relay(client, *_):
+        with contextlib.suppress(OSError), socket.create_connection((node.host.address, node.port("s3"))) as server:
+            for source, data in traffic(client, server):
+                (server if source is client else client).sendall(data)
+
+    with node.host.enter():
+        proxy = socketserver.ThreadingTCPServer((node.host.address, 0), relay)
+    with proxy:
+        background(proxy.serve_forever)
+        try:
+            yield f"https://{node.host.address}:{proxy.server_address[1]}"
+        finally:
+            proxy.shutdown()
+
+
+def test_a_backup_into_the_cluster_itself_needs_a_flag_and_does_not_count(single, tmp_path):
+    def last_success():
+        return single[1].metrics()["quorate_backup_last_success_timestamp_seconds"]
+
+    admin, before = single.admin, last_success()
+    admin.s3().create_bucket(Bucket="backups")
+    backup = f"backup --repository s3://backups/site {password_flag(tmp_path)}"
+    admin.fails(f"quorate {backup}", "own S3", "--allow-loss-with-cluster", code=1)
+    assert not admin.s3().list_objects_v2(Bucket="backups")["KeyCount"]
+    with proxy_to_s3(single[1]) as url:
+        admin.fails(f"AWS_ENDPOINT_URL_S3={url} quorate {backup}", "own S3", code=1)
+    assert admin.json(f"backup list --repository s3://backups/site {password_flag(tmp_path)}") == []
+    assert admin.json(f"{backup} --allow-loss-with-cluster")["is_inside_cluster"]
+    assert last_success() == before

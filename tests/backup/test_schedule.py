@@ -155,7 +155,6 @@ def test_the_clusters_own_s3_is_no_place_for_a_schedule():
         admin, flags = cluster.admin, f"--repository {SITE} {password_flag(cluster.dir)}"
         admin.s3().create_bucket(Bucket=BUCKET)
         admin.fails(f"quorate backup schedule set {flags}", "own S3")
-        assert "own S3" in admin.quorate(f"backup {flags} 2>&1")
         s3 = {"endpoint": admin.url("s3"), "access_key": admin.s3_key[0], "secret_key": admin.s3_key[1], "ca_pem": admin.ca.read_text()}
         admin.request("PUT", "/backup/schedule", {"repository": SITE, "every_s": 86_400, "keep": {"last": 1}, "password": PASSWORD, "s3": s3}).ok()
         wait_for_schedule(cluster, "the run's error", lambda it: "own S3" in str(it["last_error"]))

@@ -32,6 +32,9 @@ pub enum Fault {
     /// A prune has removed the backup before its command has ended, usually for a later one.
     #[error("a prune has removed the backup as soon as it was listed")]
     AlreadyPruned,
+    /// The repository is in a bucket of the cluster that is saved.
+    #[error("the repository is inside the cluster")]
+    InsideCluster,
 }
 
 impl Fault {

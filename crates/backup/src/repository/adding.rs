@@ -28,6 +28,8 @@ pub struct NewBackup<'a> {
     /// The most ranges in the manifest and in memory. Builds below level 14 restore only those in
     /// the manifest, so by default there is no limit.
     pub ranges_per_list: usize,
+    /// Whether the backup goes on if the repository is in a bucket of the cluster that is saved.
+    pub may_be_inside_cluster: bool,
     id: u64,
     /// The pieces that need not be written.
     present: Mutex<BTreeSet<PieceId>>,
@@ -54,6 +56,7 @@ impl Repository {
         Ok(NewBackup {
             repository: self,
             ranges_per_list: usize::MAX,
+            may_be_inside_cluster: false,
             id,
             present: present.into(),
             marked: pieces.marked,
@@ -95,11 +98,15 @@ impl NewBackup<'_> {
     }
 
     /// Looks for this backup's announcement among the cluster's files, which works through any proxy.
-    pub(crate) fn look_for_itself(&self, names: &Namespace) {
+    pub(crate) fn look_for_itself(&self, names: &Namespace) -> Result<(), Fault> {
         if let Some(place) = self.repository.address().strip_prefix("s3://") {
             let path = format!("/{place}/{}", key_of(RUNNING, self.id));
             self.is_inside_cluster.store(names.subtree(&path).is_ok(), Relaxed);
         }
+        if self.is_inside_cluster() && !self.may_be_inside_cluster {
+            return Err(Fault::InsideCluster);
+        }
+        Ok(())
     }
 
     pub(crate) fn has(&self, piece: &PieceId) -> bool {

@@ -5,6 +5,7 @@
 //! | here, `restore`, `options` | the commands and their options |
 //! | `single_file`, `file_writer` | a backup of znodes and keys in one file |
 //! | `save` | adds a backup to a repository |
+//! | `own_s3` | refuses a repository inside the cluster |
 //! | `live` | the requests that `quorate_backup` makes of a cluster |
 //! | `host` | its clock, randomness, threads and temporary files |
 //! | `list`, `paths`, `verify`, `prune` | maintains a repository |
@@ -27,6 +28,7 @@ mod live;
 mod new_cluster;
 mod nodes;
 mod options;
+mod own_s3;
 mod paths;
 mod prune;
 mod restore;
@@ -48,6 +50,7 @@ pub(crate) use new_cluster::{FirstStates, Source};
 pub(crate) use nodes::Cluster;
 use options::Location;
 pub(crate) use options::{Password, RevisionOptions, Without, explain};
+pub(crate) use own_s3::{is_own_s3, s3_endpoint};
 pub(crate) use prune::Rules;
 pub use restore::Restore;
 pub(crate) use single_file::Contents;
@@ -90,6 +93,10 @@ pub struct Backup {
     /// Read at most this many bytes a second, such as 50M
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     limit_rate: Option<u64>,
+
+    /// Accept a repository on the cluster's own S3. Such a backup does not count as the cluster's last one
+    #[arg(long, conflicts_with = "to")]
+    allow_loss_with_cluster: bool,
 
     /// Let the schedule's rules remove this backup (used internally by nodes)
     #[arg(long, hide = true, conflicts_with = "to")]

@@ -172,6 +172,7 @@ pub(crate) fn explain(what: &str, fault: Fault) -> Failure {
             fault,
             "`quorate backup list` shows whether a later one is there",
         ),
+        Fault::InsideCluster => super::own_s3::refusal(),
         Fault::Overtaken => Failure::new(Kind::Refused, what, fault, "repeat the command"),
     }
 }

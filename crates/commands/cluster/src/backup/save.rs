@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_backup::{Access, Fault, Manifest, RANGES_PER_LIST, SCHEDULED, Step};
+use quorate_backup::{Access, Fault, Manifest, RANGES_PER_LIST, SCHEDULED, Step, is_url};
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
 use quorate_contracts::Feature;
 use quorate_management::api;
-use quorate_management::backups::INSIDE_CLUSTER;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
 use quorate_server::CATALOG;
@@ -18,12 +17,18 @@ use serde_json::{Value, json};
 
 use super::nodes::Cluster;
 use super::options::explain;
+use super::own_s3::{self, is_own_s3, s3_endpoint};
 use super::single_file::has_users;
 use super::{Backup, FILES, RECORDS, list};
 
 pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let begun = Instant::now();
     let cluster = Cluster::find(options.admin.as_deref())?;
+    let is_on_own_s3 =
+        is_url(root) && s3_endpoint().is_some_and(|it| is_own_s3(&it, cluster.survey.nodes()));
+    if is_on_own_s3 && !options.allow_loss_with_cluster {
+        return Err(own_s3::refusal());
+    }
     // Pruning goes by the backups' dates, so a wrong clock on this host must not date them.
     let begun_ms = cluster.time_ms();
     let voters = cluster.survey.cluster.members.iter().filter(|(_, member)| member.votes);
@@ -38,6 +43,7 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let repository = options.password.open(root, Access::Add)?;
     let backup = repository.begin(manifest.id, options.limit_rate);
     let mut backup = backup.map_err(|fault| explain("begin the backup", fault))?;
+    backup.may_be_inside_cluster = options.allow_loss_with_cluster;
     let has = |feature: Feature| cluster.survey.nodes().any(|it| feature.is_on(it.cluster_level));
     if has(Feature::FifthRelease) {
         backup.ranges_per_list = RANGES_PER_LIST;
@@ -53,10 +59,7 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     taken.map_err(|failure| explain(&failure.what, failure.fault))?;
     let saved = Saved { listed: list::json(&manifest), read_bytes: read, is_inside_cluster };
     print(options.json, &json!(saved), &describe(&manifest, read, begun.elapsed()));
-    if is_inside_cluster {
-        print_message(&format!("warning: {INSIDE_CLUSTER}"));
-    }
-    Ok(conclude(&cluster, &manifest))
+    Ok(conclude(&cluster, &manifest, is_inside_cluster))
 }
 
 /// Everything but the files.
@@ -102,13 +105,13 @@ fn describe(manifest: &Manifest, read: u64, took: Duration) -> String {
     format!("backup {name} holds {size}; read {read} and stored {added} in {took}")
 }
 
-/// Only a complete backup counts in the cluster's metrics.
-fn conclude(cluster: &Cluster, manifest: &Manifest) -> Done {
+/// Only a complete backup outside the cluster counts in its metrics.
+fn conclude(cluster: &Cluster, manifest: &Manifest, is_inside_cluster: bool) -> Done {
     if !manifest.omitted.is_empty() {
         manifest.omitted.iter().for_each(|it| print_message(&format!("not saved: {it}")));
         return Done::No;
     }
-    if let Err(fault) = cluster.members.call(api::FINISH_BACKUP) {
+    if !is_inside_cluster && let Err(fault) = cluster.members.call(api::FINISH_BACKUP) {
         print_message(&format!("the cluster's metrics do not show this backup: {fault}"));
     }
     Done::Yes

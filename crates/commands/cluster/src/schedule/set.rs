@@ -1,7 +1,5 @@
 //! The options of `quorate backup schedule set`.
 
-use std::net::ToSocketAddrs;
-
 use clap::Args;
 use quorate_backup::Retention;
 use quorate_cli::admin::Address;
@@ -9,9 +7,9 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::target::Survey;
 use quorate_cli::units::{self, parse_size};
 use quorate_management::backups::{INSIDE_CLUSTER, Keep, S3Access, ScheduleRequest};
-use url::Url;
+use quorate_server::ServicesStatus;
 
-use crate::backup::{Password, Rules};
+use crate::backup::{Password, Rules, is_own_s3, s3_endpoint};
 
 const DEFAULT_KEEP: Keep = Keep { last: 3, daily: 7, weekly: 8 };
 
@@ -91,8 +89,7 @@ fn s3_access() -> Result<S3Access, Failure> {
         })
     };
     Ok(S3Access {
-        endpoint: variable("AWS_ENDPOINT_URL_S3")
-            .map_or_else(|| required("AWS_ENDPOINT_URL"), Ok)?,
+        endpoint: s3_endpoint().map_or_else(|| required("AWS_ENDPOINT_URL"), Ok)?,
         region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")),
         access_key: required("AWS_ACCESS_KEY_ID")?,
         secret_key: required("AWS_SECRET_ACCESS_KEY")?,
@@ -111,33 +108,10 @@ fn checked_bundle(pem: String) -> Result<String, Failure> {
 
 /// Refuses an endpoint that is a node's S3 port. Behind a proxy, the first run notices the mistake.
 pub(super) fn refuse_own_s3(endpoint: &str, voter: Address) -> Result<(), Failure> {
-    let survey: Survey = Survey::take(&[voter])?;
-    let mut ports = survey.nodes().filter_map(|node| node.ports.get("s3"));
-    if Url::parse(endpoint).is_ok_and(|url| ports.any(|port| leads_to(&url, &port.address))) {
+    let survey = Survey::<ServicesStatus>::take(&[voter])?;
+    if is_own_s3(endpoint, survey.nodes()) {
         let help = "set AWS_ENDPOINT_URL and its key to those of a server elsewhere";
         return Err(Failure::new(Kind::Refused, "schedule backups", INSIDE_CLUSTER, help));
     }
     Ok(())
-}
-
-fn leads_to(endpoint: &Url, address: &str) -> bool {
-    let sockets = endpoint.socket_addrs(|| None).unwrap_or_default();
-    address.to_socket_addrs().is_ok_and(|mut own| own.any(|it| sockets.contains(&it)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_endpoint_is_a_nodes_own_only_with_its_host_and_its_port() {
-        for (endpoint, is_own) in [
-            ("https://127.0.0.1:443/", true),
-            ("https://localhost", true),
-            ("http://127.0.0.1", false),
-            ("https://127.0.0.2", false),
-        ] {
-            assert_eq!(leads_to(&endpoint.parse().unwrap(), "127.0.0.1:443"), is_own, "{endpoint}");
-        }
-    }
 }

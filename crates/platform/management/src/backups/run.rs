@@ -56,7 +56,6 @@ struct Saved {
     id: String,
     cluster: String,
     omitted: Vec<String>,
-    is_inside_cluster: bool,
 }
 
 /// What `quorate backup verify --json` prints.
@@ -142,7 +141,11 @@ fn write_all(folder: &Path, files: &[(PathBuf, String)]) -> io::Result<()> {
 
 impl Steps {
     async fn take_all(&self, backup: &mut Option<String>) -> Result<(), String> {
-        let Schedule { repository, keep, limit_rate, has_stored, runs, .. } = &self.schedule;
+        let Schedule { repository, keep, limit_rate, has_stored, runs, requested_run, .. } =
+            &self.schedule;
+        if is_known_inside_cluster(runs, *requested_run) {
+            return Err(INSIDE_CLUSTER.into());
+        }
         // Otherwise a host that lacks the mount would begin a new repository on its own disk.
         if *has_stored && repository.starts_with('/') {
             let listed = self.take::<IgnoredAny>(&["list".into()]).await;
@@ -166,13 +169,6 @@ impl Steps {
         let rules = keep.rules().into_iter().filter(|(_, count)| *count > 0);
         prune.extend(rules.map(|(name, count)| format!("--keep-{name}={count}")));
         self.take::<IgnoredAny>(&prune).await?;
-        if saved.is_inside_cluster {
-            // Only the first run fails, because each repetition would save the repository once more.
-            if !has_stored {
-                return Err(INSIDE_CLUSTER.into());
-            }
-            tracing::warn!("{INSIDE_CLUSTER}");
-        }
         summary(&saved.omitted).map_or(Ok(()), |it| Err(format!("{LACKS} {it}")))
     }
 
@@ -193,6 +189,15 @@ impl Steps {
             }
         }
     }
+}
+
+/// A backup finds itself inside the cluster only after it has stored snapshots. So that those do not
+/// fill the cluster, only a run that an operator has asked for looks again.
+fn is_known_inside_cluster(runs: &[Run], requested_run: u64) -> bool {
+    runs.first().is_some_and(|last| {
+        last.number >= requested_run
+            && last.error.as_ref().is_some_and(|it| it.contains(INSIDE_CLUSTER))
+    })
 }
 
 /// The backup of the latest run whose verification has passed.
@@ -271,6 +276,23 @@ mod tests {
             [&runs[..1], &runs, &runs[2..]].map(last_verified),
             [None, Some("b"), Some("a")]
         );
+    }
+
+    #[test]
+    fn a_repository_inside_the_cluster_is_tried_again_only_on_request() {
+        for (error, requested_run, expected) in
+            [(INSIDE_CLUSTER, 4, true), (INSIDE_CLUSTER, 5, false), ("no room", 4, false)]
+        {
+            let last = Run {
+                number: 4,
+                started_unix_ms: 0,
+                ended_unix_ms: 0,
+                node: NodeId(1),
+                backup: None,
+                error: Some(format!("cannot back up: {error}")),
+            };
+            assert_eq!(is_known_inside_cluster(&[last], requested_run), expected);
+        }
     }
 
     #[test]
