@@ -86,7 +86,7 @@ def test_a_rotation_to_an_own_ca_is_abandoned_and_repeated(tmp_path):
 
 def test_a_backup_begins_a_cluster_with_its_own_ca(admin, tmp_path):
     """The new cluster also has IPv6, other ports and fewer services."""
-    admin.shell("quorate kv put greeting hello; quorate backup --to backup --unencrypted-secrets")
+    admin.shell("quorate kv put greeting hello; quorate backup --to backup --unencrypted-secrets --allow-incomplete")
     flags = f"--from {tmp_path}/backup {company_ca(tmp_path / 'own', SIGNS)} --advertise ::1 --port-offset 7 --services etcd --voters 1"
     with Cluster(0, compare_digests=False) as new:
         [node] = new.nodes = [new.new_node()]

@@ -92,7 +92,7 @@ def test_administrators_may_do_what_their_role_allows(shared, admin):
     assert statuses(app) == statuses(app.but(token=viewer.token[:-1])) == [200, 401, 401, 401, 401]
     assert statuses(viewer) == [200, 200, 200, 403, 403]
     assert statuses(operator) == statuses(admin) == [200] * 5
-    admin.quorate(f"backup --admin {shared[2].address('admin')} --to saved")
+    admin.quorate(f"backup --admin {shared[2].address('admin')} --to saved --allow-incomplete")
     # Without TLS, a node appears as closed, not as down.
     admin.but(variables={}).fails(f"quorate status --servers {shared[1].address('admin')}", "closed", code=1)
     known = tokens.read_text() + "".join(node.log.read() for node in shared)

@@ -40,7 +40,7 @@ def test_up_secure_needs_no_flags_on_its_host():
         with step("anywhere else"):
             for flags in ("", f"--cluster {cluster.data_dir}", f"--cluster {cluster[3].dir}"):
                 bare(f"kv get key {flags}", says="value")
-            bare(f"backup --unencrypted-secrets --to {cluster.dir}/now.backup")
+            bare(f"backup --unencrypted-secrets --allow-incomplete --to {cluster.dir}/now.backup")
             bare(f"status --dir {cluster[2].dir}")
             bare(f"status --via {cluster[2].address('admin')}")
             bare(f"status --cluster {cluster[1].address('admin')}", 1, "does not answer plain HTTP")

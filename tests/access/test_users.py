@@ -151,7 +151,7 @@ def test_a_grant_that_outlives_its_instance_is_named(shared):
 
 def test_actions_are_audited_without_secrets(shared, app):
     saver = shared.add_user("saver", "backup")
-    saver.quorate("backup --to all.backup --unencrypted-secrets")
+    saver.quorate("backup --to all.backup --unencrypted-secrets --allow-incomplete")
     saver.request("GET", "/backup").ok()
     app.fails("quorate backup --to none.backup", "grant `backup`")
     shared.quorate("user remove saver")

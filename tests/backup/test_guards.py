@@ -64,3 +64,16 @@ def test_a_backup_into_the_cluster_itself_needs_a_flag_and_does_not_count(single
     assert admin.json(f"backup list --repository s3://backups/site {password_flag(tmp_path)}") == []
     assert admin.json(f"{backup} --allow-loss-with-cluster")["is_inside_cluster"]
     assert last_success() == before
+
+
+def test_a_single_file_that_lacks_data_fails():
+    with Cluster(1) as cluster:
+        admin, nightly = cluster.admin, cluster.add_user("nightly", "backup")
+        backup = "quorate backup --to now.backup --unencrypted-secrets"
+        admin.shell("quorate kv put key value; quorate fs mkdir /empty")
+        nightly.shell(backup)
+        admin.shell("echo precious | quorate fs put - /file")
+        nightly.fails(backup, "not saved: 1 file", "--allow-incomplete", code=1)
+        admin.shell("quorate fs snapshot create / kept; quorate fs rm /file")
+        nightly.fails(backup, "not saved: files in the trash", code=1)
+        nightly.shell(f"{backup} --allow-incomplete")

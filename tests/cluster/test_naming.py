@@ -16,7 +16,7 @@ COMMANDS = [
     ("hadoop fs -cat /text", "to be"),
     ("mr list", ""),
     ("guest list", ""),
-    ("backup --to backup --unencrypted-secrets", "1 keys"),
+    ("backup --to backup --unencrypted-secrets --allow-incomplete", "1 keys"),
     ("bench redis --seconds 1 --warmup 0 --clients 1 --keys 10 --reads 100", ""),
     ("export redis --to dump.rdb", "dump.rdb"),
     ("config set files.trash_ms 0 hibernate_after_ms 0", ""),

@@ -97,7 +97,7 @@ def check_what_operators_see(cluster, group, index):
 
 
 def check_what_clients_see(admin, service):
-    parked, single_file = "the service is parked", "quorate backup --to file.backup --unencrypted-secrets"
+    parked, single_file = "the service is parked", "quorate backup --to file.backup --unencrypted-secrets --allow-incomplete"
     if service == "zookeeper":
         # Its protocol has no error with a text, so sessions are only closed.
         assert parked in four_letter_word(admin, 1, "srvr")

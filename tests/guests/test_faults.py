@@ -63,7 +63,7 @@ def test_status_metrics_and_the_dashboard_show_the_replicas(cluster, ann, replic
     assert [(it["name"], it["state"]) for it in ann.json("guest list")] == [("kv", "protected")]
     assert "protected" in cluster.quorate("status")
     assert cluster[1].metrics()['quorate_guest_replicas{guest="kv"}'] == 2
-    cluster.quorate("backup --to backup --unencrypted-secrets")
+    cluster.quorate("backup --to backup --unencrypted-secrets --allow-incomplete")
     with Browser() as browser, browser.page() as page:
         page.log_in(cluster.admin, "guests", at=backup)
         page.wait("both replicas", "document.querySelectorAll('#guests-all .good').length === 2", PATIENCE_S)

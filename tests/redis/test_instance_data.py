@@ -114,7 +114,7 @@ def test_a_backup_restores_every_instance(shared, admin, expected, full_cache):
     with step("a repository holds every instance, and a single file does not"):
         send(node, WRITES)
         assert {"redis/big", "redis/big/0", "redis/big/1", "redis/cache/0"} <= set(admin.json("backup --repository backups --unencrypted-secrets")["parts"])
-        assert "instances big, cache are not in the backup" in admin.run("quorate backup --to one.backup --unencrypted-secrets").stderr
+        admin.fails("quorate backup --to one.backup --unencrypted-secrets", "not saved: the Redis instances big, cache", code=1)
     with step("a full cache is restored with all keys and settings"):
         admin.fails(f"quorate {restore} --instance cache", "an instance with this name exists")
         keys = set(connect(node, "cache").scan_iter())

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | here, `restore`, `options` | the commands and their options |
 //! | `single_file`, `file_writer` | a backup of znodes and keys in one file |
+//! | `unsaved` | the data that such a file lacks |
 //! | `save` | adds a backup to a repository |
 //! | `own_s3` | refuses a repository inside the cluster |
 //! | `live` | the requests that `quorate_backup` makes of a cluster |
@@ -36,6 +37,7 @@ mod restore_keys;
 mod save;
 mod saved;
 mod single_file;
+mod unsaved;
 mod verify;
 mod waiting;
 
@@ -105,6 +107,10 @@ pub struct Backup {
     /// File to write, with only the users and the data of ZooKeeper, etcd and the default Redis
     #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "limit_rate"])]
     to: Option<PathBuf>,
+
+    /// With --to, exit with 0 although the cluster has files, jobs, guests or named Redis instances
+    #[arg(long, conflicts_with = "repository")]
+    allow_incomplete: bool,
 
     /// Print JSON
     #[arg(long)]

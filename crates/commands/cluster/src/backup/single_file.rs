@@ -3,10 +3,8 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
-use std::time::Duration;
 
 use quorate_cli::admin::Address;
-use quorate_cli::cluster::ask_status_within;
 use quorate_cli::data_dir::create_private;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_contracts::{GroupId, NodeId};
@@ -17,12 +15,14 @@ use quorate_runtime::catalog::restore::{read_state, voters_of};
 use quorate_runtime::catalog::{FirstState, RevisionGap};
 use quorate_runtime::cluster::records::{Records, Section};
 use quorate_runtime::disk::rename_durably;
-use quorate_server::{REDIS_CHAIN, ServicesStatus, SnapshotContent, absolute};
+use quorate_server::{REDIS_CHAIN, SnapshotContent, absolute};
 use quorate_zk::tree::{StartPosition, Tree};
+use serde::Serialize;
 use serde_json::json;
 
 use super::new_cluster::{FirstStates, service};
 use super::nodes::Cluster;
+use super::unsaved::Unsaved;
 use super::waiting::request_snapshot;
 use super::{Backup, Restore, file_writer};
 use crate::import::{NewCluster, count_keys};
@@ -46,38 +46,27 @@ impl Backup {
         rename_durably(&temporary, to).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
-        let status =
-            ask_status_within::<ServicesStatus>(Address::resolve(&admin)?, Duration::from_secs(10));
-        let services = status.ok().map(|status| status.services);
-        let counts =
-            services.map(|it| [it.files.files, it.jobs.submitted, it.guests.all.len() as u64]);
-        let mut report = backup.json();
-        for (at, noun) in ["files", "jobs", "guests"].into_iter().enumerate() {
-            let count = counts.map(|counts| counts[at]);
-            report[format!("{noun}_not_saved")] = json!(count);
-            if count != Some(0) && !self.json {
-                let count = count.map_or("cluster's".into(), |count| count.to_string());
-                print_message(&format!(
-                    "the {count} {noun} are not in the backup: --repository saves them too"
-                ));
-            }
+        let unsaved = Unsaved::find(&admin);
+        let report = json!(Saved { contents: backup.json(), unsaved: &unsaved });
+        let text = format!("{}: {}, {} bytes", to.display(), backup.text(), backup.bytes);
+        print(self.json, &report, &text);
+        let unsaved = unsaved.describe();
+        if unsaved.is_empty() || self.allow_incomplete {
+            return Ok(Done::Yes);
         }
-        let instances = Cluster::find(Some(&admin)).ok().and_then(|it| it.instances().ok());
-        let names = instances.map(|all| Vec::from_iter(all.into_iter().map(|it| it.name)));
-        report["redis_instances_not_saved"] = json!(names);
-        let names = names.map_or("that the cluster may have".into(), |names| names.join(", "));
-        if !names.is_empty() && !self.json {
-            print_message(&format!(
-                "the Redis instances {names} are not in the backup: --repository saves them too"
-            ));
-        }
-        print(
-            self.json,
-            &report,
-            &format!("{}: {}, {} bytes", to.display(), backup.text(), backup.bytes),
-        );
-        Ok(Done::Yes)
+        unsaved.iter().for_each(|it| print_message(&format!("not saved: {it}")));
+        print_message("--repository saves everything, and --allow-incomplete accepts this file");
+        Ok(Done::No)
     }
+}
+
+/// What `--json` prints.
+#[derive(Serialize)]
+struct Saved<'a> {
+    #[serde(flatten)]
+    contents: serde_json::Value,
+    #[serde(flatten)]
+    unsaved: &'a Unsaved,
 }
 
 pub(super) fn has_users(records: &Records) -> bool {

@@ -1,0 +1,62 @@
+//! The data of a cluster that a backup in a single file lacks.
+
+use quorate_cli::terminal::counted;
+use quorate_server::ServicesStatus;
+use serde::Serialize;
+
+use super::nodes::Cluster;
+
+/// What is not saved. `None` means that the cluster has not said.
+#[derive(Default, Serialize)]
+pub(super) struct Unsaved {
+    #[serde(rename = "files_not_saved")]
+    files: Option<u64>,
+    /// The trash and snapshots have chunks, but their files are not counted.
+    #[serde(skip)]
+    chunks: u64,
+    #[serde(rename = "jobs_not_saved")]
+    jobs: Option<u64>,
+    #[serde(rename = "guests_not_saved")]
+    guests: Option<u64>,
+    #[serde(rename = "redis_instances_not_saved")]
+    instances: Option<Vec<String>>,
+}
+
+impl Unsaved {
+    /// Asks all nodes, because a service may be off or behind on one.
+    pub(super) fn find(admin: &str) -> Self {
+        let Ok(cluster) = Cluster::find(Some(admin)) else { return Self::default() };
+        let most = |count: fn(&ServicesStatus) -> u64| {
+            cluster.survey.nodes().map(|node| count(&node.services)).max()
+        };
+        let instances = cluster.instances().ok();
+        Self {
+            files: most(|it| it.files.files),
+            chunks: most(|it| it.files.chunks).unwrap_or(0),
+            jobs: most(|it| it.jobs.submitted),
+            guests: most(|it| it.guests.all.len() as u64),
+            instances: instances.map(|all| all.into_iter().map(|it| it.name).collect()),
+        }
+    }
+
+    /// Names each kind of data that exists, or may exist.
+    pub(super) fn describe(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for (count, noun) in [(self.files, "file"), (self.jobs, "job"), (self.guests, "guest")] {
+            match count {
+                Some(0) => {}
+                Some(count) => found.push(counted(count, noun)),
+                None => found.push(format!("the {noun}s that the cluster may have")),
+            }
+        }
+        if self.files == Some(0) && self.chunks > 0 {
+            found.push("files in the trash, in snapshots or in old versions".into());
+        }
+        match &self.instances {
+            Some(names) if names.is_empty() => {}
+            Some(names) => found.push(format!("the Redis instances {}", names.join(", "))),
+            None => found.push("the Redis instances that the cluster may have".into()),
+        }
+        found
+    }
+}
