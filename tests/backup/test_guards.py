@@ -77,3 +77,23 @@ def test_a_single_file_that_lacks_data_fails():
         admin.shell("quorate fs snapshot create / kept; quorate fs rm /file")
         nightly.fails(backup, "not saved: files in the trash", code=1)
         nightly.shell(f"{backup} --allow-incomplete")
+
+
+def tokens(cluster):
+    """A new revision, zxid, and session id without its server."""
+    with cluster.admin.zookeeper() as zk:
+        stat = zk.create("/lock-", ephemeral=True, sequence=True, include_data=True)[1]
+    return cluster.admin.etcd().put("lock", ""), stat.czxid, stat.ephemeralOwner % 2**56
+
+
+def test_no_restore_repeats_a_fencing_token(tmp_path):
+    with Cluster(1) as original:
+        original.quorate(f"backup --unencrypted-secrets --repository {tmp_path}/first")
+        seen = tokens(original)
+    # The same backup twice, a restored cluster's backup, and the first one again.
+    for source in ("first", "first", "latest", "first"):
+        with Cluster(1, init=f"--from {tmp_path}/{source}") as restored:
+            restored.quorate(f"backup --unencrypted-secrets --to {tmp_path}/latest")
+            issued = tokens(restored)
+        assert all(old < new < 2**53 for old, new in zip(seen, issued, strict=True)), (source, seen, issued)
+        seen = issued

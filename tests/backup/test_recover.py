@@ -70,6 +70,7 @@ def test_the_survivor_keeps_every_write_and_session_and_grows_again():
             with step("a recovery that dies leaves a whole directory"):
                 kill_recoveries(admin, survivor, recover)
             with step("the survivor is the only member"):
+                recovered_us = (time.time() - 1) * 10**6
                 done = json.loads(admin.shell(f"{recover} --give-up 1,2 --json"))
                 assert done["done"] and done["new_cluster"] == cluster_id(survivor) != old_id
                 admin.quorate(f"log verify {survivor.data_dir}")
@@ -79,7 +80,7 @@ def test_the_survivor_keeps_every_write_and_session_and_grows_again():
             with step("sessions and their ephemerals go on"):
                 wait_until("the session's connection", lambda: client.connected)
                 assert client.client_id[0] == client.exists("/alive").ephemeralOwner == session
-                assert client.exists(client.create("/after")).czxid > zxid
+                assert client.exists(client.create("/after")).czxid > max(zxid, recovered_us), "a survivor that lagged far would repeat zxids"
                 wait_until("the new configuration", lambda: re.findall(rb"server\.(\d+)=", client.get("/zookeeper/config")[0]) == [b"3"])
             with step("a lost member that comes back is refused"):
                 expect_error("rejected by a member")
@@ -95,4 +96,4 @@ def test_the_survivor_keeps_every_write_and_session_and_grows_again():
                 for node in fresh:
                     for load in loads:
                         load.read_back(node=node)
-                    assert admin.etcd(node).put("after", "") > 10**9, "lost revisions are used again"
+                    assert admin.etcd(node).put("after", "") > recovered_us, "lost revisions are used again"

@@ -60,7 +60,7 @@ def test_a_new_cluster_has_znodes_keys_users_and_leases_as_they_were(tmp_path):
         new.wait_for_members()
         etcd = new.admin.etcd()
         assert eventually(lambda: etcd.get("leased")), "a lease has its full time from the restore on"
-        assert etcd.put("after", "x") == saved["revision"] + 1_000_000_001
+        assert etcd.put("after", "x") > saved["revision"] + 1_000_000_000
         assert etcd.call("auth/user/list")["users"] == ["ann"]
         for node in (new[1], new.join(), new.join()):
             with new.admin.etcd(node) as etcd, new.admin.zookeeper(node) as client:

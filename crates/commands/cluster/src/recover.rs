@@ -74,9 +74,8 @@ impl Recover {
         let mut plan = Plan::new(&self.config, config, &survivor);
         if let Some(given_up) = &self.give_up {
             let given_up = Vec::from_iter(given_up.iter().copied().map(NodeId));
-            plan.done = Some(
-                survivor.skipping(self.revisions.gap()).recover(&given_up).map_err(explained)?,
-            );
+            plan.done =
+                Some(survivor.recover(&given_up, self.revisions.jump()).map_err(explained)?);
         }
         print(self.json, &plan.json(), &plan.in_words());
         Ok(if plan.done.is_some() { Done::Yes } else { Done::No })
@@ -145,6 +144,8 @@ impl<'a> Plan<'a> {
     tell how many there are. Writes that were never acknowledged may take effect.
   - node {node} becomes the only member of a cluster with ANOTHER id, which refuses the old members.
   - etcd's revision jumps ahead and its history is compacted, so watchers list again (unless --keep-revisions).
+  - zxids jump ahead too. Both continue at this host's time, so its clock must be right.
+  - the cluster takes this build's level, so the node cannot go back to an older release.
   - the file system keeps its names, but only the chunks that are stored here, until other nodes join with theirs.
   - the old files stay beside the new ones; this needs free space for a second copy.
 

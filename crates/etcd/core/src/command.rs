@@ -136,8 +136,15 @@ pub enum Body {
     /// Free the versions that the compaction revision itself has replaced or deleted. Only members
     /// that know [`Limits`] can apply this.
     FinishCompaction,
-    /// Skip this many revisions, and compact all earlier ones. Only a recovery logs this.
+    /// Skip this many revisions, and compact all earlier ones. Recoveries below level 15 logged this.
     SkipRevisions(u64),
+    /// Jump as [`crate::store::Store::jump_revision`] does. Only a recovery logs this.
+    JumpRevision {
+        /// The time of the recovery.
+        unix_ms: u64,
+        /// The least number of revisions to skip.
+        count_min: u64,
+    },
     /// Register a receiver, and mark a position among its proposals.
     Probe(Probe),
     /// A step of an import or a restore.
@@ -295,11 +302,12 @@ mod kind {
     pub(super) const PROBE: u8 = 48;
     pub(super) const LOAD: u8 = 49;
     pub(super) const COUNT_PREFIXES: u8 = 50;
+    pub(super) const JUMP_REVISION: u8 = 51;
 }
 
 /// The entry that ends the log of a recovered cluster, whose clients may have seen lost revisions.
-pub fn recovery_entry(node: NodeId, revisions: u64) -> Bytes {
-    let command = Command::of_server(Body::SkipRevisions(revisions));
+pub fn recovery_entry(node: NodeId, unix_ms: u64, count_min: u64) -> Bytes {
+    let command = Command::of_server(Body::JumpRevision { unix_ms, count_min });
     Proposal::encode(node, RequestId(0), |out| command.encode(out)).into_data()
 }
 
@@ -410,6 +418,11 @@ impl Body {
                 out.u8(kind::SKIP_REVISIONS);
                 out.u64(*count);
             }
+            Self::JumpRevision { unix_ms, count_min } => {
+                out.u8(kind::JUMP_REVISION);
+                out.u64(*unix_ms);
+                out.u64(*count_min);
+            }
             Self::Probe(probe) => {
                 out.u8(kind::PROBE);
                 out.u64(probe.node.0);
@@ -456,6 +469,9 @@ impl Body {
             kind::COLLECT_GARBAGE => Self::CollectGarbage,
             kind::FINISH_COMPACTION => Self::FinishCompaction,
             kind::SKIP_REVISIONS => Self::SkipRevisions(input.u64()?),
+            kind::JUMP_REVISION => {
+                Self::JumpRevision { unix_ms: input.u64()?, count_min: input.u64()? }
+            }
             kind::LOAD => Self::Load(input.get()?),
             kind::COUNT_PREFIXES => Self::CountPrefixes(input.get()?),
             kind::PROBE => Self::Probe(Probe {
@@ -543,6 +559,7 @@ mod tests {
             Body::CollectGarbage,
             Body::FinishCompaction,
             Body::SkipRevisions(7),
+            Body::JumpRevision { unix_ms: 8, count_min: 9 },
             Body::Load(load::Step { after: 3, action: load::Action::Add(vec!["item".into()]) }),
             Body::CountPrefixes(vec!["/app/".into()]),
             Body::Probe(Probe { node: NodeId(2), receiver: ReceiverId(8), replaces: None }),

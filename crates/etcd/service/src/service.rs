@@ -17,9 +17,7 @@ use quorate_runtime::budget::{Budgets, Unit, Weights};
 use quorate_runtime::catalog::edits::{Author, PendingEdit};
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
-use quorate_runtime::catalog::{
-    Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
-};
+use quorate_runtime::catalog::{Backup, Descriptor, FirstState, MemberKey, RestoreOptions};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::users::{Lobby, UserWatch};
 use quorate_runtime::config::address::reachable;
@@ -60,10 +58,10 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
         MemberKey { name: PORT, is_port: true },
         MemberKey { name: ADVERTISE, is_port: false },
     ],
-    groups: &GROUPS,
-    recovery_entry: |group, node, gap| {
-        (group == GroupId::KEY_VALUE && gap.0 > 0)
-            .then(|| quorate_etcd::command::recovery_entry(node, gap.0))
+    groups: &[GroupId::KEY_VALUE],
+    recovery_entry: |group, node, jump| {
+        (group == GroupId::KEY_VALUE && jump.revisions_min > 0)
+            .then(|| quorate_etcd::command::recovery_entry(node, jump.unix_ms, jump.revisions_min))
     },
     published,
     dashboard_fields: &["keys", "leases"],
@@ -77,7 +75,7 @@ fn restore(
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut store: Store = read_snapshot(snapshot)?;
     store.reset_for_new_cluster();
-    store.skip_revisions(options.gap.0);
+    store.jump_revision(options.jump.unix_ms, options.jump.revisions_min);
     Ok(Box::new(store))
 }
 
@@ -105,8 +103,6 @@ fn published(member: &MemberAddress) -> Option<String> {
     let found_at = || reachable(&listens.to_string(), &member.member);
     Some(member.clients.get(ADVERTISE).cloned().unwrap_or_else(found_at))
 }
-
-const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 }];
 
 /// A stalled group must not keep the node from stopping.
 const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(1);

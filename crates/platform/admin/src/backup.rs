@@ -151,7 +151,7 @@ async fn give(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
     }
     let status = admin.status().await?;
     check_groups(&status, |it| it.id != GroupId::SYSTEM)?;
-    let groups = admin.catalog.groups().map(|group| group.id).rev();
+    let groups = admin.catalog.groups().rev();
     let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == *group));
     // Start all snapshots together, so that they are taken at nearly the same time.
     let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();

@@ -21,6 +21,7 @@ mod tag {
     pub(super) const REAP: u8 = 5;
     pub(super) const PUBLISH: u8 = 6;
     pub(super) const LOAD: u8 = 7;
+    pub(super) const JUMP_ZXID: u8 = 8;
 
     pub(super) const CREATE: u8 = 1;
     pub(super) const DELETE: u8 = 2;
@@ -77,6 +78,7 @@ impl<'a> Command<'a> {
                 out.u8(tag::LOAD);
                 out.put(step);
             }
+            Body::JumpZxid => out.u8(tag::JUMP_ZXID),
             Body::Reap { path, czxid } => {
                 out.u8(tag::REAP);
                 out.bytes(path.as_bytes());
@@ -123,6 +125,7 @@ impl<'a> Command<'a> {
             },
             tag::PUBLISH => Body::Publish { config: input.str()? },
             tag::LOAD => Body::Load(input.get()?),
+            tag::JUMP_ZXID => Body::JumpZxid,
             tag::REAP => Body::Reap { path: input.str()?, czxid: Zxid(input.u64()? as i64) },
             tag::EXPIRE => Body::Expire {
                 session: SessionId(input.u64()? as i64),
@@ -337,6 +340,7 @@ mod tests {
             write(Op::Sync { path: "/" }),
             write(Op::CloseSession),
             Body::Expire { session: SessionId(5), attachment: Attachment(2) },
+            Body::JumpZxid,
             Body::Reap { path: "/a", czxid: Zxid(7) },
             Body::Publish { config: "server.1=h:1:1:participant;h:2" },
         ];

@@ -12,7 +12,8 @@
 
 use std::sync::Arc;
 
-use quorate_contracts::{NodeId, RequestId, load};
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Proposal, RequestId, load};
 
 use crate::limits::Limit;
 
@@ -89,6 +90,12 @@ pub struct Command<'a> {
     pub body: Body<'a>,
 }
 
+/// The entry that ends the log of a recovered cluster, whose clients may have seen lost zxids.
+pub fn recovery_entry(node: NodeId, unix_ms: u64) -> Bytes {
+    let command = Command { unix_ms: unix_ms as i64, body: Body::JumpZxid };
+    Proposal::encode(node, RequestId(0), |out| command.encode(out)).into_data()
+}
+
 /// What a command does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body<'a> {
@@ -149,6 +156,8 @@ pub enum Body<'a> {
     },
     /// A step of an import or a restore.
     Load(load::Step),
+    /// Moves the zxids beyond those of lost writes, by the command's time. Only a recovery logs this.
+    JumpZxid,
     /// Expires a session that timed out on the leader. The command has no effect if the session has
     /// reattached in the meantime.
     Expire {
@@ -252,6 +261,8 @@ pub enum Outcome {
     Expired(bool),
     /// `/zookeeper/config` is up to date.
     Published,
+    /// The zxids have moved ahead.
+    Jumped,
     /// Whether the znode was deleted.
     Reaped(bool),
     /// The answer to a step of an import or a restore.

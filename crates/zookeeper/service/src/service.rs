@@ -15,9 +15,7 @@ use quorate_runtime::budget::{Budgets, Unit, Weights};
 use quorate_runtime::catalog::edits::{Author, PendingEdit};
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
-use quorate_runtime::catalog::{
-    Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
-};
+use quorate_runtime::catalog::{Backup, Descriptor, FirstState, MemberKey, RestoreOptions};
 use quorate_runtime::cluster::users::{GrantKind, Lobby, Scope, User};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
@@ -56,7 +54,11 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
         MemberKey { name: TLS_PORT, is_port: true },
         MemberKey { name: ADVERTISE, is_port: false },
     ],
-    groups: &GROUPS,
+    groups: &[GroupId::COORDINATION],
+    recovery_entry: |group, node, jump| {
+        (group == GroupId::COORDINATION)
+            .then(|| quorate_zk::command::recovery_entry(node, jump.unix_ms))
+    },
     published,
     dashboard_fields: &["znodes", "sessions"],
     moved,
@@ -68,10 +70,11 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
 
 fn restore(
     snapshot: &mut dyn std::io::Read,
-    _: RestoreOptions,
+    options: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut tree: Tree = read_snapshot(snapshot)?;
-    tree.reset_for_new_cluster(quorate_zk::tree::StartPosition::after(tree.last_zxid()));
+    let start = quorate_zk::tree::StartPosition::after_loss(tree.last_zxid(), options.jump.unix_ms);
+    tree.reset_for_new_cluster(start);
     Ok(Box::new(tree))
 }
 
@@ -113,11 +116,6 @@ fn moved(line: &mut String, from: &str, to: &str) {
         *line = format!("{to}:{rest}");
     }
 }
-
-/// The service's only group. Recovery must skip ahead in its log, because clients remember zxids,
-/// which are log positions.
-const GROUPS: [ServiceGroup; 1] =
-    [ServiceGroup { id: GroupId::COORDINATION, recovery_index_gap: 1 << 17 }];
 
 /// How long to wait for the remaining replies to be sent during shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);

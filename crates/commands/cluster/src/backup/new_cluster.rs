@@ -11,7 +11,7 @@ use quorate_contracts::NodeId;
 use quorate_controller::lending::{Claims, LoanRequest, Pool, Terms};
 use quorate_files_service::{DESCRIPTOR, LoadError, first_state};
 use quorate_management::records::from_backup;
-use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, RevisionGap};
+use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, TokenJump};
 use quorate_runtime::cluster::records::Records;
 use quorate_s3::Paused;
 use quorate_server::{Bootstrap, BootstrapError, CATALOG};
@@ -133,10 +133,10 @@ impl Source {
     }
 
     /// Reads the states, and prepares them for a new cluster.
-    pub(crate) fn load(self, gap: RevisionGap) -> Result<FirstStates, Failure> {
+    pub(crate) fn load(self, jump: TokenJump) -> Result<FirstStates, Failure> {
         let (root, manifest, parts) = match self.0 {
             Opened::File(path, file) => {
-                return Ok(Contents::of(&path, file)?.into_first_states(gap));
+                return Ok(Contents::of(&path, file)?.into_first_states(jump));
             }
             Opened::Repository(root, manifest, parts) => (root, manifest, parts),
         };
@@ -155,7 +155,7 @@ impl Source {
                  quorate restore --repository {root} --backup {backup} --finish{flag}"
             )
         });
-        let options = RestoreOptions { backup: manifest.id, gap };
+        let options = RestoreOptions { backup: manifest.id, jump };
         let mut first =
             FirstStates { next_step, backup, voters: manifest.voters, ..Default::default() };
         for part in parts {

@@ -8,7 +8,8 @@ use clap::builder::PossibleValuesParser;
 use quorate_backup::{Access, Fault, Repository, RestoreError, StoreError};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::terminal::printable;
-use quorate_runtime::catalog::{Backup, RevisionGap};
+use quorate_runtime::catalog::{Backup, TokenJump};
+use quorate_runtime::os::unix_ms;
 use quorate_server::CATALOG;
 
 use super::RECORDS;
@@ -83,19 +84,20 @@ fn first_line(text: &str) -> io::Result<&str> {
 /// `--bump-revision` and `--keep-revisions`
 #[derive(Args)]
 pub(crate) struct RevisionOptions {
-    /// How far etcd's revision jumps ahead. Older revisions count as compacted, so watchers list again
-    #[arg(long, value_name = "N", default_value_t = 1_000_000_000, value_parser = clap::value_parser!(u64).range(..=1 << 50))]
+    /// The least that etcd's revision jumps ahead, on its way to the time in microseconds. Older revisions count as compacted, so watchers list again
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(..=1 << 50))]
     bump_revision: u64,
 
-    /// Keep etcd's revision and history. Clients that have seen a later revision then miss events
+    /// Keep etcd's revision and history. Revisions then repeat, and clients that have seen a later one miss events
     #[arg(long, conflicts_with = "bump_revision")]
     keep_revisions: bool,
 }
 
 impl RevisionOptions {
-    /// The revisions to skip.
-    pub(crate) fn gap(&self) -> RevisionGap {
-        RevisionGap(if self.keep_revisions { 0 } else { self.bump_revision })
+    /// The jump of a restore or recovery that happens now.
+    pub(crate) fn jump(&self) -> TokenJump {
+        let revisions_min = if self.keep_revisions { 0 } else { self.bump_revision };
+        TokenJump { unix_ms: unix_ms(), revisions_min }
     }
 }
 

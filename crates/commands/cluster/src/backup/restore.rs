@@ -38,7 +38,7 @@ use crate::instance::{Loaded, Size, instance_name};
 
 Sessions and ephemeral znodes are not restored. Leases restart with their full TTL.
 Lifecycle rules that could delete restored objects are disabled; the command says how to resume them.
-In a new cluster, zxids and revisions jump ahead, so they exceed those that clients have seen.
+In a new cluster, zxids and revisions jump to the time in microseconds, so they exceed those that clients have seen.
 `quorate init --from` restores a cluster that has users.")]
 pub struct Restore {
     /// Directory or s3://BUCKET/PREFIX written by `quorate backup --repository`
@@ -204,7 +204,7 @@ impl Restore {
     fn restore_directories(&self, root: &Path) -> Result<Done, Failure> {
         let source =
             Source::in_repository(root, &self.password, self.backup.as_deref(), &self.without)?;
-        let mut first = source.load(self.revisions.gap())?;
+        let mut first = source.load(self.revisions.jump())?;
         let (cluster, ids) = self.create(&mut first)?;
         let json = json!({
             "backup": first.backup, "cluster": format!("{cluster:x}"), "ids": ids, "needs_finish": first.next_step.is_some(),

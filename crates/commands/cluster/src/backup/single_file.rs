@@ -12,7 +12,7 @@ use quorate_etcd::store::Store;
 use quorate_management::api;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::restore::{read_state, voters_of};
-use quorate_runtime::catalog::{FirstState, RevisionGap};
+use quorate_runtime::catalog::{FirstState, TokenJump};
 use quorate_runtime::cluster::records::{Records, Section};
 use quorate_runtime::disk::rename_durably;
 use quorate_server::{REDIS_CHAIN, SnapshotContent, absolute};
@@ -146,11 +146,12 @@ impl Contents {
     }
 
     /// Drops the sessions, restarts the leases, and skips zxids and revisions.
-    pub(super) fn into_first_states(mut self, gap: RevisionGap) -> FirstStates {
-        self.tree.reset_for_new_cluster(StartPosition::after(self.tree.last_zxid()));
+    pub(super) fn into_first_states(mut self, jump: TokenJump) -> FirstStates {
+        self.tree
+            .reset_for_new_cluster(StartPosition::after_loss(self.tree.last_zxid(), jump.unix_ms));
         let mut store = self.store.unwrap_or_default();
         store.reset_for_new_cluster();
-        store.skip_revisions(gap.0);
+        store.jump_revision(jump.unix_ms, jump.revisions_min);
         let mut states: Vec<(_, Box<dyn FirstState>)> =
             vec![("zookeeper", Box::new(self.tree)), ("etcd", Box::new(store))];
         if let Some(redis) = self.redis {
@@ -231,16 +232,16 @@ impl Restore {
         let read = backup.text();
         let sessions = backup.tree.sessions().len();
         let ephemerals = backup.tree.ephemerals();
+        let jump = self.revisions.jump();
         let mut founded = NewCluster {
             cluster: 0,
-            zxid: StartPosition::after(backup.tree.last_zxid()).zxid,
+            zxid: StartPosition::after_loss(backup.tree.last_zxid(), jump.unix_ms).zxid,
             directories: self.to.iter().map(|path| absolute(path)).collect(),
             znodes: backup.tree.znodes() - ephemerals as usize,
             keys: backup.store.as_ref().map_or(0, Store::keys),
         };
         let ids;
-        (founded.cluster, ids) =
-            self.create(&mut backup.into_first_states(self.revisions.gap()))?;
+        (founded.cluster, ids) = self.create(&mut backup.into_first_states(jump))?;
         let report = json!({
             "backup_zxid": zxid, "backup_revision": revision, "redis_keys": redis_keys,
             "dropped": {"sessions": sessions, "ephemerals": ephemerals}, "founded": founded.json(), "ids": ids,

@@ -107,7 +107,7 @@ impl Init {
             false,
             || self.read(),
             |mut input, directory| {
-                let backup = input.backup.take().map(|source| source.load(self.revisions.gap()));
+                let backup = input.backup.take().map(|source| source.load(self.revisions.jump()));
                 let mut backup = backup.transpose()?.unwrap_or_default();
                 is_partial = !backup.left_out.is_empty();
                 let lifetime = self.certificate_lifetime;

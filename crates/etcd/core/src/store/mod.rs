@@ -55,7 +55,9 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_contracts::{BadSnapshot, LogIndex, Progress, Snapshottable, StateMachine, Term};
+use quorate_contracts::{
+    BadSnapshot, LogIndex, Progress, Snapshottable, StateMachine, Term, token_after_loss,
+};
 
 pub use archive::{Archive, EagerArchive, Page};
 pub use auth::{Access, Auth, ROOT};
@@ -247,9 +249,18 @@ impl Store {
         self.receivers = Receivers::default();
     }
 
-    /// Skips revisions that clients may have seen before writes were lost. All earlier revisions
-    /// count as compacted, so watchers list again. A count of 0 changes nothing.
-    pub fn skip_revisions(&mut self, count: u64) {
+    /// Moves beyond the revisions that clients may have seen before writes were lost, and by at
+    /// least `count_min`. All earlier revisions count as compacted, so watchers list again. If
+    /// `count_min` is 0, nothing changes.
+    pub fn jump_revision(&mut self, unix_ms: u64, count_min: u64) {
+        if count_min > 0 {
+            let last = self.revision().0;
+            self.skip_revisions(token_after_loss(last, unix_ms).abs_diff(last).max(count_min));
+        }
+    }
+
+    /// Skips revisions, and compacts all earlier ones. A count of 0 changes nothing.
+    fn skip_revisions(&mut self, count: u64) {
         if count > 0 {
             self.mvcc.current = Revision(self.mvcc.current.0.saturating_add_unsigned(count));
             self.mvcc.compact(self.mvcc.current).expect("the revision is new");
@@ -515,6 +526,11 @@ impl Store {
             Body::Compact(request) => self.compact(Revision(request.revision), events),
             Body::SkipRevisions(count) => {
                 self.skip_revisions(*count);
+                events.push(Event::Compacted(self.compacted()));
+                Ok(Reply::Done)
+            }
+            Body::JumpRevision { unix_ms, count_min } => {
+                self.jump_revision(*unix_ms, *count_min);
                 events.push(Event::Compacted(self.compacted()));
                 Ok(Reply::Done)
             }

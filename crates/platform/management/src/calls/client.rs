@@ -225,7 +225,7 @@ impl MemberClient {
 
     /// The status names no leader for a group that is still unused, so every voter is asked.
     async fn hand_over_unused(&self, status: &NodeStatus, to: NodeId) {
-        let groups = self.catalog.groups().map(|group| group.id).chain([views::GROUP]);
+        let groups = self.catalog.groups().chain([views::GROUP]);
         let mut up = self.members.heard();
         up.insert(self.own);
         let mut asked = Vec::new();

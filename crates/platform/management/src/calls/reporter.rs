@@ -208,7 +208,7 @@ impl Reporter {
     pub async fn clients(&self) -> Option<Clients> {
         let mut answers = Vec::new();
         for group in self.0.client.catalog.groups() {
-            answers.extend(self.0.client.inbox.query(group.id, ListClients).await);
+            answers.extend(self.0.client.inbox.query(group, ListClients).await);
         }
         answers.into_iter().reduce(Clients::merge)
     }
@@ -216,7 +216,7 @@ impl Reporter {
     /// The cluster's sessions, from the service that has them.
     pub async fn sessions(&self) -> Option<Sessions> {
         for group in self.0.client.catalog.groups() {
-            if let Some(sessions) = self.0.client.inbox.query(group.id, ListSessions).await {
+            if let Some(sessions) = self.0.client.inbox.query(group, ListSessions).await {
                 return Some(sessions);
             }
         }

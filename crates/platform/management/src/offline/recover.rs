@@ -24,7 +24,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Membership, Skip};
 use quorate_roster::{List, Member, Roster, RosterVersion, replacement};
-use quorate_runtime::catalog::{Catalog, RevisionGap};
+use quorate_runtime::catalog::{Catalog, TokenJump};
 use quorate_runtime::cluster::views;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::{DataDir, DataDirError, Generation, MemberState};
@@ -87,7 +87,6 @@ pub struct Survivor {
     groups: BTreeMap<GroupId, Recovered>,
     roster: Roster,
     own: Member,
-    gap: RevisionGap,
 }
 
 /// The result of a recovery.
@@ -109,7 +108,7 @@ impl Survivor {
         }
         let options = StorageOptions { alone: true, ..config.storage() };
         let (old, mut groups) = Offline::open(&data_dir.log(), data_dir.identity(), options)?;
-        for group in catalog.groups().map(|group| group.id).chain([GroupId::SYSTEM]) {
+        for group in catalog.groups().chain([GroupId::SYSTEM]) {
             groups.entry(group).or_default();
         }
         groups.remove(&views::GROUP);
@@ -119,13 +118,7 @@ impl Survivor {
             .or_else(|| config.own_address().map(|own| catalog.member(own)))
             .unwrap_or_default();
         let own = Member { votes: true, ..own };
-        Ok(Self { catalog, data_dir, old, groups, roster, own, gap: RevisionGap(0) })
-    }
-
-    /// Makes the services skip revisions after the recovery.
-    #[must_use]
-    pub fn skipping(self, gap: RevisionGap) -> Self {
-        Self { gap, ..self }
+        Ok(Self { catalog, data_dir, old, groups, roster, own })
     }
 
     /// The member list, as this node knows it.
@@ -156,7 +149,11 @@ impl Survivor {
 
     /// Makes this node the only member. `given_up` must list all other members, and they must all
     /// be unreachable.
-    pub fn recover(mut self, given_up: &[NodeId]) -> Result<Recovery, RecoverError> {
+    pub fn recover(
+        mut self,
+        given_up: &[NodeId],
+        jump: TokenJump,
+    ) -> Result<Recovery, RecoverError> {
         self.check(given_up)?;
         let path = self.data_dir.log();
         let io = |error| RecoverError::Io { path: path.clone(), error };
@@ -170,15 +167,20 @@ impl Survivor {
         // restart each chain from its own data.
         self.groups.insert(views::GROUP, Recovered::default());
         for (group, found) in std::mem::take(&mut self.groups) {
-            let end = self.copy(group, &found, &mut new, &generation)?;
+            let end = self.copy(group, &found, &mut new, &generation, jump)?;
             if group == GroupId::SYSTEM {
                 version = RosterVersion(end.0);
             }
         }
         drop(new);
         let old_files = self.data_dir.files();
+        let root = self.data_dir.path().to_owned();
         let roster = Roster { version, members: self.alone() };
         self.data_dir.turn_to(&generation, &roster, MemberState::survivor())?;
+        // The appended entries have this build's formats, so an older build must refuse the directory.
+        if let Err(error) = crate::level::bootstrap(&root) {
+            tracing::warn!(%error, "cannot store the cluster's level; start the node with this build");
+        }
         Ok(Recovery { cluster, old_files })
     }
 
@@ -227,6 +229,7 @@ impl Survivor {
         found: &Recovered,
         new: &mut Offline,
         generation: &Generation,
+        jump: TokenJump,
     ) -> Result<LogIndex, RecoverError> {
         let voters = Membership::of_voters([generation.identity.node]).to_bytes();
         let mut marks = (1..).map(WriteMark);
@@ -244,7 +247,7 @@ impl Survivor {
             let record = Record { entries, ..Record::default() };
             new.persist(group, marks.next().unwrap_or_default(), record)?;
         }
-        let record = self.forged(group, found, voters, generation);
+        let record = self.forged(group, found, voters, generation, jump);
         let end = record.entries.last().map_or(found.last.index, |entry| entry.id.index);
         new.persist(group, marks.next().unwrap_or_default(), record)?;
         Ok(end)
@@ -305,6 +308,7 @@ impl Survivor {
         found: &Recovered,
         voters: Bytes,
         generation: &Generation,
+        jump: TokenJump,
     ) -> Record {
         let node = generation.identity.node;
         let term = found.hard_state.term.next();
@@ -316,13 +320,8 @@ impl Survivor {
         let commands = self
             .catalog
             .services()
-            .filter_map(|service| (service.recovery_entry)(group, node, self.gap));
+            .filter_map(|service| (service.recovery_entry)(group, node, jump));
         entries.extend(commands.map(|command| (EntryKind::Command, command)));
-        // If the service exposes log indexes to clients, append no-op entries to skip any indexes
-        // that clients may already have seen.
-        let of_service = self.catalog.groups().find(|of_service| of_service.id == group);
-        let recovery_index_gap = of_service.map_or(0, |of_service| of_service.recovery_index_gap);
-        entries.extend((0..recovery_index_gap).map(|_| (EntryKind::Noop, Bytes::new())));
         let mut index = found.last.index;
         let entries = entries.into_iter().map(|(kind, data)| {
             index = index.next();
@@ -346,14 +345,14 @@ mod tests {
 
     use super::*;
     use crate::test_support::NoStatus;
-    use quorate_runtime::catalog::{Backup, Descriptor, ServiceGroup};
+    use quorate_runtime::catalog::{Backup, Descriptor};
 
-    const GAP: u64 = 1 << 17;
+    const JUMP: TokenJump = TokenJump { unix_ms: 77, revisions_min: 1 };
     const CATALOG: Catalog = Catalog(&[&Descriptor {
-        groups: &[
-            ServiceGroup { id: GroupId::COORDINATION, recovery_index_gap: GAP },
-            ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 },
-        ],
+        groups: &[GroupId::COORDINATION, GroupId::KEY_VALUE],
+        recovery_entry: |group, _, jump| {
+            (group == GroupId::COORDINATION).then(|| jump.unix_ms.to_string().into())
+        },
         ..Descriptor::new::<NoStatus>("example", Backup::Items)
     }]);
     use quorate_runtime::config::MemberAddress;
@@ -412,7 +411,7 @@ mod tests {
         let config = directory("recover");
         let survivor = Survivor::open(&config, CATALOG).unwrap();
         assert_eq!(survivor.others(), [NodeId(1), NodeId(2)]);
-        let recovery = survivor.recover(&[NodeId(2), NodeId(1)]).unwrap();
+        let recovery = survivor.recover(&[NodeId(2), NodeId(1)], JUMP).unwrap();
         assert_ne!(recovery.cluster, ClusterId(7));
         let data_dir = DataDir::open(&config.data_dir, NodeId(3)).unwrap();
         assert_eq!(data_dir.identity().cluster, recovery.cluster);
@@ -427,7 +426,10 @@ mod tests {
         let coordination = &groups[&GroupId::COORDINATION];
         assert_eq!(coordination.hard_state.term, Term(5));
         assert_eq!(coordination.tail[2].data, "kept");
-        assert_eq!(coordination.last, EntryId::new(LogIndex(4 + (1 << 17)), Term(5)));
+        assert_eq!(coordination.last, EntryId::new(LogIndex(5), Term(5)));
+        assert_eq!(coordination.tail[4].data, "77");
+        let level = crate::level::stored(&config.data_dir).unwrap();
+        assert_eq!(level, quorate_runtime::status::BUILD_LEVEL);
         let kv = &groups[&GroupId::KEY_VALUE];
         let (meta, bytes) = kv.snapshot.clone().unwrap();
         assert_eq!((meta.last.index, bytes, meta.membership), (LogIndex(9), 7, alone));
@@ -453,7 +455,7 @@ mod tests {
         stored.insert(GroupId::KEY_VALUE, id(10, 4), Skip::Proposed);
         stored.insert(views::GROUP, id(2, 1), Skip::Decided);
         stored.write(&path()).unwrap();
-        Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)]).unwrap();
+        Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)], JUMP).unwrap();
         let kept = Vec::from_iter(StoredSkips::read(&path()).unwrap().all());
         assert_eq!(kept, [(GroupId::COORDINATION, id(3, 4), Skip::Decided)]);
         std::fs::remove_dir_all(&config.data_dir).unwrap();
@@ -469,12 +471,12 @@ mod tests {
         let options = StorageOptions::default();
         let (mut new, _) = Offline::open(&generation.log(), generation.identity, options).unwrap();
         let found = survivor.groups[&GroupId::COORDINATION].clone();
-        survivor.copy(GroupId::COORDINATION, &found, &mut new, &generation).unwrap();
+        survivor.copy(GroupId::COORDINATION, &found, &mut new, &generation, JUMP).unwrap();
         drop((survivor, new));
         let again = Survivor::open(&config, CATALOG).unwrap();
         assert_eq!(again.cluster(), ClusterId(7));
         assert_eq!(again.log_ends()[1].last, EntryId::new(LogIndex(3), Term(4)));
-        again.recover(&[NodeId(1), NodeId(2)]).unwrap();
+        again.recover(&[NodeId(1), NodeId(2)], JUMP).unwrap();
         assert!(!generation.log().exists(), "what the first attempt left is gone");
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
@@ -485,12 +487,13 @@ mod tests {
         let mut config = directory("recover-refused");
         for named in [&[][..], &[1], &[1, 2, 3], &[1, 4]] {
             let named = Vec::from_iter(named.iter().copied().map(NodeId));
-            let refused = Survivor::open(&config, CATALOG).unwrap().recover(&named);
+            let refused = Survivor::open(&config, CATALOG).unwrap().recover(&named, JUMP);
             assert!(matches!(refused, Err(RecoverError::OtherMembers { .. })), "{named:?}");
         }
         let there = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         config.members[1].member = there.local_addr().unwrap().to_string();
-        let refused = Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)]);
+        let refused =
+            Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)], JUMP);
         assert!(matches!(refused, Err(RecoverError::Answers { member: NodeId(2), .. })));
         assert_eq!(DataDir::identity_of(&config.data_dir).unwrap().cluster, ClusterId(7));
         std::fs::remove_dir_all(&config.data_dir).unwrap();

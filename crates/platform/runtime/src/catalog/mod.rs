@@ -47,10 +47,10 @@ pub struct Descriptor {
     /// How a backup saves and restores the service.
     pub backup: Backup,
     /// The Raft groups that a backup in a single file includes.
-    pub groups: &'static [ServiceGroup],
+    pub groups: &'static [GroupId],
     /// Returns a command for `quorate recover` to append to a group's log on the given survivor. At
     /// that point, the log may be missing its most recent entries.
-    pub recovery_entry: fn(GroupId, NodeId, RevisionGap) -> Option<Bytes>,
+    pub recovery_entry: fn(GroupId, NodeId, TokenJump) -> Option<Bytes>,
     /// Returns the text to publish for a member. It is an address, or ends with `;` and an address.
     pub published: fn(&MemberAddress) -> Option<String>,
     /// Updates the published text when a member changes its address.
@@ -106,13 +106,18 @@ pub type Restore = fn(&mut dyn io::Read, RestoreOptions) -> io::Result<Box<dyn F
 pub struct RestoreOptions {
     /// The backup's id.
     pub backup: u64,
-    /// The revisions to skip.
-    pub gap: RevisionGap,
+    /// How fencing tokens move ahead.
+    pub jump: TokenJump,
 }
 
-/// How many revisions a service skips after it may have lost writes, so that its clients notice.
+/// How a service moves its fencing tokens beyond those of the writes that it may have lost.
 #[derive(Clone, Copy)]
-pub struct RevisionGap(pub u64);
+pub struct TokenJump {
+    /// The time of the restore or recovery, for [`quorate_contracts::token_after_loss`].
+    pub unix_ms: u64,
+    /// The least number of revisions to skip. With 0, revisions and their history stay as they are.
+    pub revisions_min: u64,
+}
 
 /// A state that can be written as the first snapshot of a new cluster.
 pub trait FirstState {
@@ -141,15 +146,6 @@ pub struct MemberKey {
     pub is_port: bool,
 }
 
-/// A Raft group of a service.
-pub struct ServiceGroup {
-    /// The group's id. It must never change, since logs, backups and messages contain it.
-    pub id: GroupId,
-    /// The number of empty entries that `quorate recover` appends. They advance the log index,
-    /// because clients may remember positions beyond the end of the surviving member's log.
-    pub recovery_index_gap: u64,
-}
-
 /// All services, in the order in which they start.
 #[derive(Clone, Copy)]
 pub struct Catalog(pub &'static [&'static Descriptor]);
@@ -161,8 +157,8 @@ impl Catalog {
     }
 
     /// The Raft groups of all services.
-    pub fn groups(self) -> impl DoubleEndedIterator<Item = &'static ServiceGroup> {
-        self.services().flat_map(|service| service.groups)
+    pub fn groups(self) -> impl DoubleEndedIterator<Item = GroupId> {
+        self.services().flat_map(|service| service.groups).copied()
     }
 
     /// The status of services that are off.

@@ -155,7 +155,9 @@ impl Server {
                     .then_some(charge)
                     .ok_or(Limit::Data)
             }
-            Body::Attach { .. } | Body::Reap { .. } | Body::Publish { .. } => Ok(Charge::default()),
+            Body::Attach { .. } | Body::Reap { .. } | Body::Publish { .. } | Body::JumpZxid => {
+                Ok(Charge::default())
+            }
         }
     }
 

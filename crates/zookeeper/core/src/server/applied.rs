@@ -101,7 +101,11 @@ impl Server {
             Outcome::Gap => self.fill_gap(connection, step),
             // Ignore a duplicate, because the client gets its reply when the original is applied.
             Outcome::Duplicate => {}
-            Outcome::Expired(_) | Outcome::Reaped(_) | Outcome::Published | Outcome::Loaded(_) => {}
+            Outcome::Expired(_)
+            | Outcome::Reaped(_)
+            | Outcome::Published
+            | Outcome::Jumped
+            | Outcome::Loaded(_) => {}
         }
     }
 

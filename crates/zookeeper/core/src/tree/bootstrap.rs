@@ -4,7 +4,7 @@
 //! session has expired and must recreate its ephemeral znodes. The new zxids are higher than any
 //! that the old cluster issued, so no client appears to be ahead of the new cluster.
 
-use quorate_contracts::LogIndex;
+use quorate_contracts::{LogIndex, token_after_loss};
 
 use super::node::{Kind, Node};
 use super::{CONFIG, CommandStamp, Tree};
@@ -27,6 +27,11 @@ impl StartPosition {
     /// zxids.
     pub fn after(seen: Zxid) -> Self {
         Self { index: LogIndex(1), zxid: Zxid(((seen.0 >> 32) + 1) << 32) }
+    }
+
+    /// Chooses a starting point for a state whose later writes are lost, such as a backup.
+    pub fn after_loss(last: Zxid, unix_ms: u64) -> Self {
+        Self { index: LogIndex(1), zxid: Zxid(token_after_loss(last.0, unix_ms)) }
     }
 }
 

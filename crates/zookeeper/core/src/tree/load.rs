@@ -150,8 +150,7 @@ impl Loader<'_> {
             return Err(format!("the zxid 0x{above:x} is too high"));
         }
         let zxid = StartPosition::after(Zxid(above as i64)).zxid.max(self.at.zxid);
-        self.tree.zxid_offset += zxid.0 - self.at.zxid.0;
-        self.tree.last_zxid = zxid;
+        self.tree.move_zxid_to(zxid);
         self.at.zxid = zxid;
         Ok(())
     }

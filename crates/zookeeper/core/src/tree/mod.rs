@@ -218,6 +218,10 @@ impl Tree {
                 Outcome::Published
             }
             Body::Load(step) => Outcome::Loaded(Box::new(self.apply_load(at, step, events))),
+            Body::JumpZxid => {
+                self.move_zxid_to(StartPosition::after_loss(at.zxid, at.unix_ms as u64).zxid);
+                Outcome::Jumped
+            }
             Body::Reap { path, czxid } => Outcome::Reaped(self.reap(at, path, *czxid, events)),
             Body::Expire { session, attachment } => {
                 let due = self.sessions.get(session).is_some_and(|s| s.attachment == *attachment);
@@ -304,6 +308,12 @@ impl Tree {
         self.apply_body(at, &command.body, events)
     }
 
+    /// Gives the present command this zxid. Later ones count on from there.
+    fn move_zxid_to(&mut self, zxid: Zxid) {
+        self.zxid_offset += zxid.0 - self.last_zxid.0;
+        self.last_zxid = zxid;
+    }
+
     fn defragment(&mut self) {
         if let bytes @ 1.. = self.defragmentation.due_bytes(self.memory_bytes()) {
             let next = &mut self.defragmentation.next_slot;
@@ -351,7 +361,7 @@ impl StateMachine for Tree {
     }
 
     fn digest(&self) -> u64 {
-        // Only a load changes the offset of a running tree.
+        // Builds without loads leave the offset out. It shows in the zxids of later writes.
         let offset = if self.load.is_used() { self.zxid_offset as u64 } else { 0 };
         let parts = [self.acls.digest(), self.load.digest(), offset];
         let now = || parts.into_iter().fold(self.digest, u64::wrapping_add);

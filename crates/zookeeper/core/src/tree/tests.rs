@@ -368,3 +368,14 @@ fn free_slots_count_as_data_until_they_are_released_or_used_again() {
     while driver.tree.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
     assert_eq!(Tree::restore(&mut &snapshot[..]).unwrap().digest(), driver.tree.digest());
 }
+
+#[test]
+fn the_entry_of_a_recovery_moves_zxids_to_its_time_and_keeps_sessions() {
+    let mut driver = Driver::new();
+    driver.index += 1;
+    let entry = [1, 0, 0, 0, 0, 0, 0, 0, 9, 8];
+    driver.tree.apply(LogIndex(driver.index), &entry, &mut Vec::new());
+    assert_eq!(driver.tree.last_zxid().0, 9_000);
+    driver.create("/after", CreateMode::Ephemeral);
+    assert_eq!(driver.tree.znode("/after").unwrap().stat().czxid.0, 9_001);
+}

@@ -118,3 +118,19 @@ fn the_entry_of_a_recovery_skips_revisions_and_compacts() {
     let store = &player.store;
     assert_eq!((store.keys(), store.revision().0, store.compacted().0), (1, 102, 102));
 }
+
+#[test]
+fn the_entry_of_a_recovery_at_level_15_jumps_to_the_time_or_by_its_minimum() {
+    for (count_min, expected) in [(1, 9_000), (10_000, 10_002_i64)] {
+        let mut player = Player::default();
+        player.apply(write("k"));
+        let entry =
+            [&[1, 0, 0, 51][..], &9_u64.to_be_bytes(), &u64::to_be_bytes(count_min)].concat();
+        player.apply_command(Command::decode(&entry).unwrap());
+        let store = &player.store;
+        assert_eq!(
+            (store.keys(), store.revision().0, store.compacted().0),
+            (1, expected, expected)
+        );
+    }
+}
