@@ -97,3 +97,19 @@ def test_no_restore_repeats_a_fencing_token(tmp_path):
             issued = tokens(restored)
         assert all(old < new < 2**53 for old, new in zip(seen, issued, strict=True)), (source, seen, issued)
         seen = issued
+
+
+def test_an_import_deletes_the_history_of_other_keys_only_with_a_flag(single):
+    admin, etcd = single.admin, single.admin.etcd()
+    etcd.put("/registry/a", "1")
+    admin.quorate("export etcd --prefix /registry/ --to etcd.db")
+    load = "quorate import etcd --from etcd.db --prefix /registry/ --as"
+    admin.shell(f"{load} /first/")
+    revision = etcd.put("/shop/config", "good")
+    etcd.put("/shop/config", "bad")
+    admin.fails(f"{load} /second/", "1 earlier value of other keys, such as /shop/config", "--discard-history", code=1)
+    # Neither a repetition nor an idle abort compacts.
+    admin.shell(f"{load} /first/ && {load} /second/ --abort")
+    assert etcd.get("/shop/config", revision=revision) == "good" and not etcd.get("/second/a")
+    admin.shell(f"{load} /second/ --discard-history")
+    assert etcd.get("/second/a") == "1"

@@ -63,7 +63,7 @@ def test_a_prefix_moves_in_from_etcd_and_back(shared, tmp_path):
         shared.admin.shell(f"env -i etcdctl --endpoints {source} snapshot save {tmp_path}/old.db")
         for where in (f"--live {source}", f"--from {tmp_path}/old.db"):
             done = shared.admin.run(f"quorate import etcd {where} --prefix /old/ --as /app/", 0)
-            assert "2 keys into /app/, 1 with leases" in done.stdout and "compacts" in done.stderr
+            assert "2 keys into /app/, 1 with leases" in done.stdout
     with app.etcd() as new:
         assert new.get_prefix("/app/") == {"/app/a": "49", "/app/lock": "me"}
         with pytest.raises(Refused, match="compacted"):
@@ -115,7 +115,7 @@ def large(request):
         source.down()
         yield {
             "zookeeper": f"quorate import zookeeper --from {source.dir}/tree --allow-incomplete --znode /quorate-bench --as /large",
-            "etcd": f"quorate import etcd --from {source.dir}/etcd.db --prefix /many/ --as /large/",
+            "etcd": f"quorate import etcd --from {source.dir}/etcd.db --prefix /many/ --as /large/ --discard-history",
         }, request.param
 
 

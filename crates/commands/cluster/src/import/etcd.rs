@@ -83,10 +83,11 @@ impl Etcd {
     }
 
     fn load(&self, prefix: &str) -> Result<Done, Failure> {
+        let cluster = Cluster::find(None)?;
         if self.part.abort {
+            self.part.check_history(&cluster, self.part.top(prefix))?;
             return ETCD.abort(self.part.top(prefix), self.json);
         }
-        let cluster = Cluster::find(None)?;
         let mut lacks = MissingWrites::default();
         let keys = match &self.from {
             Some(from) => {

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::servers::{credentials, listed_address};
-use quorate_cli::terminal::counted;
+use quorate_cli::terminal::{counted, printable};
 use quorate_client::kv::{self, Kv, KvError, pb, prefix_end};
 use quorate_contracts::load::Import;
 use quorate_etcd::store::{Store, encode_item};
+use quorate_management::api;
 use serde_json::json;
 
 use super::complete::MissingWrites;
 use super::loading::ETCD;
-use crate::backup::Cluster;
+use crate::backup::{Cluster, explain};
 
 /// The keys in one reply. A reply with large values is asked for again with fewer.
 const PAGE_KEYS: i64 = 10_000;
@@ -40,6 +41,10 @@ pub(super) struct Prefix {
     /// Remove what an unfinished import of the prefix has left
     #[arg(long, requires = "prefix", conflicts_with = "to")]
     pub(super) abort: bool,
+
+    /// Go on although the earlier values of all other keys are deleted. An import and its abort end with a compaction
+    #[arg(long, requires = "prefix", conflicts_with = "to")]
+    discard_history: bool,
 }
 
 /// The keys of a prefix at the source.
@@ -129,6 +134,28 @@ impl Prefix {
         })
     }
 
+    /// Fails if the compaction that ends an import or an abort would delete values of other keys.
+    pub(super) fn check_history(&self, cluster: &Cluster, top: &str) -> Result<(), Failure> {
+        if self.discard_history {
+            return Ok(());
+        }
+        let store = cluster.snapshot::<Store>(api::SNAPSHOT.at("etcd"));
+        let store = store.map_err(|fault| explain("read etcd's history", fault))?;
+        let compacts =
+            if self.abort { store.fence() == Some(top) } else { store.takes_import(top) };
+        let mut keys = store.history_outside(top);
+        let (true, Some(first)) = (compacts, keys.next()) else { return Ok(()) };
+        let cause = format!(
+            "it compacts all of etcd's history, which deletes {} of other keys, such as {}",
+            counted(1 + keys.count() as u64, "earlier value"),
+            printable(first)
+        );
+        let help =
+            "nothing was changed; if no application reads earlier revisions, add --discard-history";
+        let action = if self.abort { "abort the import" } else { "import" };
+        Err(Failure::new(Kind::Refused, format!("{action} into {top}"), cause, help))
+    }
+
     pub(super) fn load(
         &self,
         cluster: &Cluster,
@@ -148,10 +175,7 @@ impl Prefix {
             ));
         }
         ETCD.check_room(cluster, top, &items)?;
-        print_message(
-            "warning: this compacts the etcd history of all applications. Their open watches \
-             continue, and one that resumes at an earlier revision must list its keys again",
-        );
+        self.check_history(cluster, top)?;
         ETCD.import(cluster, top, Import::new(top, revision as u64, items, None))?;
         let text = format!("imported {} into {top}, {leased} with leases", counted(count, "key"));
         print(as_json, &json!({ "prefix": top, "keys": count, "leased": leased }), &text);

@@ -117,6 +117,22 @@ impl Store {
         Ok((items, leased))
     }
 
+    /// Whether an import into `top` would begin or go on, and so end with a compaction.
+    pub fn takes_import(&self, top: &str) -> bool {
+        match self.fence() {
+            Some(fence) => fence == top,
+            None => self.first_keys(top.as_bytes(), 1).is_empty(),
+        }
+    }
+
+    /// For each earlier value that a compaction would delete outside `top`, its key.
+    pub fn history_outside<'a>(&'a self, top: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        let written = self.mvcc.written_since(self.compacted().next());
+        let replacing = written.filter(|id| self.mvcc.replaces_value(*id));
+        let keys = replacing.map(|id| self.mvcc.key_and_position(id).0);
+        keys.filter(|key| !key.starts_with(top.as_bytes()))
+    }
+
     /// A store at the same revision with only the keys of a prefix and their leases. It has no history.
     pub fn part(&self, prefix: &[u8]) -> Result<Self, String> {
         let mut builder = StoreBuilder::default();

@@ -134,3 +134,22 @@ fn the_entry_of_a_recovery_at_level_15_jumps_to_the_time_or_by_its_minimum() {
         );
     }
 }
+
+#[test]
+fn a_snapshot_shows_the_earlier_values_that_an_import_would_delete() {
+    let history = |player: &mut Player| {
+        let store = Store::restore(&mut &snapshot(&mut player.store, 1000)[..]).unwrap();
+        Vec::from_iter(store.history_outside("own/").map(|key| key.escape_ascii().to_string()))
+    };
+    let mut player = Player::default();
+    for key in ["changed", "deleted", "once", "own/a", "own/a", "changed"] {
+        player.apply(write(key));
+    }
+    player.apply(Body::DeleteRange(deletion("deleted", "")));
+    assert_eq!(history(&mut player), ["changed", "deleted"]);
+    player.apply(Body::Compact(compaction(player.store.revision().0)));
+    player.apply(write("deleted"));
+    assert!(history(&mut player).is_empty());
+    player.apply(write("once"));
+    assert_eq!(history(&mut player), ["once"]);
+}
