@@ -113,3 +113,16 @@ def test_an_import_deletes_the_history_of_other_keys_only_with_a_flag(single):
     assert etcd.get("/shop/config", revision=revision) == "good" and not etcd.get("/second/a")
     admin.shell(f"{load} /second/ --discard-history")
     assert etcd.get("/second/a") == "1"
+
+
+@pytest.mark.parametrize(("part", "create", "change", "read"), [("--prefix", "kv put", "kv put", "kv get"), ("--znode", "zk create", "zk set", "zk get")])
+def test_a_restore_as_a_client_loses_versions_only_with_a_flag(single, tmp_path, part, create, change, read):
+    user = single.add_user(part.strip("-"), "backup", "etcd", "zookeeper")
+    user.shell(f"quorate {create} /once one && quorate {create} /twice one && quorate {change} /twice two")
+    repository = Repository(user, tmp_path / "backups")
+    repository.back_up()
+    repository.run(f"restore {part} /once --as /copy-of-once")
+    restore = f"restore {part} /twice --as /copy-of-twice"
+    assert "--discard-versions" in repository.run(restore, code=1)
+    repository.run(f"{restore} --discard-versions")
+    assert "two" in user.quorate(f"{read} /copy-of-twice")

@@ -109,6 +109,10 @@ pub struct Restore {
     #[arg(long, conflicts_with_all = ["to", "finish", "path", "guest", "instance"])]
     overwrite: bool,
 
+    /// Without the grant `admin`, accept that the versions and counters of the znodes or keys start again
+    #[arg(long, conflicts_with_all = ["to", "finish", "path", "guest", "instance"])]
+    discard_versions: bool,
+
     /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
     #[arg(long, hide = true, value_name = "HOST:PORT")]
     admin: Option<String>,
@@ -130,6 +134,7 @@ pub(super) struct Restoring {
     pub(super) manifest: Manifest,
     pub(super) cluster: Cluster,
     pub(super) overwrite: bool,
+    pub(super) discard_versions: bool,
 }
 
 /// How much was restored, and what was not, each with its reason.
@@ -223,7 +228,13 @@ impl Restore {
         let repository = self.password.open(root, Access::Read)?;
         let manifest = select(&repository, self.backup.as_deref())?;
         let cluster = Cluster::find(self.admin.as_deref())?;
-        let restoring = Restoring { repository, manifest, cluster, overwrite: self.overwrite };
+        let restoring = Restoring {
+            repository,
+            manifest,
+            cluster,
+            overwrite: self.overwrite,
+            discard_versions: self.discard_versions,
+        };
         let destination = self.destination.as_deref();
         let path_for = |from: &str| {
             let path = destination.map_or(Ok(from.into()), absolute);

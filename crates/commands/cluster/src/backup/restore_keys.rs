@@ -8,6 +8,7 @@ use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::servers::{Endpoints, credentials};
 use quorate_cli::target::Api;
+use quorate_cli::terminal::printable;
 use quorate_client::kv::{self, mvccpb::KeyValue, pb, prefix_end};
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Options};
 use quorate_contracts::load::Merged;
@@ -44,12 +45,6 @@ fn report(noun: &'static str, Merged { written, differing }: Merged) -> Report {
     Report { restored: vec![(noun, written)], left_out, ..Report::default() }
 }
 
-fn warn_about(lost: &str) {
-    print_message(&format!(
-        "warning: {lost} start again; to keep them, run this as an administrator, after all nodes are upgraded"
-    ));
-}
-
 fn failed(name: impl Display, cause: impl Display) -> Failure {
     let help = "a part may be restored; remove the cause, and repeat the command";
     Failure::new(Kind::Unknown, format!("restore {name}"), cause, help)
@@ -81,7 +76,8 @@ impl Restoring {
         if let Some(merged) = ETCD.merge(&self.cluster, &items, self.overwrite)? {
             return Ok(report("key", merged));
         }
-        warn_about("the keys' versions");
+        let changed = keys.iter().find(|it| it.version > 1);
+        self.check_versions(changed.map(|it| String::from_utf8_lossy(&it.key)).as_deref())?;
         let Endpoints { addresses, tls } = self.cluster.survey.endpoints(Api::Etcd)?;
         let options =
             kv::Options { tls, user: credentials(None, "QUORATE_KV_USER")?, ..Default::default() };
@@ -96,6 +92,25 @@ impl Restoring {
             }
             Ok(report("key", merged(outcomes)))
         })
+    }
+
+    /// A client cannot restore the version or the counter of the znode or key `changed`.
+    fn check_versions(&self, changed: Option<&str>) -> Result<(), Failure> {
+        match changed {
+            Some(name) if !self.discard_versions => {
+                let cause =
+                    "its version or counter would start again, and so repeat earlier numbers";
+                let help = "nothing was changed; run this as an administrator, after all nodes are \
+                            upgraded, or add --discard-versions";
+                Err(Failure::new(
+                    Kind::Refused,
+                    format!("restore {}", printable(name)),
+                    cause,
+                    help,
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn put(
@@ -135,7 +150,6 @@ impl Restoring {
         if let Some(merged) = ZOOKEEPER.merge(&self.cluster, &items, self.overwrite)? {
             return Ok(report("znode", merged));
         }
-        warn_about("the znodes' versions and counters");
         let mut znodes = Vec::new();
         let mut pending = vec![from.to_owned()];
         while let Some(path) = pending.pop() {
@@ -145,6 +159,8 @@ impl Restoring {
                 znodes.push((format!("{to}{}", &path[from.len()..]).max("/".into()), znode));
             }
         }
+        let changed = znodes.iter().find(|(_, znode)| has_counted(*znode));
+        self.check_versions(changed.map(|(path, _)| path.as_str()))?;
         block_on(async {
             let client = self.connect().await?;
             let mut outcomes = Vec::new();
@@ -166,7 +182,6 @@ impl Restoring {
                                 widened.extend(
                                     (first_acl(*znode).0 != znode.acl()).then_some((path, znode)),
                                 );
-                                warn_about_sequence(path, *znode);
                                 Ok(Outcome::Written)
                             }
                             Err(error) if error.is(ErrorCode::NodeExists) => {
@@ -235,12 +250,8 @@ fn first_acl(znode: Znode<'_>) -> Acl {
     Acl([znode.acl(), &if is_guarded { Acl::creator().0 } else { Vec::new() }].concat())
 }
 
-fn warn_about_sequence(path: &str, znode: Znode<'_>) {
-    let is_numbered = |name: &str| name.bytes().rev().take_while(u8::is_ascii_digit).count() >= 10;
+/// Whether the znode's version or counter is higher than that of a new one with the same children.
+fn has_counted(znode: Znode<'_>) -> bool {
     let stat = znode.stat();
-    if stat.cversion > stat.num_children && znode.children().any(is_numbered) {
-        print_message(&format!(
-            "{path}: new sequential children may get lower numbers than the restored ones"
-        ));
-    }
+    stat.version != 0 || stat.cversion != stat.num_children
 }
