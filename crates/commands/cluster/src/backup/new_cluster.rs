@@ -193,6 +193,10 @@ impl Source {
                 }
             }
         }
+        if !has_more {
+            // Otherwise `restore --finish` names them, and fails.
+            first.left_out.extend(manifest.omitted);
+        }
         first.left_out.iter().for_each(|it| print_message(&format!("not restored: {it}")));
         events::announce_paused(&first.paused);
         first.make_first_claims();
