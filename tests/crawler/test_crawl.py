@@ -123,6 +123,14 @@ def test_higher_limits_continue_a_crawl(ann):
     assert site.requests["/"] == 2
 
 
+def test_a_crawl_that_a_default_limit_has_cut_fails_until_the_limit_is_named(ann):
+    crawl = Crawl(ann, serve({"/": links("1")} | {f"/{n}": links(str(n + 1)) for n in range(1, 22)} | {"/22": ""}))
+    assert "a default limit has left pages out" in finish(crawl.start(), 1)
+    assert "the limit --depth 20 ended" in finish(crawl.start("--depth=20"))
+    finish(crawl.start("--depth=22"))
+    assert len(crawl.stored()) == 23
+
+
 def test_retry_after_pauses_the_whole_server(ann):
     def page(_):
         times.append(time.time())

@@ -28,7 +28,8 @@ const PAGES_MAX: i64 = 300_000;
 #[command(after_help = "Example:
   quorate crawl https://www.example.com/ --pages 100 --output /crawls/example
 Run the same command on several machines to share the work, or run it again to resume. \
-                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits.")]
+                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits.
+A crawl that a default limit has cut exits with 1. To accept a limit, pass its option.")]
 #[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
 pub struct Crawl {
     /// URL of the page or sitemap to start from
@@ -43,18 +44,18 @@ pub struct Crawl {
     #[arg(long)]
     text: bool,
 
-    /// Maximum link depth, counted from the start URL
-    #[arg(long, default_value_t = 20, value_name = "N")]
-    depth: u16,
+    /// Maximum link depth, counted from the start URL [default: 20]
+    #[arg(long, value_name = "N")]
+    depth: Option<u16>,
 
-    /// Visit at most this many URLs
-    #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
-    pages: u32,
+    /// Visit at most this many URLs [default: 10000]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
+    pages: Option<u32>,
 
-    /// Skip pages larger than this
-    #[arg(long, value_name = "SIZE", default_value_t = PAGE_BYTES_MAX)]
+    /// Skip pages larger than this [default: 2M]
+    #[arg(long, value_name = "SIZE")]
     #[arg(value_parser = units::BYTES.parser::<u32>(1..=PAGE_BYTES_MAX))]
-    page_bytes: u32,
+    page_bytes: Option<u32>,
 
     /// Maximum requests per second to each host, shared by all machines (0 means no limit)
     #[arg(long = "rate", default_value = "5", value_name = "N", value_parser = interval)]
@@ -139,21 +140,43 @@ impl Crawl {
             pages.summary()
         ));
         self.remarks(summary).for_each(|remark| print_message(&remark));
-        Ok(if length > 0 && summary.unavailable == 0 { Done::Yes } else { Done::No })
+        let is_cut = self.is_cut_by_default(summary);
+        if is_cut {
+            print_message(
+                "incomplete: a default limit has left pages out; to accept it, pass its option",
+            );
+        }
+        Ok(if length > 0 && summary.unavailable == 0 && !is_cut { Done::Yes } else { Done::No })
+    }
+
+    /// Whether a limit that the user has not named has left pages out.
+    fn is_cut_by_default(&self, summary: Summary) -> bool {
+        (summary.is_cut_by_pages && self.pages.is_none())
+            || (summary.is_cut_by_depth && self.depth.is_none())
+            || (summary.too_large > 0 && self.page_bytes.is_none())
+    }
+
+    fn limits(&self) -> Limits {
+        Limits {
+            depth: self.depth.unwrap_or(20),
+            pages: self.pages.unwrap_or(10_000),
+            page_bytes: self.page_bytes.unwrap_or(PAGE_BYTES_MAX),
+        }
     }
 
     /// Says what the crawl has left undone, and how to continue.
     fn remarks(&self, summary: Summary) -> impl Iterator<Item = String> {
         let Summary { unavailable, too_large, is_cut_by_pages, is_cut_by_depth } = summary;
+        let Limits { depth, pages, page_bytes } = self.limits();
         let cut = |flag, value| {
             format!(
                 "the limit {flag} {value} ended the crawl; to continue, run the command with a higher {flag}"
             )
         };
         [
-            is_cut_by_pages.then(|| cut("--pages", self.pages)),
-            is_cut_by_depth.then(|| cut("--depth", self.depth.into())),
-            (too_large > 0).then(|| format!("pages larger than the limit --page-bytes {}: {too_large}", self.page_bytes)),
+            is_cut_by_pages.then(|| cut("--pages", pages)),
+            is_cut_by_depth.then(|| cut("--depth", depth.into())),
+            (too_large > 0).then(|| format!("pages larger than the limit --page-bytes {page_bytes}: {too_large}")),
             (unavailable > 0).then(|| format!("incomplete: {unavailable} of the URLs could not be fetched; run the same command to try them again")),
         ]
         .into_iter()
@@ -167,7 +190,7 @@ impl Crawl {
                 any_host: self.any_host,
                 ..Scope::of(self.url.clone())
             },
-            limits: Limits { depth: self.depth, pages: self.pages, page_bytes: self.page_bytes },
+            limits: self.limits(),
             retry_time: Duration::from_secs(self.retry_for.into()),
             interval: self.interval,
             stores_text: self.text,
