@@ -50,6 +50,14 @@ pub struct Options {
     /// Whether the output has no `_SUCCESS` file. Only the planner needs this.
     #[serde(skip)]
     pub omits_success_file: bool,
+    /// Whether the user has not chosen the text format. The planner then refuses to read the fields
+    /// of a `.csv` file as plain lines.
+    #[serde(skip)]
+    pub is_format_assumed: bool,
+    /// Whether the user has not said that tables have a header. The planner then refuses a first
+    /// row that holds a number.
+    #[serde(skip)]
+    pub is_header_assumed: bool,
     /// Whether `grep` matches characters instead of bytes, and `index` keeps combining marks.
     pub(crate) is_unicode: bool,
     /// Whether an input file has a codec that version 1 reads as text.
@@ -120,6 +128,8 @@ impl Options {
         let planning = Self {
             subfolders: self.subfolders,
             omits_success_file: self.omits_success_file,
+            is_format_assumed: self.is_format_assumed,
+            is_header_assumed: self.is_header_assumed,
             ..Self::default()
         };
         *self == planning

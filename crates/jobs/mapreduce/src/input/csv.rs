@@ -7,7 +7,7 @@ use super::rows::Rows;
 use super::{Scanner, keyed};
 use crate::context::Context;
 use crate::definition::Csv;
-use crate::error::{Result, excerpt};
+use crate::error::{Error, Result, excerpt};
 use crate::job::{Builtin, Step};
 use crate::record::Source;
 use crate::storage::Reader;
@@ -156,7 +156,12 @@ impl Source for Table<'_> {
 }
 
 /// Reads the header, and returns the names of the columns that the job reads.
-pub(super) fn column_names(settings: &Csv, path: String, file: Reader) -> Result<Vec<String>> {
+pub(super) fn column_names(
+    settings: &Csv,
+    is_header_assumed: bool,
+    path: String,
+    file: Reader,
+) -> Result<Vec<String>> {
     let mut rows = Rows::new(path, Scanner::new(file), settings)?;
     if !rows.advance()? {
         return Ok(Vec::new());
@@ -164,6 +169,17 @@ pub(super) fn column_names(settings: &Csv, path: String, file: Reader) -> Result
     let mut names: Vec<_> = rows.cells().map(|cell| cell.trim_ascii().to_vec()).collect();
     drop_unused(&mut names);
     let columns = select(&rows, &names, settings)?;
+    let has_named_column = settings.columns.iter().any(|it| !is_number(it.as_bytes()));
+    if is_header_assumed
+        && !has_named_column
+        && let Some(number) = names.iter().find(|name| is_number(name))
+    {
+        return Err(Error::Invalid(format!(
+            "the first row of {} holds the number {}: pass --no-header if that row is data, or else --header",
+            rows.path,
+            excerpt(number),
+        )));
+    }
     Ok(columns.into_iter().map(|at| String::from_utf8_lossy(&names[at]).into()).collect())
 }
 
@@ -178,10 +194,6 @@ fn check_header(context: &Context<'_>, rows: &Rows, names: &[Vec<u8>]) -> Result
     if named == 1 && names.len() > 1 + usize::from(names[0].is_empty()) {
         return Err(rows.error("looks like a title, not a header: pass --skip-lines"));
     }
-    let is_number = |name: &[u8]| {
-        name.iter().any(u8::is_ascii_digit)
-            && name.iter().all(|byte| byte.is_ascii_digit() || b"+-.,".contains(byte))
-    };
     if let Some(number) = names.iter().find(|name| is_number(name)) {
         context.warn(
             Warning::NumberInHeader,
@@ -189,6 +201,11 @@ fn check_header(context: &Context<'_>, rows: &Rows, names: &[Vec<u8>]) -> Result
         );
     }
     Ok(())
+}
+
+fn is_number(cell: &[u8]) -> bool {
+    cell.iter().any(u8::is_ascii_digit)
+        && cell.iter().all(|byte| byte.is_ascii_digit() || b"+-.,".contains(byte))
 }
 
 /// The positions of the columns that the job reads.

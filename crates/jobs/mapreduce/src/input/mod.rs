@@ -62,7 +62,8 @@ pub(crate) fn column_names(
     if let Some(codec) = options.codec(path) {
         file = codec.reader(file).doing("read", path)?;
     }
-    csv::column_names(settings, path.clone(), as_text(options, path, file)?)
+    let file = as_text(options, path, file)?;
+    csv::column_names(settings, options.is_header_assumed, path.clone(), file)
 }
 
 /// Opens and decompresses a split. Returns the reader's position and the end of the split.

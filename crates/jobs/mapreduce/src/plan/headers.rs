@@ -12,7 +12,7 @@ pub(super) fn match_columns(
     files: &[Entry],
 ) -> Result<()> {
     let Some(csv) = &options.csv else { return Ok(()) };
-    if csv.has_no_header || files.len() < 2 {
+    if csv.has_no_header || (files.len() < 2 && !options.is_header_assumed) {
         return Ok(());
     }
     let headers = parallel::map(parallel::REQUESTS, files.len(), |at| {

@@ -67,7 +67,7 @@ pub fn prepare_with(
         features::fall_back(&mut definition, host)?;
     }
     headers::match_columns(&mut definition.options, storage, &files)?;
-    suggest_csv(&definition, &files, host);
+    check_plain_lines(&definition, &files)?;
     let job = &mut definition.job;
     let bytes: u64 = files.iter().map(|file| file.length).sum();
     let mut spec = JobSpec {
@@ -163,21 +163,21 @@ fn check(Request { job, reduces, .. }: &Request, options: &Options) -> Result<()
     Err(Error::Invalid(problem.into()))
 }
 
-/// Warns if the job selects fields from a CSV file that it reads as plain lines.
-fn suggest_csv(Definition { job, options }: &Definition, files: &[Entry], host: Host<'_>) {
+/// Refuses to select fields from a CSV file that is read as plain lines only by default.
+fn check_plain_lines(Definition { job, options }: &Definition, files: &[Entry]) -> Result<()> {
     let has_fields = match job.mapper {
         Step::Builtin(Builtin::Words(field)) => field.is_some(),
         Step::Builtin(_) => job.order.is_some(),
         _ => false,
     };
     let table = files.iter().find(|file| file.path.to_ascii_lowercase().ends_with(".csv"));
-    if let Some(Entry { path, .. }) = table.filter(|_| has_fields && options.csv.is_none()) {
-        (host.log)(
-            format!(
-                "warning: {path:?} is read as plain lines; `--format csv` knows quotes and headers"
-            )
-            .as_bytes(),
-        );
+    match table {
+        Some(Entry { path, .. }) if has_fields && options.is_format_assumed => {
+            Err(Error::Invalid(format!(
+                "{path} may have quotes and a header: pass `--format csv`, or `--format text` for plain lines"
+            )))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -145,6 +145,26 @@ fn a_title_can_be_skipped_and_a_header_can_be_absent() {
 }
 
 #[test]
+fn a_format_or_a_header_is_assumed_only_if_nothing_speaks_against_it() {
+    let folder = Folder::with_input("");
+    folder.write("in/a.csv", "Ann,2024\nBo,7\n");
+    let assumed = |(request, mut options): (Request, Options)| {
+        options.is_format_assumed = options.csv.is_none();
+        options.is_header_assumed = true;
+        (request, options)
+    };
+    let fields = || (standard::wordcount(Some(1)), Options::default());
+    for (work, way_on) in [(all_rows(), "--header"), (fields(), "--format text")] {
+        let refusal = folder.refusal(assumed(work.clone()));
+        assert!(refusal.contains("a.csv") && refusal.contains(way_on), "{refusal}");
+        folder.run(work);
+    }
+    folder.run(assumed((standard::grep("Bo"), Options::default())));
+    let by_name = table(standard::grep(""), |csv| csv.columns = vec!["Ann".into()]);
+    assert_eq!(folder.run(assumed(by_name)).text(), "Bo\n");
+}
+
+#[test]
 fn a_row_of_totals_gets_a_warning() {
     assert!(
         Folder::with_input(format!("{CLEAN}Total,,12\n"))

@@ -10,7 +10,7 @@ impl Run {
     pub(super) fn check(&self) -> Result<(), Error> {
         let is = |job| self.job == Some(job);
         let sorts = self.reduces.map_or(!is(Grep), |reduces| reduces > 0);
-        let is_csv = self.format == InputFormat::Csv;
+        let is_csv = self.format == Some(InputFormat::Csv);
         let has_mapper = self.mapper.is_some();
         let options = [
             ("pattern", self.pattern.is_some(), is(Grep)),
@@ -37,12 +37,13 @@ impl Run {
         }
         let has_table_option = self.delimiter.is_some()
             || self.quoting.is_some()
+            || self.header
             || self.no_header
             || self.skip_lines.is_some()
             || !self.columns.is_empty();
         let problem = match self.column() {
             _ if has_table_option && !is_csv => {
-                "--delimiter, --quoting, --no-header, --skip-lines and --columns need --format csv"
+                "--delimiter, --quoting, --header, --no-header, --skip-lines and --columns need --format csv"
             }
             _ if is_csv && self.separator.is_some() && !has_mapper => {
                 "the cells of a row are sorted as TAB-separated fields; name the file's separator with --delimiter"

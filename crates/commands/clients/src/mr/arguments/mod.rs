@@ -134,9 +134,9 @@ pub(super) struct Run {
     #[arg(long, conflicts_with = "pipefail", help_heading = CODE)]
     no_pipefail: bool,
 
-    /// Record format of the input files
-    #[arg(long, value_enum, default_value = "text", help_heading = DATA)]
-    format: InputFormat,
+    /// Record format of the input files [default: text]
+    #[arg(long, value_enum, help_heading = DATA)]
+    format: Option<InputFormat>,
     /// Convert the input from this encoding, such as utf-16 or windows-1252, to UTF-8
     #[arg(long, value_name = "NAME", help_heading = DATA)]
     encoding: Option<String>,
@@ -176,6 +176,9 @@ pub(super) struct Run {
     /// What quotes mean [default: they enclose cells, and the job fails if they may be text]
     #[arg(long, value_enum, value_name = "STYLE", help_heading = CSV)]
     quoting: Option<Quotes>,
+    /// Treat the first row as the columns' names, even if it holds a number
+    #[arg(long, conflicts_with = "no_header", help_heading = CSV)]
+    header: bool,
     /// Treat the first row as data
     #[arg(long, help_heading = CSV)]
     no_header: bool,

@@ -51,7 +51,9 @@ impl Run {
         csv.skipped_lines = self.skip_lines.unwrap_or(0);
         csv.columns = self.columns.iter().chain(self.column()).cloned().collect();
         let mut options = Options::default();
-        options.csv = (self.format == InputFormat::Csv).then_some(csv);
+        options.csv = (self.format == Some(InputFormat::Csv)).then_some(csv);
+        options.is_format_assumed = self.format.is_none();
+        options.is_header_assumed = !self.header;
         options.encoding.clone_from(&self.encoding);
         let mut commands = [&self.mapper, &self.combiner, &self.reducer].into_iter().flatten();
         options.pipefail = !self.no_pipefail && commands.any(|it| it.contains('|'));
@@ -108,7 +110,7 @@ impl Run {
 
     fn set_formats(&self, job: &mut Job) -> Result<(), Error> {
         job.format =
-            if self.format == InputFormat::Records { Format::Records } else { Format::Text };
+            if self.format == Some(InputFormat::Records) { Format::Records } else { Format::Text };
         job.key_separator = self.keyed.then(|| "\t".into());
         job.order = self.fields("sort-by", &self.sort_by)?;
         if let Some(fields) = self.fields("partition-by", &self.partition_by)? {
