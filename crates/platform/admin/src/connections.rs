@@ -15,7 +15,7 @@ use hyper::service::{Service, service_fn};
 use hyper::{Method, Request};
 use hyper_util::service::TowerToHyperService;
 use quorate_runtime::net::http::{self, HttpOptions};
-use quorate_runtime::net::{Accepted, Busy, Port, Progress, TRANSFERS};
+use quorate_runtime::net::{Accepted, Busy, Port, Progress, TRANSFERS, owner};
 use quorate_runtime::threads::tasks::spawn_blocking;
 use quorate_runtime::tls::subject;
 use tokio::sync::Notify;
@@ -51,7 +51,7 @@ impl Origin {
         let client = self.client;
         let server = self.server;
         let search = async || {
-            let found = spawn_blocking(move || crate::owner::is_owner(client, server));
+            let found = spawn_blocking(move || owner::is_owner(client, server));
             found.await.unwrap_or(false)
         };
         *self.is_owner.get_or_init(search).await

@@ -6,7 +6,7 @@
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
-//! the Unix user that `owner` finds, and `audit` records them. `bodies` reads their bodies, and
+//! the client's Unix user, and `audit` records them. `bodies` reads their bodies, and
 //! `replies` answers them.
 //!
 //! Out of scope: the services' own pages and routes.
@@ -23,7 +23,6 @@ mod enrolment;
 mod health;
 mod load;
 mod nodes;
-mod owner;
 mod replies;
 mod rules;
 mod settings;

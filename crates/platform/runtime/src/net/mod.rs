@@ -7,6 +7,7 @@ pub mod http;
 mod idle_timer;
 mod limit;
 mod outbox;
+pub mod owner;
 mod port;
 mod progress;
 mod reading;

@@ -10,7 +10,7 @@ const ATTEMPTS: usize = 3;
 
 /// Whether the process at `client`, which is connected to `server`, may do what the node can. This
 /// call blocks.
-pub(crate) fn is_owner(client: SocketAddr, server: SocketAddr) -> bool {
+pub fn is_owner(client: SocketAddr, server: SocketAddr) -> bool {
     let is_local = client.ip().is_loopback() || client.ip() == server.ip().to_canonical();
     let search = |table| {
         let lines = BufReader::with_capacity(64 << 10, File::open(table).ok()?).lines();
