@@ -1,9 +1,7 @@
 //! `quorate certs`: a certificate authority for development and small clusters. It cannot revoke certificates, and
 //! keeps its keys in plain files.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,6 +9,7 @@ use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, json_paths, print};
 use quorate_cli::units;
 use quorate_management::authority::{KeyAndCertificate, LOOPBACK, Purpose, Signer};
+use quorate_runtime::disk::{sync_parent, write_then_rename};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -205,14 +204,10 @@ impl Files<'_> {
 
     /// Writes or replaces a file.
     fn write(&mut self, path: &Path, text: &str, mode: u32) -> io::Result<()> {
-        let _ = std::fs::remove_file(path);
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(path)
+        let draft = path.with_added_extension("unfinished");
+        write_then_rename(&draft, path, mode, |file| file.write_all(text.as_bytes()))
+            .and_then(|()| sync_parent(path))
             .map_err(name_it(path))?;
-        file.write_all(text.as_bytes())?;
         self.made.push(path.to_path_buf());
         Ok(())
     }

@@ -72,6 +72,7 @@ impl Token {
         let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.file)?;
         writeln!(file, "{}", token_line(self.role, &self.name, &token))?;
         file.sync_all()?;
+        quorate_runtime::disk::sync_parent(&self.file)?;
         Ok(token)
     }
 }

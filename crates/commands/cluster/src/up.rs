@@ -9,7 +9,7 @@ mod secure;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -24,12 +24,13 @@ use quorate_cli::cluster::{
     ClusterFile, DEFAULT_DIRECTORY, NodeEntry, Role, ask_status, is_enrolled, node_config,
     node_directory,
 };
-use quorate_cli::data_dir::{create_private, explain_data_dir, random_id, unwritable};
+use quorate_cli::data_dir::{explain_data_dir, random_id, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_management::bootstrap_level;
 use quorate_management::roles::REMOVED;
+use quorate_runtime::disk::{make_private_directory, write_privately};
 use quorate_server::{
     DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
     lock_file,
@@ -194,7 +195,10 @@ impl Up {
                 "`quorate serve` runs one node; give `up` the directory above it, or a new one";
             return Err(Failure::new(Kind::Usage, what, cause, help));
         }
-        std::fs::create_dir_all(&directory).map_err(failed)?;
+        // An existing directory may hold other things, so only the nodes' own become private.
+        if !directory.exists() {
+            make_private_directory(&directory).map_err(failed)?;
+        }
         directory.canonicalize().map_err(failed)
     }
 
@@ -308,6 +312,7 @@ impl Up {
                     false => DataDir::open(&node, entry.id).map(drop),
                 };
             usable.map_err(|error| explain_data_dir(&what, error))?;
+            make_private_directory(&node).map_err(|error| unwritable(&node, error))?;
             if there == 0 {
                 bootstrap_level(&node).map_err(|error| unwritable(&node, error))?;
             }
@@ -315,7 +320,8 @@ impl Up {
             self.listen.open_ports(&mut config);
             config.check().map_err(|error| invalid_config(&what, error))?;
             let text = toml::to_string(&config).unwrap_or_default();
-            write_private(&node_config(directory, entry.id), &text).map_err(|error| {
+            // The settings from `--config` may contain passwords.
+            write_privately(&node_config(directory, entry.id), text.as_bytes()).map_err(|error| {
                 Failure::new(Kind::Data, &what, error, "is the directory writable?")
             })?;
         }
@@ -352,12 +358,6 @@ fn stored_member_port(directory: &Path, nodes: &[NodeEntry]) -> Option<u16> {
     let is_stored =
         nodes.iter().any(|node| node_directory(directory, node.id).join("members.json").exists());
     nodes.first().filter(|_| is_stored).map(|node| node.member.port())
-}
-
-/// Writes a file that only its owner can read, because the settings from `--config` may contain
-/// passwords.
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    create_private(path)?.write_all(text.as_bytes())
 }
 
 /// Locks the directory, so that only one `quorate up` process can use it at a time.

@@ -15,9 +15,11 @@ use crate::failure::{Failure, Kind};
 
 pub use owner::{as_owner_of, as_owner_of_all};
 
-/// Creates a file that only its owner can read.
+/// Creates a file that only its owner can read. An existing one is replaced, because others may be
+/// able to read it, or have it open.
 pub fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+    _ = std::fs::remove_file(path);
+    File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// Whether this is where `init` or `join` has put a node's data.

@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::Failure;
 use quorate_runtime::cluster::users::{ADMIN, Grant};
-use quorate_runtime::disk::write_then_rename;
+use quorate_runtime::disk::write_privately;
 
 use super::file::{Entry, User};
 use super::{Change, Declaration};
@@ -61,10 +61,7 @@ pub(super) fn compare<'a>(
             let text = lines.join("\n") + "\n";
             let path = path.clone();
             changes.push(Change::new(format!("user {name}: set the keys [{ids}]"), move || {
-                let write =
-                    |file: &mut std::fs::File| std::io::Write::write_all(file, text.as_bytes());
-                let written = write_then_rename(&path.with_extension("new"), &path, 0o600, write);
-                written.map_err(|error| unwritable(&path, error))
+                write_privately(&path, text.as_bytes()).map_err(|error| unwritable(&path, error))
             }));
         }
     }

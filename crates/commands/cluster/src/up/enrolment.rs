@@ -8,11 +8,11 @@ use std::time::Instant;
 use quorate_cli::cluster::{NodeEntry, Role, is_enrolled, node_config, node_directory};
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Failure, Kind};
-use quorate_runtime::disk::write_atomically;
+use quorate_runtime::disk::{write_atomically, write_privately};
 use quorate_server::NewNode;
 use serde_json::{Value, json};
 
-use super::{POLL, TIMEOUT, Up, write_private};
+use super::{POLL, TIMEOUT, Up};
 
 pub(super) struct Enrolment<'a> {
     directory: &'a Path,
@@ -55,7 +55,7 @@ impl<'a> Enrolment<'a> {
         };
         // Other users could read a token on the command line.
         let file = self.directory.join("join.token");
-        write_private(&file, &token).map_err(|error| unwritable(&file, error))?;
+        write_privately(&file, token.as_bytes()).map_err(|error| unwritable(&file, error))?;
         // Each attempt is short, so that none holds the node's directory for long after `up` is killed.
         let mut command = self.creating("join", node);
         command.args(["--timeout", "1s", "--token-file"]).arg(&file);

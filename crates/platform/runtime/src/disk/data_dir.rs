@@ -1,5 +1,5 @@
 //! Manages a node's data directory. A data directory is created once, for one node of one cluster.
-//! Only one process can use it at a time.
+//! Only one process can use it at a time, and only its owner can enter it.
 //!
 //! ```text
 //! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster; its role
@@ -28,7 +28,7 @@ use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::MemberState;
+use super::{MemberState, make_private_directory};
 use crate::os::random_u64;
 
 const FORMAT: u32 = 1;
@@ -159,6 +159,7 @@ impl DataDir {
         if Self::is_formatted(path) {
             return Err(DataDirError::Exists { path: path.to_path_buf() });
         }
+        make_private_directory(path).map_err(io)?;
         fs::create_dir_all(path.join("log")).map_err(io)?;
         let incarnation = Incarnation(random_u64().map_err(io)?);
         Ok(Identity { cluster, node, incarnation })

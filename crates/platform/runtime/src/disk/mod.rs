@@ -5,6 +5,7 @@
 mod appending;
 mod data_dir;
 mod member_state;
+mod private;
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -34,7 +35,8 @@ pub use data_dir::{
     DataDir, DataDirError, LockError, absolute, lock_file, write_atomically, write_privately,
 };
 pub use member_state::MemberState;
-pub use quorate_bulk::{rename_durably, write_then_rename};
+pub use private::make_private_directory;
+pub use quorate_bulk::{rename_durably, sync_parent, write_then_rename};
 pub use quorate_storage::is_shortage;
 
 /// A disk that is backed by a directory in the real file system.
