@@ -31,6 +31,7 @@ use quorate_contracts::{ClusterId, NodeId};
 use quorate_management::bootstrap_level;
 use quorate_management::roles::REMOVED;
 use quorate_runtime::disk::{make_private_directory, write_privately};
+use quorate_runtime::net::owner::set_owner_only;
 use quorate_server::{
     DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
     lock_file,
@@ -99,6 +100,11 @@ pub struct Up {
     #[command(flatten)]
     listen: Listen,
 
+    /// Let every Unix user of this machine read and change all data through the ports. Without this
+    /// option, --listen or --secure, they admit only this user and root
+    #[arg(long, conflicts_with = "secure")]
+    trust_local_users: bool,
+
     /// Create what this file declares, as `quorate apply` does, before the cluster is announced.
     /// QUORATE_APPLY can hold the file's text instead
     #[arg(long, value_name = "FILE")]
@@ -142,6 +148,8 @@ impl Up {
         if self.edit {
             base.dashboard_edits = DashboardEdits::Everybody;
         }
+        base.own.owner_only = !self.trust_local_users && self.listen.ip.is_none();
+        set_owner_only(base.owner_only);
         require_admin_credentials(&base)?;
         let layout = self.choose_ports(&directory, &base, &stored)?;
         let mut cluster = self.prepare(&directory, &base, &layout, &stored)?;

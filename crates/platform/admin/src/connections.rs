@@ -16,7 +16,6 @@ use hyper::{Method, Request};
 use hyper_util::service::TowerToHyperService;
 use quorate_runtime::net::http::{self, HttpOptions};
 use quorate_runtime::net::{Accepted, Busy, Port, Progress, TRANSFERS, owner};
-use quorate_runtime::threads::tasks::spawn_blocking;
 use quorate_runtime::tls::subject;
 use tokio::sync::Notify;
 
@@ -48,19 +47,15 @@ pub(crate) struct Origin {
 impl Origin {
     /// Whether the client is a process of the node's own Unix user, or of root.
     pub(crate) async fn is_owner(&self) -> bool {
-        let client = self.client;
-        let server = self.server;
-        let search = async || {
-            let found = spawn_blocking(move || owner::is_owner(client, server));
-            found.await.unwrap_or(false)
-        };
-        *self.is_owner.get_or_init(search).await
+        *self.is_owner.get_or_init(|| owner::is_owner(self.client, self.server)).await
     }
 }
 
 /// Serves connections until the future is dropped. Handlers can extract `ConnectInfo<Peer>`.
 pub async fn serve_router(mut port: Port, router: Router) {
     port.options.user_timeout = Some(UNREAD_MAX);
+    // The router judges each request, and shows the status to every user.
+    port.options.admits_other_users = true;
     port.accept(|accepted| {
         let activity = accepted.activity();
         let router = router.clone();

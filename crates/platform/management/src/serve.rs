@@ -31,6 +31,7 @@ use quorate_runtime::members::{
     Acceptor, Certified, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret,
     Traffic,
 };
+use quorate_runtime::net::owner::set_owner_only;
 use quorate_runtime::net::{Limit, Port, TRANSFERS};
 use quorate_runtime::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
 use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartContext};
@@ -126,6 +127,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Runs a node until `stop` completes, its role changes, or an essential thread or task fails.
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
     fit_allocator_to_limits();
+    set_owner_only(setup.config.owner_only);
     let mut data_dir = DataDir::open(&setup.config.data_dir, setup.config.node)?;
     // Recovery writes to the log, so the formats must be known first.
     crate::level::stored(data_dir.path())?;

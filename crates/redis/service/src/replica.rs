@@ -38,6 +38,7 @@ pub(super) struct Settings {
     pub(super) shows_replica_role: bool,
     pub(super) password: Option<Vec<u8>>,
     pub(super) has_users: bool,
+    pub(super) is_owner_only: bool,
     pub(super) allows_anonymous: bool,
     pub(super) needs_tls: bool,
     pub(super) needs_certificate: bool,
@@ -92,6 +93,7 @@ pub fn run_replica() -> io::Result<()> {
 
 fn start(context: ReplicaContext) -> io::Result<RedisAdapter> {
     let settings: Settings = serde_json::from_slice(&context.settings)?;
+    quorate_runtime::net::owner::set_owner_only(settings.is_owner_only);
     let options = PortOptions {
         tls: context.tls,
         keepalive: Some(KEEPALIVE),

@@ -295,6 +295,7 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
         shows_replica_role: config.report_replica_role,
         password: config.read_password()?,
         has_users: node.users.is_enforced(),
+        is_owner_only: node.config.owner_only,
         allows_anonymous: config.allow_anonymous
             || config.tls.as_ref().is_some_and(needs_certificate),
         needs_tls: config.tls.is_some(),

@@ -21,6 +21,9 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         let reach = if address.ip().is_loopback() { LOCAL_USERS } else { "the network" };
         found.warn(format!("{address} ({who}) is open to {reach} without authentication"), remedy);
     }
+    if config.owner_only {
+        found.ok("on loopback, the services admit only the node's Unix user and root");
+    }
     if config.admin_trusts_owner() {
         found.ok(
             "only the node's Unix user and root can do more than read the status on the admin port",
@@ -65,8 +68,13 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
     let member =
         std::net::ToSocketAddrs::to_socket_addrs(member).ok().and_then(|mut all| all.next());
     let has_secret = config.member_tls.is_some() || config.member_secret_file.is_some();
-    let mut ports = vec![
-        ("members", member, !has_secret, "set `member_tls` or `member_secret_file`"),
+    // The admin port, the metrics and the guests' own ports do not follow `owner_only`.
+    let is_exposed = |(_, address, ..): &Port| {
+        !config.owner_only || address.is_some_and(|it| !it.ip().is_loopback())
+    };
+    let members = ("members", member, !has_secret, "set `member_tls` or `member_secret_file`");
+    let mut ports = Vec::from_iter([members].into_iter().filter(is_exposed));
+    ports.extend([
         (
             "administrators",
             Some(own.admin),
@@ -85,7 +93,7 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
             true,
             "let guests authenticate their clients, or use a firewall",
         ),
-    ];
+    ]);
     if config.managed {
         return ports;
     }
@@ -93,7 +101,7 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
     let certifies =
         files.tls.as_ref().is_some_and(|it| it.client_certificate != ClientCertificate::None);
     let password = "set `password_file` in `[redis]`, unless ACLs require a password";
-    ports.extend([
+    let of_services = [
         ("ZooKeeper", of_members(ZOOKEEPER_PORT), true, "protect znodes with ACLs, or use only `zookeeper_tls`"),
         (
             "ZooKeeper with TLS",
@@ -115,7 +123,8 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
             !asks(files.tls.as_ref()) && (files.allow_anonymous || !certifies && files.tokens.is_none()),
             "set `tokens` in `[files]`, without `allow_anonymous`",
         ),
-    ]);
+    ];
+    ports.extend(of_services.into_iter().filter(is_exposed));
     ports
 }
 
@@ -132,6 +141,8 @@ mod tests {
             let named = ports(config).into_iter().filter(|port| port.1.is_some() && port.2);
             named.map(|port| port.0).collect::<Vec<_>>()
         };
+        assert_eq!(open(&config), ["guests and their edge"]);
+        config.owner_only = false;
         assert!(["ZooKeeper", "etcd", "Redis"].iter().all(|who| open(&config).contains(who)));
         assert!(!open(&config).contains(&"administrators"));
         config.admin_trusts_everyone = true;

@@ -145,7 +145,8 @@ fn would_be(directory: &Path) -> Result<Vec<ServeConfig>, Failure> {
         Failure::new(Kind::Usage, "plan a local cluster", "no ports are free", "pass --config")
     })?;
     let entries = layout.entries();
-    let base = ServeConfig::default();
+    let mut base = ServeConfig::default();
+    base.own.owner_only = true;
     Ok(entries.iter().map(|entry| local_config(&base, directory, entry, &entries)).collect())
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use quorate_cli::cluster::NodeEntry;
 use quorate_contracts::NodeId;
+use quorate_runtime::net::owner::OwnerCheck;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -76,9 +77,16 @@ pub(super) fn open(
 }
 
 async fn relay(listener: TcpListener, to: NodeId, member: SocketAddr, cuts: Cuts) {
+    let Ok(address) = listener.local_addr() else { return };
+    // The member port takes each relayed connection for one of its own Unix user.
+    let mut owner = OwnerCheck::default();
     loop {
         match listener.accept().await {
-            Ok((dials, _)) => drop(tokio::spawn(carry(dials, to, member, cuts.clone()))),
+            Ok((dials, peer)) => {
+                if owner.admits(peer, address).await {
+                    tokio::spawn(carry(dials, to, member, cuts.clone()));
+                }
+            }
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }

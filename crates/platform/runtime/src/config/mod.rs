@@ -143,6 +143,10 @@ pub struct NodeConfig {
     /// Without `admin_access`, treats everyone who can reach the admin port like the node's own user.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub admin_trusts_everyone: bool,
+    /// Whether the services' ports and the member port refuse other Unix users than the node's own
+    /// and root, if they listen on loopback. `quorate up` sets it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub owner_only: bool,
     /// Whether the dashboard shows the services' world-readable data.
     pub dashboard_data: bool,
     /// Who can edit data on the dashboard: `"off"`, `"admins"`, or `"everybody"` (only on loopback).
@@ -251,6 +255,7 @@ impl Default for NodeConfig {
             admin_tls: None,
             admin_access: None,
             admin_trusts_everyone: false,
+            owner_only: false,
             dashboard_data: true,
             dashboard_edits: DashboardEdits::Off,
             disk_delay_file: None,

@@ -14,6 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use super::owner::OwnerCheck;
 use super::{Activity, Channel, Limit, Slot, Stream};
 use crate::budget::MeterStatus;
 use crate::error::ServeError;
@@ -52,6 +53,8 @@ pub struct PortOptions {
     pub tls: Option<Reloadable<ServerConfig>>,
     /// Whether a port with TLS also accepts plaintext.
     pub also_plain: bool,
+    /// Whether the port admits other Unix users although the process refuses them.
+    pub admits_other_users: bool,
     /// The limit on concurrent connections.
     pub limit: Option<Limit>,
     /// The idle time before TCP keepalive probes start.
@@ -187,6 +190,9 @@ impl Port {
             Err(error) => return restart_owner(&format!("port for {peer_kind}"), error),
         };
         let mut logged = LogRateLimit::default();
+        let address = listener.local_addr().ok();
+        let guarded = if shared.0.admits_other_users { None } else { address };
+        let mut owner = OwnerCheck::default();
         loop {
             let accepted = listener.accept().await;
             let (socket, peer) = match accepted.and_then(|(it, peer)| Ok((it.into_std()?, peer))) {
@@ -197,6 +203,11 @@ impl Port {
                     continue;
                 }
             };
+            if let Some(address) = guarded
+                && !owner.admits(peer, address).await
+            {
+                continue;
+            }
             let mut accepted =
                 Accepted { socket, peer, slot: Slot::default(), shared: shared.clone() };
             if let Some(limit) = &shared.0.limit {
