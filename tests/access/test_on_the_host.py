@@ -132,6 +132,6 @@ def test_offline_commands_keep_the_owner(cluster):
     assert "quorate format" not in bare(f"{recover} --give-up 2,3", says="quorate invite")
     bare(f"log verify {node.dir}", says="is whole")
     bare(f"format --dir {new}/formatted --node 1")
-    bare(f"{restore} {cluster.dir}/roots", 64, "belong to different users")
+    bare(f"{restore} {cluster.dir}/roots --without-users", 64, "belong to different users")
     bare(restore)
     assert {it.lstat().st_uid for path in (node.dir, new) for it in path.rglob("*")} == {SERVICE}

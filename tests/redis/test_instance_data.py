@@ -134,7 +134,7 @@ def test_a_backup_restores_every_instance(shared, admin, expected, full_cache):
         for arguments, cause in (("default", "--as"), ("absent", "not in this backup"), ("default --as x --shards 2", "database 15")):
             admin.fails(f"quorate {restore} --instance {arguments}", cause)
     drill = LocalCluster(1)
-    assert "--finish" in drill.quorate(f"{restore} --to {drill.data_dir}/n1")
+    assert "--finish" in drill.quorate(f"{restore} --without-users --to {drill.data_dir}/n1")
     with step("a drill under `quorate up` gets all instances, with passwords"), drill:
         big, cache = drill.admin.json(f"{restore} --finish")["redis"]
         assert cache["instance"]["policy"] == "allkeys-lru"

@@ -30,7 +30,7 @@ use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_management::bootstrap_level;
 use quorate_management::roles::REMOVED;
-use quorate_runtime::disk::{make_private_directory, write_privately};
+use quorate_runtime::disk::{RESTORED_USERS, make_private_directory, write_privately};
 use quorate_runtime::net::owner::set_owner_only;
 use quorate_server::{
     DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
@@ -93,7 +93,8 @@ pub struct Up {
     edit: bool,
 
     /// Create the cluster as `init` and `join` do: with TLS on every port, users and an
-    /// administrator's folder. It stays secure when it is restarted
+    /// administrator's folder. It stays secure when it is restarted. A restored backup with
+    /// users always starts this way
     #[arg(long)]
     secure: bool,
 
@@ -138,7 +139,8 @@ impl Up {
         let _lock = lock(&directory)?;
         _ = std::fs::remove_file(directory.join(READY));
         let stored = ClusterFile::read(&directory).unwrap_or_default();
-        if self.secure || is_enrolled(&directory, NodeId(1)) {
+        let is_restored = node_directory(&directory, NodeId(1)).join(RESTORED_USERS).exists();
+        if self.secure || is_restored || is_enrolled(&directory, NodeId(1)) {
             return secure::run(&self, &directory, &stored, declaration.as_ref(), note);
         }
         let mut base = match &self.config {

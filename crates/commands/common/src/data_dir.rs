@@ -30,6 +30,9 @@ pub fn is_managed(data_dir: &Path) -> bool {
 /// The advice for a node from `init` or `join` whose data directory is missing or empty.
 pub const IF_MANAGED_DATA_IS_GONE: &str = "is its disk mounted? If the data is lost for good, empty the node's directory, and run `quorate join TOKEN --replace ID` with a token from `quorate invite`";
 
+/// The advice for a directory into which `restore --to` has written a backup with users.
+pub const IF_RESTORED: &str = "start it with `quorate init --dir` and that path, or, if it is DIR/n1, with `quorate up --dir DIR`. To run it without users, restore it again with --without-users";
+
 /// Builds the failure to report for an unusable data directory.
 pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
     let help = match &error {
@@ -41,6 +44,7 @@ pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
         DataDirError::InUse { .. } => "stop that process first, or use another directory",
         DataDirError::Foreign { .. } => "check `node` and `data_dir` in the configuration",
         DataDirError::Exists { .. } => "nothing was changed; use another directory",
+        DataDirError::Restored { .. } => IF_RESTORED,
         DataDirError::LogGone { .. } => {
             "mount its disk. If the log is lost for good, move the data directory away and replace the member"
         }
@@ -56,7 +60,9 @@ pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
         }
     };
     let kind = match &error {
-        DataDirError::NotFormatted { .. } | DataDirError::Foreign { .. } => Kind::Config,
+        DataDirError::NotFormatted { .. }
+        | DataDirError::Foreign { .. }
+        | DataDirError::Restored { .. } => Kind::Config,
         _ => Kind::Data,
     };
     Failure::new(kind, what, error, help)

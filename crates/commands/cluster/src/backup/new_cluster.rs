@@ -6,19 +6,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_backup::{Access, Manifest, Part, Repository, StoreError};
+use quorate_cli::data_dir::{as_owner_of, random_id};
 use quorate_cli::failure::{Failure, Kind, print_message};
-use quorate_contracts::NodeId;
+use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::lending::{Claims, LoanRequest, Pool, Terms};
 use quorate_files_service::{DESCRIPTOR, LoadError, first_state};
+use quorate_management::offline::Restored;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, TokenJump};
 use quorate_runtime::cluster::records::Records;
 use quorate_s3::Paused;
-use quorate_server::{Bootstrap, BootstrapError, CATALOG};
+use quorate_server::{Bootstrap, BootstrapError, CATALOG, NewNode};
+use quorate_storage::Identity;
 
 use super::options::{Password, Without};
 use super::saved::{not_loaded, select};
 use super::{Contents, FILES, RECORDS, events};
+use crate::import::not_created;
 
 /// A backup that needs no further access to its path, so a thread of another user can load it.
 pub(crate) struct Source(Opened);
@@ -99,6 +103,8 @@ pub(crate) struct FirstStates {
     pub(crate) next_step: Option<String>,
     /// The parts that are not restored, each with the reason.
     pub(crate) left_out: Vec<String>,
+    /// The identity of the data directory, if `restore --to` has written the services' states.
+    pub(crate) written: Option<Identity>,
     pub(super) backup: String,
     pub(super) paused: Vec<Paused>,
     pub(super) voters: Vec<NodeId>,
@@ -222,6 +228,29 @@ impl FirstStates {
         }
         // This fails only if the records are full, and the services then keep their shares.
         _ = self.records.apply(vec![claims.put(&self.records)]);
+    }
+
+    /// Writes the directory of a first node, which starts only once `init` has added the users.
+    /// Returns the cluster's id.
+    pub(super) fn write_with_users(&mut self, directory: &Path) -> Result<u64, Failure> {
+        let cluster = random_id("create a cluster")?;
+        let records = self.records.clone();
+        let data_dir = directory.join(NewNode::DATA);
+        as_owner_of(directory, || {
+            Restored::write(directory, &data_dir, ClusterId(cluster), records, |it| self.write(it))
+                .map_err(not_created)
+        })?;
+        Ok(cluster)
+    }
+
+    /// What [`Self::write_with_users`] has left in a node's directory, or else an empty state.
+    pub(crate) fn written_to(directory: &Path) -> Result<Self, Failure> {
+        let restored = Restored::read(directory).map_err(|error| {
+            let what = format!("read the restored backup in {}", directory.display());
+            Failure::new(Kind::Data, what, error, "remove the directory, and restore it again")
+        })?;
+        let Some(Restored { identity, records }) = restored else { return Ok(Self::default()) };
+        Ok(Self { records, written: Some(identity), ..Self::default() })
     }
 
     /// Writes the services' states.

@@ -39,7 +39,8 @@ use crate::instance::{Loaded, Size, instance_name};
 Sessions and ephemeral znodes are not restored. Leases restart with their full TTL.
 Lifecycle rules that could delete restored objects are disabled; the command says how to resume them.
 In a new cluster, zxids and revisions jump to the time in microseconds, so they exceed those that clients have seen.
-`quorate init --from` restores a cluster that has users.")]
+A backup with users goes into the first directory alone. `quorate up` or `quorate init --dir` starts it with those
+users, and the other nodes join.")]
 pub struct Restore {
     /// Directory or s3://BUCKET/PREFIX written by `quorate backup --repository`
     #[arg(long, value_name = "DIR", required_unless_present = "from")]
@@ -64,6 +65,10 @@ pub struct Restore {
     #[arg(long, value_name = "ID,ID", value_delimiter = ',', value_parser = value_parser!(u64).range(1..))]
     #[arg(conflicts_with_all = ["finish", "path", "znode", "prefix", "guest", "instance"])]
     ids: Vec<u64>,
+
+    /// Leave out the backup's users, so that every client of the new cluster can read all its data
+    #[arg(long, conflicts_with_all = ["finish", "path", "znode", "prefix", "guest", "instance"])]
+    without_users: bool,
 
     #[command(flatten)]
     pub(super) revisions: RevisionOptions,
@@ -176,6 +181,9 @@ impl Restore {
     /// Writes the data directories, and returns the ids of the cluster and of its nodes.
     pub(super) fn create(&self, first: &mut FirstStates) -> Result<(u64, Vec<u64>), Failure> {
         let what = "create a cluster";
+        if has_users(&first.records) && !self.without_users {
+            return self.create_with_users(first);
+        }
         let count = self.to.len();
         let ids = match () {
             () if !self.ids.is_empty() => self.ids.clone(),
@@ -191,11 +199,6 @@ impl Restore {
                 help,
             ));
         }
-        if has_users(&first.records) {
-            print_message(
-                "the cluster's users are left out; `quorate init --from` restores them too",
-            );
-        }
         let cluster = create_cluster(ids.iter().copied().map(NodeId), &self.to, |new| {
             let kept = [Section::SETTINGS, Section::MEMORY];
             if kept.iter().any(|section| first.records.list(*section).next().is_some()) {
@@ -204,6 +207,22 @@ impl Restore {
             first.write(new)
         })?;
         Ok((cluster, ids))
+    }
+
+    /// A cluster with users begins with one node, which the others join.
+    fn create_with_users(&self, first: &mut FirstStates) -> Result<(u64, Vec<u64>), Failure> {
+        if !self.ids.is_empty() {
+            let cause = "the backup has users, and such a cluster chooses its nodes' ids";
+            let help = "leave out --ids, or add --without-users";
+            return Err(Failure::new(Kind::Usage, "create a cluster", cause, help));
+        }
+        let cluster = first.write_with_users(&self.to[0])?;
+        print_message(&format!(
+            "note: the backup has users, so only {} is written. `quorate up` or `quorate init --dir` \
+             starts it with them, and further nodes join",
+            self.to[0].display()
+        ));
+        Ok((cluster, vec![1]))
     }
 
     fn restore_directories(&self, root: &Path) -> Result<Done, Failure> {

@@ -242,6 +242,7 @@ impl Restore {
         };
         let ids;
         (founded.cluster, ids) = self.create(&mut backup.into_first_states(jump))?;
+        founded.directories.truncate(ids.len());
         let report = json!({
             "backup_zxid": zxid, "backup_revision": revision, "redis_keys": redis_keys,
             "dropped": {"sessions": sessions, "ephemerals": ephemerals}, "founded": founded.json(), "ids": ids,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use quorate_cli::data_dir::IF_MANAGED_DATA_IS_GONE;
+use quorate_cli::data_dir::{IF_MANAGED_DATA_IS_GONE, IF_RESTORED};
 use quorate_server::{CATALOG, DataDir, DataDirError, EtcdJwt, ServeConfig};
 
 use super::{AS_THE_NODE, Findings};
@@ -77,6 +77,7 @@ fn data_directory(found: &mut Findings, config: &ServeConfig) {
             let remedy = "`quorate format` makes a new data directory; if there was one before, its data is lost: remove the member and add a new one";
             found.bad(error.to_string(), remedy);
         }
+        Err(error @ DataDirError::Restored { .. }) => found.bad(error.to_string(), IF_RESTORED),
         Err(error @ DataDirError::Io { .. }) => found.bad(error.to_string(), AS_THE_NODE),
         Err(error @ DataDirError::Version { .. }) => {
             found.bad(error.to_string(), "use a build that reads this format");

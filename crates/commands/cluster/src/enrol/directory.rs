@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/quorate.toml   written last: with it, the node has joined
 //! DIR/unfinished     written first: with it and without a configuration, nothing here has ever run
+//! DIR/restored-users from `restore --to`: `data` holds a backup, to which `init` adds these users
 //! DIR/data/          the data directory
 //! DIR/tls/           the node's key and certificates
 //! DIR/admin/         the first administrator, on the node that has created the cluster
@@ -13,10 +14,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use quorate_cli::data_dir::unwritable;
+use quorate_cli::data_dir::{explain_data_dir, unwritable};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_management::enrolment::TlsFolder;
-use quorate_runtime::disk::write_atomically;
+use quorate_runtime::disk::{RESTORED_USERS, write_atomically};
 use quorate_server::{DataDir, LockError, NewNode, ServeConfig, lock_file};
 
 pub(super) const CONFIG: &str = "quorate.toml";
@@ -52,22 +53,24 @@ pub(super) fn check_data(path: &Path) -> Result<(), Failure> {
 
 /// Records that a complete node may run, so that no later attempt deletes its data.
 pub(super) fn release(path: &Path) -> Result<(), Failure> {
-    match fs::remove_file(path.join(UNFINISHED)) {
+    let remove = |name| match fs::remove_file(path.join(name)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| File::open(path)?.sync_all()),
-    }
-    .map_err(|error| unwritable(path, error))
+    };
+    [UNFINISHED, RESTORED_USERS].into_iter().try_for_each(remove).map_err(|it| unwritable(path, it))
 }
 
 impl Unfinished {
-    /// Begins a node, or begins again after an interruption. The key of that attempt stays.
+    /// Begins a node, or begins again after an interruption. The key of that attempt stays, and so
+    /// does the data of a restore.
     pub(super) fn begin(path: &Path) -> Result<Self, Failure> {
         let refused = |cause: &str, help: &str| {
             Failure::new(Kind::Config, format!("create a node in {}", path.display()), cause, help)
         };
         let has = |name| path.join(name).exists();
+        let is_restored = has(RESTORED_USERS);
         if DataDir::is_formatted(path)
-            || !has(UNFINISHED) && [NewNode::DATA, TLS, ADMIN].into_iter().any(has)
+            || !has(UNFINISHED) && !is_restored && [NewNode::DATA, TLS, ADMIN].into_iter().any(has)
         {
             let help = "nothing was changed; choose another --dir, or empty this one";
             return Err(refused("it holds a node's files, but no quorate.toml", help));
@@ -82,13 +85,19 @@ impl Unfinished {
         }
         let prepare = || {
             File::open(path)?.sync_all()?;
-            for name in [NewNode::DATA, ADMIN].into_iter().filter(|name| has(name)) {
+            let left = if is_restored { &[ADMIN][..] } else { &[NewNode::DATA, ADMIN] };
+            for name in left.iter().filter(|name| has(name)) {
                 fs::remove_dir_all(path.join(name))?;
             }
             [NewNode::DATA, TLS].into_iter().try_for_each(|name| create_private(&path.join(name)))
         };
         prepare().map_err(|error| unwritable(path, error))?;
         Ok(Self { path: path.to_owned(), _lock: lock })
+    }
+
+    /// Refuses a directory that holds the data of a restore.
+    pub(super) fn check_is_empty(&self, what: &str) -> Result<(), Failure> {
+        DataDir::check_is_not_restored(&self.data()).map_err(|error| explain_data_dir(what, error))
     }
 
     pub(super) fn data(&self) -> PathBuf {

@@ -10,8 +10,10 @@ use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::units::parse_duration;
+use quorate_contracts::ClusterId;
 use quorate_management::authority::{Authority, RecoveryKey, Signer};
 use quorate_management::enrolment::{Founding, JoinRole, Shape, Terms, Token};
+use quorate_runtime::os::random_u64;
 use quorate_server::CATALOG;
 
 use super::directory::{ADMIN, Unfinished, create_private};
@@ -107,8 +109,13 @@ impl Init {
             false,
             || self.read(),
             |mut input, directory| {
-                let backup = input.backup.take().map(|source| source.load(self.revisions.jump()));
-                let mut backup = backup.transpose()?.unwrap_or_default();
+                let mut backup = match input.backup.take() {
+                    Some(source) => {
+                        directory.check_is_empty("restore the backup")?;
+                        source.load(self.revisions.jump())?
+                    }
+                    None => FirstStates::written_to(&directory.path)?,
+                };
                 is_partial = !backup.left_out.is_empty();
                 let lifetime = self.certificate_lifetime;
                 let kept =
@@ -171,10 +178,11 @@ impl Init {
             kept.map_or_else(|| Authority::create(input.ca, self.certificate_lifetime), Ok)?;
         let warning = restored::warning(&backup.records, is_kept);
         let records = std::mem::take(&mut backup.records);
-        let began_empty = self.from.is_none();
+        let began_empty = self.from.is_none() && backup.written.is_none();
         let shape =
             Shape { voters: self.voters.into(), services: self.services.clone(), began_empty };
-        let mut cluster = Founding::new(records, &authority, shape, applicant.clone())?;
+        let id = backup.written.map_or(ClusterId(random_u64()?), |identity| identity.cluster);
+        let mut cluster = Founding::new(id, records, &authority, shape, applicant.clone())?;
         let admin = self.host.admin_address(&applicant);
         let folder = directory.path.join(ADMIN);
         create_private(&folder)?;
@@ -196,7 +204,11 @@ impl Init {
                 )
             }
         };
-        cluster.write(&directory.data(), |new| backup.write(new).map_err(io::Error::other))?;
+        match backup.written {
+            Some(identity) => cluster.complete(&directory.data(), identity)?,
+            None => cluster
+                .write(&directory.data(), |new| backup.write(new).map_err(io::Error::other))?,
+        }
         let secrets = [
             self.secret_file.as_deref(),
             self.own.key_file(),

@@ -84,6 +84,7 @@ impl Join {
     }
 
     fn create(&self, token: &Token, directory: &Unfinished) -> Result<(), Failure> {
+        directory.check_is_empty(WHAT)?;
         let unwritable = |error| unwritable(&directory.path, error);
         let (applicant, welcome) = self.ask(token, &directory.tls().key().map_err(unwritable)?)?;
         DataDir::format(&directory.data(), welcome.cluster, welcome.node)

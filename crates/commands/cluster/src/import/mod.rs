@@ -331,15 +331,20 @@ pub(crate) fn create_cluster(
         fill(&mut new)?;
         new.seal()
     };
-    let explain = |error: BootstrapError| match error {
+    as_owner_of_all(directories, || write().map_err(not_created))?;
+    Ok(cluster)
+}
+
+/// Builds the failure to report if the directories of a new cluster cannot be written.
+pub(crate) fn not_created(error: BootstrapError) -> Failure {
+    let what = "create a cluster";
+    match error {
         BootstrapError::DataDir(error) => explain_data_dir(what, error),
         error => {
             let help = "is there free space? remove the unfinished directories and try again";
             Failure::new(Kind::Data, what, error, help)
         }
-    };
-    as_owner_of_all(directories, || write().map_err(explain))?;
-    Ok(cluster)
+    }
 }
 
 impl Compare {

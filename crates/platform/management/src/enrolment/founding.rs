@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::joining::{Enrolled, Invitation};
 use quorate_runtime::cluster::records::Records;
-use quorate_runtime::os::random_u64;
+use quorate_storage::Identity;
 
 use super::{Applicant, Shape, Terms, Token, Welcome, unix_s};
 use crate::authority::Authority;
@@ -26,12 +26,12 @@ pub struct Founding {
 impl Founding {
     /// Adds an authority and the first node to `records`.
     pub fn new(
+        cluster: ClusterId,
         mut records: Records,
         authority: &Authority,
         shape: Shape,
         applicant: Applicant,
     ) -> io::Result<Self> {
-        let cluster = ClusterId(random_u64()?);
         let joined_unix_s = unix_s();
         authority.check_names(&applicant.hosts)?;
         let certificates = authority.issue_node(FIRST, &applicant.public_key, &applicant.hosts)?;
@@ -55,6 +55,13 @@ impl Founding {
     pub fn accept(&mut self, token: &Token, terms: Terms) -> io::Result<()> {
         let edits = Invitation::create(&self.records, &token.key(), terms, None, unix_s());
         self.records.apply(edits).map_err(io::Error::other)
+    }
+
+    /// Completes the data directory that a restore has written with this identity.
+    pub fn complete(&self, data_dir: &Path, identity: Identity) -> io::Result<()> {
+        let mut bootstrap = Bootstrap::resume(data_dir, identity).map_err(io::Error::other)?;
+        bootstrap.add_records(&self.records).map_err(io::Error::other)?;
+        bootstrap.seal().map_err(io::Error::other)
     }
 
     /// Writes the data directory. `fill` may add the services' initial state.

@@ -64,6 +64,18 @@ impl Bootstrap {
         Ok(Self { seeds: seeds.collect::<Result<_, _>>()?, meta })
     }
 
+    /// Continues with a single directory that an earlier process has left unsealed.
+    pub(crate) fn resume(path: &Path, identity: Identity) -> Result<Self, BootstrapError> {
+        let membership = Membership::of_voters([identity.node]).to_bytes();
+        let (offline, _) = Offline::open(&path.join("log"), identity, StorageOptions::default())?;
+        let seeds = vec![Seed { path: path.into(), identity, offline }];
+        Ok(Self { seeds, meta: SnapshotMeta { last: LAST, membership } })
+    }
+
+    pub(super) fn first_identity(&self) -> Identity {
+        self.seeds[0].identity
+    }
+
     /// Writes a group's initial state.
     pub fn add(
         &mut self,

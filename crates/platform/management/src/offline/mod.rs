@@ -5,6 +5,7 @@ mod chain_log;
 mod log;
 mod recover;
 mod rejoin;
+mod restored;
 mod skip;
 
 pub use bootstrap::{Bootstrap, BootstrapError};
@@ -12,4 +13,5 @@ pub use chain_log::ChainLog;
 pub use log::OfflineError;
 pub use recover::{LogEnd, RecoverError, Recovery, Survivor};
 pub use rejoin::rejoin;
+pub use restored::Restored;
 pub use skip::{SkipError, skip_system_entry};

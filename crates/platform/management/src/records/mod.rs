@@ -12,4 +12,4 @@ mod stored;
 
 pub use backup::{for_backup, from_backup};
 pub(crate) use keeper::RecordsDriver;
-pub(crate) use stored::{fall_back, keep_stored, load, store};
+pub(crate) use stored::{decode, encode, fall_back, keep_stored, load, store};

@@ -43,14 +43,14 @@ pub(crate) async fn fall_back(known: KnownMembers) {
     known.use_records();
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Option<Records> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<Records> {
     let (content, checksum) = bytes.split_last_chunk()?;
     let is_intact = crc32c::crc32c(content) == u32::from_be_bytes(*checksum);
     let records = content.strip_prefix(&[VERSION]).filter(|_| is_intact)?;
     Records::from_bytes(&Bytes::copy_from_slice(records)).ok()
 }
 
-pub(super) fn encode(records: &Records) -> Vec<u8> {
+pub(crate) fn encode(records: &Records) -> Vec<u8> {
     let content = [&[VERSION][..], &records.to_bytes()].concat();
     [&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat()
 }

@@ -51,6 +51,9 @@ pub struct DataDir {
 /// Each recovery creates a subdirectory whose name starts with this prefix.
 const GENERATION_PREFIX: &str = "recovered-";
 const SKIPS: &str = "skips.json";
+/// While a node's directory has this file, the data directory in it holds a backup, and waits for
+/// `quorate init` to add the backup's users.
+pub const RESTORED_USERS: &str = "restored-users";
 
 /// A new incarnation of a data directory that is still being written.
 #[derive(Debug)]
@@ -85,6 +88,8 @@ pub enum DataDirError {
     Foreign { path: PathBuf, found: String, wanted: String },
     #[error("{path} is already a data directory")]
     Exists { path: PathBuf },
+    #[error("{path} holds a restored backup, which starts only with its users")]
+    Restored { path: PathBuf },
     #[error("{path} is missing or empty, but this member has written a log there")]
     LogGone { path: PathBuf },
     #[error("{path} is missing or empty, but it was on a file system of its own")]
@@ -159,6 +164,7 @@ impl DataDir {
         if Self::is_formatted(path) {
             return Err(DataDirError::Exists { path: path.to_path_buf() });
         }
+        Self::check_is_not_restored(path)?;
         make_private_directory(path).map_err(io)?;
         fs::create_dir_all(path.join("log")).map_err(io)?;
         let incarnation = Incarnation(random_u64().map_err(io)?);
@@ -211,9 +217,18 @@ impl DataDir {
         let path = &absolute(path);
         match path.join("identity.json").try_exists() {
             Ok(true) => Ok(()),
-            Ok(false) => Err(DataDirError::NotFormatted { path: path.to_path_buf() }),
+            Ok(false) => {
+                Self::check_is_not_restored(path)?;
+                Err(DataDirError::NotFormatted { path: path.to_path_buf() })
+            }
             Err(error) => Err(DataDirError::Io { path: path.to_path_buf(), error }),
         }
+    }
+
+    /// Checks that neither this directory nor the one above it has the file [`RESTORED_USERS`].
+    pub fn check_is_not_restored(path: &Path) -> Result<(), DataDirError> {
+        let restored = path.ancestors().take(2).find(|it| it.join(RESTORED_USERS).exists());
+        restored.map_or(Ok(()), |path| Err(DataDirError::Restored { path: path.to_path_buf() }))
     }
 
     /// Opens and locks a data directory.
