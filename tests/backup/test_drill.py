@@ -1,4 +1,4 @@
-"""Every service is filled and backed up twice. Then the cluster is lost, and restored onto five other nodes."""
+"""Every service is filled and backed up twice. Then the cluster is lost, and restored onto five other nodes. The manual's drill keeps the users."""
 
 import hashlib
 import io
@@ -10,7 +10,7 @@ import pytest
 from kazoo.security import make_digest_acl
 
 from tests.guests.replicas import MODULES, protected
-from tests.harness import MIB, Cluster, Etcd, b64, eventually, faults, step, tools, wait_until
+from tests.harness import MIB, Cluster, Etcd, LocalCluster, Refused, b64, eventually, faults, step, tools, wait_until
 from tests.jobs.job import EAGER
 from tests.workloads import EtcdLoad, FilesLoad, Loads, RedisLoad, ZooKeeperLoad
 from tests.workloads.guests import connect
@@ -207,3 +207,39 @@ def test_everything_comes_back_in_parts_and_as_a_whole(tmp_path, scaled, files, 
         # A watcher that has seen a lost revision must list again.
         ended = next(it["result"] for it in new.admin.etcd().watch(key=b64("app/0"), start_revision=lost_revision) if it["result"].get("canceled"))
         assert int(ended["compact_revision"]) > lost_revision
+
+
+def test_the_manuals_drill_starts_only_with_the_users(tmp_path):
+    with Cluster(1) as old:
+        shop = old.add_user("shop", "etcd:/shop/", "redis")
+        shop.etcd().put("/shop/key", "secret")
+        shop.redis().set("session", "secret")
+        old.admin.webhdfs().put("/file", b"secret")
+        repository = Repository(old.admin, tmp_path / "backups", password_flag(tmp_path))
+        repository.back_up()
+        token = old.invite()
+    restore, drill = f"restore --repository {repository.source}", LocalCluster(1, flags="--secure")
+    node = drill.data_dir / "n1"
+    drill.admin.fails(f"quorate {restore} --ids 7 --to {node}", "--without-users", code=64)
+    drill.quorate(f"{restore} --to {node}")
+    assert node.stat().st_mode & 0o777 == 0o700
+    with step("nothing starts it without the users, or overwrites it"):
+        members = '[{ id = 1, member = "127.0.0.1:7400", admin = "127.0.0.1:8080" }]'
+        for data_dir in (node, node / "data"):
+            (tmp_path / "serve.toml").write_text(f'node = 1\ndata_dir = "{data_dir}"\nmembers = {members}')
+            drill.admin.fails(f"quorate serve --config {tmp_path}/serve.toml", "starts only with its users", "quorate up", code=78)
+        for command in (f"format --node 1 --dir {node}", f"{restore} --to {node}", f"join {token} --no-start --dir {node}"):
+            drill.admin.fails(f"quorate {command}", "starts only with its users")
+    drill.command = [str(drill.binary), "up", "--dir", str(drill.data_dir), "--nodes", "1", "--port-offset", str(drill.port_offset)]
+    with step("`up` without --secure asks for credentials"), drill:
+        drill.quorate(f"{restore} --finish --cluster {drill.data_dir}")
+        assert drill.admin.webhdfs().get("/file") == b"secret"
+        stranger = drill.admin.but(certificate=None, token="")
+        with pytest.raises(Refused):
+            stranger.etcd().get("/shop/key")
+        assert stranger.but(token=shop.token).etcd().get("/shop/key") == "secret"
+        assert stranger.but(token=shop.token).redis().get("session") == b"secret"
+    plain = LocalCluster(1)
+    plain.quorate(f"{restore} --without-users --to {plain.data_dir}/n1")
+    with step("a flag leaves the users out"), plain:
+        assert plain.admin.etcd().get("/shop/key") == "secret"

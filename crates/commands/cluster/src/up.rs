@@ -331,9 +331,9 @@ impl Up {
             config.check().map_err(|error| invalid_config(&what, error))?;
             let text = toml::to_string(&config).unwrap_or_default();
             // The settings from `--config` may contain passwords.
-            write_privately(&node_config(directory, entry.id), text.as_bytes()).map_err(|error| {
-                Failure::new(Kind::Data, &what, error, "is the directory writable?")
-            })?;
+            write_privately(&node_config(directory, entry.id), text.as_bytes()).map_err(
+                |error| Failure::new(Kind::Data, &what, error, "is the directory writable?"),
+            )?;
         }
         // The configurations name the first roles, which the data directories override.
         entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);

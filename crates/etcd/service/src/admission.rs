@@ -6,13 +6,19 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_etcd::Refusal;
-use quorate_etcd::server::{Context, Rights, Token};
+use quorate_etcd::methods::decode_request;
+use quorate_etcd::server::{Context, Request, Rights, Token};
 use quorate_runtime::cluster::users::{
     ADMIN, BACKUP, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users,
 };
+use quorate_runtime::cluster::users_lease::Reach;
 use quorate_runtime::threads::sync::lock;
+
+use super::methods::Kind;
 
 /// The grant that admits a user. Its scopes are prefixes, for which any text will do.
 pub(crate) const GRANT: GrantKind = GrantKind { name: "etcd", check_scope: Some(|_| Ok(())) };
@@ -21,6 +27,9 @@ pub(crate) const READ_GRANT: GrantKind = GrantKind { name: "read:etcd", ..GRANT 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 /// The largest request of a client that is no user yet.
 pub(super) const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
+/// A call waits for the current users as long as it would for a majority, or for a leader.
+const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The users that one connection has served.
 pub(super) struct Admission {
@@ -49,6 +58,20 @@ fn rights(Login { user, .. }: &Login) -> Arc<Rights> {
         may_change_members: user.has(MEMBERS),
         is_admin: user.is_admin(),
     })
+}
+
+/// What a call needs from the cluster. The changes of members refuse by themselves without a majority.
+fn reach(method: &str, message: Option<&Bytes>) -> Reach {
+    let is_local = match method.rsplit_once('/').unwrap_or_default() {
+        ("/etcdserverpb.Cluster", _) | ("/etcdserverpb.Auth", "Authenticate") => true,
+        ("/etcdserverpb.Maintenance", name) => !matches!(name, "Alarm" | "Snapshot"),
+        ("/etcdserverpb.KV", "Range") => {
+            let request = message.and_then(|message| decode_request(method, message.clone()));
+            matches!(request, Some(Ok(Request::Range(range))) if range.serializable)
+        }
+        _ => false,
+    };
+    if is_local { Reach::Local } else { Reach::Majority }
 }
 
 /// Whether the caller has yet to log in.
@@ -121,12 +144,45 @@ impl Admission {
         Some(rights)
     }
 
+    /// Whether a call can go on without [`Self::confirm`].
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.users.lease().is_valid()
+    }
+
+    /// Waits until this node knows the current users, and judges a call again by them. A stream has
+    /// no `message`.
+    pub(super) async fn confirm(
+        &self,
+        method: &str,
+        message: Option<&Bytes>,
+        context: &Context,
+    ) -> Result<(), Refusal> {
+        // The health of a node, and its status, must be visible without a majority.
+        let is_status = method.starts_with("/grpc.health.") || method.ends_with("/Status");
+        if is_status || self.is_confirmed() {
+            return Ok(());
+        }
+        let (limit, refusal) = match Kind::of(method) {
+            _ if context.requires_leader => (LEADER_TIMEOUT, Refusal::NoLeader),
+            Some(Kind::Watch | Kind::Observe) => (Duration::MAX, Refusal::Timeout),
+            _ => (CALL_TIMEOUT, Refusal::Timeout),
+        };
+        let confirmed = self.users.lease().confirm(reach(method, message), limit).await;
+        // Another user of the connection may have lost access, so the client must be able to retry.
+        if confirmed.is_ok() && !self.has_ended(&self.users.current()) {
+            Ok(())
+        } else {
+            Err(refusal)
+        }
+    }
+
     /// Completes when one of the connection's users has lost a credential, or has other rights.
     pub(super) async fn revoked(&self) {
-        let has_ended = |users: &Arc<Users>| {
-            let grants = [GRANT.name, BACKUP, MEMBERS, ADMIN];
-            lock(&self.state).logins.iter().any(|(login, _)| !users.upholds(login, &grants))
-        };
-        self.users.wait_for(has_ended).await;
+        self.users.wait_for(|users| self.has_ended(users)).await;
+    }
+
+    fn has_ended(&self, users: &Users) -> bool {
+        let grants = [GRANT.name, BACKUP, MEMBERS, ADMIN];
+        lock(&self.state).logins.iter().any(|(login, _)| !users.upholds(login, &grants))
     }
 }

@@ -180,6 +180,9 @@ impl Calls {
     /// Submits a small KV call without spawning a task. Returns false if the call is not eligible
     /// for this fast path.
     fn try_fast_path(&mut self, stream: StreamId, fields: &Arc<Fields>, data: &Bytes) -> bool {
+        if self.client.admission.borrow().as_ref().is_some_and(|it| !it.is_confirmed()) {
+            return false;
+        }
         if self.known.as_ref().is_none_or(|known| known.fields.as_ptr() != Arc::as_ptr(fields)) {
             self.known = self.parse_kv_headers(fields);
         }
@@ -238,7 +241,8 @@ impl Calls {
             let out = Outgoing::new(self.wire.clone(), stream, counted);
             let context = self.identify_caller(&fields);
             let api = self.api.clone();
-            spawn_local(grpc::answer(api, context, fields, body, out, held));
+            let admission = self.client.admission.borrow().clone();
+            spawn_local(grpc::answer(api, admission, context, fields, body, out, held));
         } else {
             let api = self.api.clone();
             let client = self.client.clone();

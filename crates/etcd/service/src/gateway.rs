@@ -92,19 +92,26 @@ async fn call(
     upload: Upload,
 ) -> Result<Response<Body>, Status> {
     let context = context(metadata(&head.headers))?;
-    let context = match head.extensions.get::<Arc<Admission>>() {
+    let admission = head.extensions.get::<Arc<Admission>>();
+    let context = match admission {
         Some(admission) => admission.identify(method, context)?,
         None if api.info.users.is_some() => return Err(Refusal::PermissionDenied.into()),
         None => context,
     };
     let described = describe(method)?;
     if let Some(kind) = Kind::of(method) {
+        if let Some(admission) = admission {
+            admission.confirm(method, None, &context).await?;
+        }
         return stream(api, kind, context, &described, upload).await;
     }
     let requests = &api.shared.memory.requests;
     let text = upload.whole(request_bytes_max(&context, text_bytes_max(&api)), requests).await?;
     let message = requests.hold(0).attach(parse(&text, &described.input(), requests)?);
     drop(text);
+    if let Some(admission) = admission {
+        admission.confirm(method, Some(&message), &context).await?;
+    }
     let reply = api.unary(method, &context, message);
     let Reply { framed, place, .. } = match method.rsplit('/').next() {
         Some("Lock" | "Campaign") => api.stopping.unless_stopped(reply).await??,

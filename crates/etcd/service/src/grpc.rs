@@ -11,7 +11,7 @@ use quorate_etcd::http2::Fields;
 use quorate_etcd::server::{Context, Request, Token};
 use quorate_etcd::{Held, Refusal};
 
-use super::admission::request_bytes_max;
+use super::admission::{Admission, request_bytes_max};
 use super::api::Api;
 use super::body::Sender;
 use super::incoming::RequestBody;
@@ -26,6 +26,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 /// Answers one call, and holds the memory of its stream meanwhile.
 pub(super) async fn answer(
     api: Rc<Api>,
+    admission: Option<Arc<Admission>>,
     context: Result<Context, Refusal>,
     fields: Arc<Fields>,
     body: RequestBody,
@@ -39,15 +40,29 @@ pub(super) async fn answer(
     let method = fields.text(":path").unwrap_or_default();
     let bytes_max = request_bytes_max(&context, api.info.limits.get().request_bytes_max);
     let mut requests = Requests::new(body, bytes_max, &api.shared.memory.requests);
-    if let Some(kind) = Kind::of(method) {
+    let kind = Kind::of(method);
+    let message = match kind.is_none() && method != OPEN_CLIENT {
+        true => match requests.only().await {
+            Ok(message) => Some(message),
+            Err(status) => return out.reply(Err(status)).await,
+        },
+        false => None,
+    };
+    if let Some(admission) = admission.filter(|it| !it.is_confirmed()) {
+        let confirmed = tokio::select! {
+            biased;
+            () = out.closed() => return,
+            confirmed = Box::pin(admission.confirm(method, message.as_ref(), &context)) => confirmed,
+        };
+        if let Err(refusal) = confirmed {
+            return out.reply(Err(refusal.into())).await;
+        }
+    }
+    if let Some(kind) = kind {
         return Box::pin(streams::serve(api, kind, context, requests, Sender::Grpc(out))).await;
     }
-    if method == OPEN_CLIENT {
+    let Some(message) = message else {
         return out.reply(Box::pin(open_client(&api, &fields, context)).await).await;
-    }
-    let message = match requests.only().await {
-        Ok(message) => message,
-        Err(status) => return out.reply(Err(status)).await,
     };
     if method == RANGE {
         return Box::pin(ranges::answer(&api, &context, message, out)).await;

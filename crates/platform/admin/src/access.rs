@@ -7,6 +7,7 @@
 //! | neither | the Unix user of its process | everything as the node's user or root, or else read the status |
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
@@ -25,6 +26,9 @@ use crate::{ApiError, Peer, Web};
 
 /// The name of an anonymous user.
 pub(crate) const ANONYMOUS: &str = "anybody";
+
+/// How long a request waits for the current users.
+const CONFIRM_TIME: Duration = Duration::from_secs(5);
 
 const NOT_THE_OWNER: &str = "without `[admin_access]`, only the node's own Unix user and root may do this, on its host; \
     `admin_trusts_everyone = true` in the node's configuration allows it for everyone";
@@ -156,9 +160,20 @@ pub(crate) async fn authorize(
     let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
     let mut login = access.login(request.headers(), origin.as_deref());
-    // A known user does not wait, and so can look at a node that reaches no majority.
+    // A known user does not wait for a starting node, and so can look at a node that reaches no majority.
     if let (Some(users), None) = (users, &login) {
         users.caught_up().await;
+        login = access.login(request.headers(), origin.as_deref());
+    }
+    let reach = if login.is_some() { rules::reach(&method, &path, web) } else { None };
+    let confirm = async || match users.zip(reach) {
+        Some((users, reach)) => users.lease().confirm(reach, CONFIRM_TIME).await,
+        None => Ok(()),
+    };
+    if let Err(cause) = confirm().await {
+        return ApiError::unavailable(cause).into_response();
+    }
+    if reach.is_some() {
         login = access.login(request.headers(), origin.as_deref());
     }
     let mut caller = login
@@ -193,6 +208,10 @@ pub(crate) async fn authorize(
     let response = audit::run(users, &name, need, request, next).await;
     match (users, login, need) {
         (Some(users), Some(login), Need::Grant(grant)) if is_read(&method) => {
+            // A read such as a backup may have waited for the node to catch up.
+            if let Err(cause) = confirm().await {
+                return ApiError::unavailable(cause).into_response();
+            }
             response.map(|body| until_revoked(body, users.clone(), login, grant))
         }
         _ => response,

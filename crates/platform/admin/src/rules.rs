@@ -4,6 +4,7 @@ use axum::http::Method;
 use quorate_contracts::admin::{Effect, Need, Route};
 use quorate_management::{api, enrolment};
 use quorate_runtime::cluster::users::ADMIN;
+use quorate_runtime::cluster::users_lease::Reach;
 
 use crate::{Web, dashboard};
 
@@ -42,6 +43,16 @@ pub(crate) fn need(method: &Method, path: &str, web: &[&Web]) -> Need {
     find_route(method, path, web).map_or(Need::Grant(ADMIN), |route| route.need)
 }
 
+/// What a request needs from the cluster. The status and the metrics need nothing, not even current
+/// users, so that operators can see why a node has no majority.
+pub(crate) fn reach(method: &Method, path: &str, web: &[&Web]) -> Option<Reach> {
+    if is_status(method, path, web) || matches!(path, "/dashboard/links" | "/dashboard/session") {
+        return None;
+    }
+    let is_local = is_read(method) || path.starts_with("/restart/");
+    Some(if is_local { Reach::Local } else { Reach::Majority })
+}
+
 /// Whether a request reads a page that shows no data of the services' clients.
 pub(crate) fn is_status(method: &Method, path: &str, web: &[&Web]) -> bool {
     find_route(method, path, web).is_some_and(|route| route.effect == Effect::Status)
@@ -52,6 +63,23 @@ mod tests {
     use quorate_runtime::cluster::users::{MEMBERS, STATUS};
 
     use super::*;
+
+    #[test]
+    fn only_changes_need_a_majority_and_the_status_needs_no_current_users() {
+        for (method, path, expected) in [
+            (Method::GET, "/status", None),
+            (Method::GET, "/cluster", None),
+            (Method::GET, "/metrics", None),
+            (Method::GET, "/findings", None),
+            (Method::GET, "/dashboard/stream", None),
+            (Method::POST, "/dashboard/session", None),
+            (Method::GET, "/users", Some(Reach::Local)),
+            (Method::POST, "/restart/2", Some(Reach::Local)),
+            (Method::POST, "/users/a", Some(Reach::Majority)),
+        ] {
+            assert_eq!(reach(&method, path, &[]), expected, "{method} {path}");
+        }
+    }
 
     #[test]
     fn a_request_without_a_route_needs_the_grant_admin() {

@@ -106,6 +106,7 @@ pub(crate) struct ClientLimits {
     requests: ClientMemory,
     /// The output of closing connections.
     lingering: Meter,
+    has_read_only_mode: bool,
 }
 
 impl ClientLimits {
@@ -118,6 +119,7 @@ impl ClientLimits {
             turn_bytes: (bytes as usize / 512).max(READ_BYTES),
             requests: ClientMemory::new(requests, "`request_bytes_max` of `[zookeeper]`"),
             lingering: Meter::unlisted("lingering", Unit::Bytes, budget.limits.reply_bytes / 4),
+            has_read_only_mode: config.read_only_mode,
         }
     }
 }
@@ -346,7 +348,7 @@ impl NewConnection {
                 Err(_) => return End::Broken,
             }
             framer.set_limit(self.limits.packet_bytes_max.load(Relaxed));
-            if !self.take_packets(&mut framer, &mut buffer, &mut large) {
+            if !self.take_packets(&mut framer, &mut buffer, &mut large).await {
                 return End::Broken;
             }
             if buffer.is_empty() {
@@ -358,9 +360,9 @@ impl NewConnection {
         }
     }
 
-    /// Forwards all complete packets. Returns false if one is malformed.
+    /// Forwards all complete packets. Returns false if one is malformed, or its user cannot be confirmed.
     /// `large` is the memory of the first packet, if it has a buffer of its own.
-    fn take_packets(
+    async fn take_packets(
         &self,
         framer: &mut Framer,
         buffer: &mut BytesMut,
@@ -374,6 +376,12 @@ impl NewConnection {
                         reserved.client_is_done();
                         packet = reserved.attach(packet);
                         *buffer = BytesMut::from(&buffer[..]);
+                    }
+                    if let Some(visitor) = &self.user
+                        && !visitor.is_confirmed()
+                        && !Box::pin(visitor.confirm(&packet, self.limits.has_read_only_mode)).await
+                    {
+                        return false;
                     }
                     if let Some(login) =
                         self.user.as_ref().and_then(|it| it.inspect(connection, &packet))

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_runtime::cluster::users::{
     AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
 };
+use quorate_runtime::cluster::users_lease::Reach;
 use quorate_zk::server::{ClientRequest, ConnectionId, Rights, Ungranted};
 use quorate_zk::wire::{Request, opcode};
 use tokio::sync::Notify;
@@ -16,6 +17,27 @@ pub(crate) const GRANT: &str = "zookeeper";
 pub(crate) const READ_GRANT: &str = "read:zookeeper";
 /// How long a client without a certificate has to log in. A person may type it in `zkCli.sh`.
 const LOGIN_TIME: Duration = Duration::from_secs(30);
+/// How long a request waits for the current users, before its connection closes.
+const CONFIRM_TIME: Duration = Duration::from_secs(10);
+/// The requests that a server answers from its own tree.
+const LOCAL: [i32; 16] = [
+    opcode::EXISTS,
+    opcode::GET_DATA,
+    opcode::GET_ACL,
+    opcode::GET_CHILDREN,
+    opcode::GET_CHILDREN2,
+    opcode::PING,
+    opcode::CHECK_WATCHES,
+    opcode::REMOVE_WATCHES,
+    opcode::MULTI_READ,
+    opcode::AUTH,
+    opcode::SET_WATCHES,
+    opcode::SET_WATCHES2,
+    opcode::GET_EPHEMERALS,
+    opcode::GET_ALL_CHILDREN_NUMBER,
+    opcode::WHO_AM_I,
+    opcode::LIST_AFTER,
+];
 
 /// The client of a connection, in a cluster with users.
 pub(crate) struct Visitor {
@@ -26,12 +48,18 @@ pub(crate) struct Visitor {
     /// Its place among the connections that have not logged in.
     seat: Cell<Option<Seat>>,
     eviction: Cell<Option<Eviction>>,
+    /// Whether the node has had current users at one of the connection's requests.
+    was_confirmed: Cell<bool>,
 }
 
 impl std::fmt::Debug for Visitor {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "the client at {}", self.peer)
     }
+}
+
+fn opcode_of(packet: &[u8]) -> Option<i32> {
+    Some(i32::from_be_bytes(packet.get(4..8)?.try_into().ok()?))
 }
 
 fn rights(login: &Login) -> Box<Rights> {
@@ -51,7 +79,15 @@ impl Visitor {
         };
         let (seat, eviction) = waiting.unzip();
         let logged_in = Notify::new();
-        Self { users, peer, login, logged_in, seat: seat.into(), eviction: eviction.into() }
+        Self {
+            users,
+            peer,
+            login,
+            logged_in,
+            seat: seat.into(),
+            eviction: eviction.into(),
+            was_confirmed: Cell::new(false),
+        }
     }
 
     pub(super) fn is_anonymous(&self) -> bool {
@@ -66,9 +102,31 @@ impl Visitor {
         }
     }
 
+    /// Whether a request can go on without [`Self::confirm`].
+    pub(super) fn is_confirmed(&self) -> bool {
+        let is_valid = self.users.lease().is_valid();
+        self.was_confirmed.update(|was| was || is_valid);
+        is_valid
+    }
+
+    /// Waits until this node knows the current users, and judges a request again by them. Returns
+    /// false if the connection must end.
+    pub(super) async fn confirm(&self, packet: &[u8], has_read_only_mode: bool) -> bool {
+        let is_local = match self.was_confirmed.get() {
+            true => opcode_of(packet).is_some_and(|opcode| LOCAL.contains(&opcode)),
+            // An isolated node gives a new connection a read-only session, or none.
+            false => has_read_only_mode,
+        };
+        let reach = if is_local { Reach::Local } else { Reach::Majority };
+        let confirmed = self.users.lease().confirm(reach, CONFIRM_TIME).await;
+        self.is_confirmed();
+        let is_upheld = |login| self.users.current().upholds(login, &[GRANT, MEMBERS]);
+        confirmed.is_ok() && self.login.get().is_none_or(is_upheld)
+    }
+
     /// Looks at a packet before the server does. Returns what the server must be told first.
     pub(super) fn inspect(&self, connection: ConnectionId, packet: &[u8]) -> Option<ClientRequest> {
-        let opcode = i32::from_be_bytes(packet.get(4..8)?.try_into().ok()?);
+        let opcode = opcode_of(packet)?;
         match self.login.get() {
             None if opcode == opcode::AUTH => return self.log_in(connection, packet),
             Some(login) if opcode == opcode::RECONFIG && login.user.has(MEMBERS) => {

@@ -102,7 +102,12 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
         files.tls.as_ref().is_some_and(|it| it.client_certificate != ClientCertificate::None);
     let password = "set `password_file` in `[redis]`, unless ACLs require a password";
     let of_services = [
-        ("ZooKeeper", of_members(ZOOKEEPER_PORT), true, "protect znodes with ACLs, or use only `zookeeper_tls`"),
+        (
+            "ZooKeeper",
+            of_members(ZOOKEEPER_PORT),
+            true,
+            "protect znodes with ACLs, or use only `zookeeper_tls`",
+        ),
         (
             "ZooKeeper with TLS",
             of_members(ZOOKEEPER_TLS_PORT),
@@ -120,7 +125,8 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
         (
             "WebHDFS",
             files.listen,
-            !asks(files.tls.as_ref()) && (files.allow_anonymous || !certifies && files.tokens.is_none()),
+            !asks(files.tls.as_ref())
+                && (files.allow_anonymous || !certifies && files.tokens.is_none()),
             "set `tokens` in `[files]`, without `allow_anonymous`",
         ),
     ];

@@ -41,7 +41,8 @@ pub(super) fn prepare(
     let mut words = lines.flat_map(str::split_whitespace).map(str::to_owned);
     if is_own && words.clone().nth(1).is_none() {
         let cause = format!("{} holds no key", keys.display());
-        let help = "write the clients' key into it as `ID SECRET quorate`, or delete it to get a new key";
+        let help =
+            "write the clients' key into it as `ID SECRET quorate`, or delete it to get a new key";
         return Err(Failure::new(Kind::Data, what, cause, help));
     }
     let scheme = if files.tls.is_some() { "https" } else { "http" };

@@ -5,12 +5,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::Method;
 use hyper::http::request::Parts;
 use quorate_files::webhdfs::{ANONYMOUS, Request};
 use quorate_namespace::Caller;
 use quorate_runtime::cluster::users::{Login, Mode, Scope, User, UserWatch, Users};
+use quorate_runtime::cluster::users_lease::{Reach, Unconfirmed};
 use quorate_runtime::config::{ConfigError, Role, Tokens};
 use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
 use quorate_runtime::tls::ClientCertificate;
@@ -20,6 +22,8 @@ use crate::config::Config;
 
 /// The owner of files that the node's own services create.
 const SYSTEM_USER: &str = "quorate";
+/// A request waits for the current users as long as it would for the master.
+const CONFIRM_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
 pub(crate) struct Access {
@@ -96,6 +100,12 @@ impl Access {
     pub(crate) fn with_users(self, users: &UserWatch) -> Self {
         let users = users.is_enforced().then(|| users.clone());
         Self { authenticates: self.authenticates || users.is_some(), users, ..self }
+    }
+
+    /// Waits until this node knows the current users, if the cluster has any.
+    pub(super) async fn confirm_users(&self) -> Result<(), Unconfirmed> {
+        let Some(users) = &self.users else { return Ok(()) };
+        users.lease().confirm(Reach::Majority, CONFIRM_TIME).await
     }
 
     /// Like [`Self::identify`] for a cluster with users. Also returns the user, whose scope applies.

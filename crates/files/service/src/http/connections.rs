@@ -16,6 +16,7 @@ use quorate_runtime::os::{unix_ms, wait_for_voters};
 use quorate_runtime::threads::bulk::BULK_BYTES;
 use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::common_name;
+use quorate_s3::{Code, Error};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,7 +27,7 @@ use super::headers;
 use super::redirects::{self, Reach};
 use super::request_body::RequestBody;
 use super::routing::execute;
-use super::s3::Gateway;
+use super::s3::{Gateway, failure};
 use super::socket::Socket;
 use crate::data_path::ToControl;
 
@@ -166,8 +167,12 @@ impl Connection {
         let mut body = RequestBody::new(body, self.eviction.clone());
         let is_small = body.length().is_some_and(|length| length < BULK_BYTES as u64);
         let expects = head.headers.contains_key(header::EXPECT);
-        let mut reply = match &self.protocol {
-            Protocol::S3(gateway) => {
+        let mut reply = match (&self.protocol, self.api.access.confirm_users().await) {
+            (Protocol::S3(_), Err(cause)) => {
+                failure(&Error { code: Code::ServiceUnavailable, message: cause.to_string() })
+            }
+            (_, Err(cause)) => buffered(Response::unavailable(&cause.to_string()), &[]),
+            (Protocol::S3(gateway), Ok(())) => {
                 Box::pin(gateway.respond(&self.api, &self.peer, head, &mut body)).await.0
             }
             _ => self.respond_in_webhdfs(&head, &mut body).await,

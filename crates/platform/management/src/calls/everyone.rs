@@ -35,7 +35,7 @@ pub struct ClusterHistory {
 
 impl MemberClient {
     /// Sends a request to every other node. One that is down, or has an older build, gives `None`.
-    pub(super) async fn ask_others<T: DeserializeOwned>(
+    pub(crate) async fn ask_others<T: DeserializeOwned>(
         &self,
         request: &MemberRequest,
     ) -> BTreeMap<NodeId, Option<T>> {

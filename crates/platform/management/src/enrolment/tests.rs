@@ -33,7 +33,8 @@ fn new_cluster() -> Founding {
     let authority = Authority::create(None, Duration::from_secs(60)).unwrap();
     let shape = Shape { voters: 3, services: None, began_empty: false };
     let cluster = quorate_contracts::ClusterId(quorate_runtime::os::random_u64().unwrap());
-    Founding::new(cluster, Records::default(), &authority, shape, applicant(&key(), "host1")).unwrap()
+    Founding::new(cluster, Records::default(), &authority, shape, applicant(&key(), "host1"))
+        .unwrap()
 }
 
 #[test]

@@ -9,11 +9,12 @@ use quorate_node::rpc::Outcome;
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::cluster::records::RecordError::{Refused, Unknown};
-use quorate_runtime::cluster::records::{QUEUE_MAX, Reply, Request, Requests};
+use quorate_runtime::cluster::records::{QUEUE_MAX, RecordEdit, Reply, Request, Requests, Section};
 use quorate_runtime::members::Links;
-use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::threads::tasks::{keep_running, spawn_essential, spawn_local};
 use tokio::sync::Semaphore;
 
+use super::lease::is_revocation;
 use crate::authority::Authority;
 use crate::calls::{Handler, MemberClient, MemberRequest};
 use crate::malformed::check_edits;
@@ -37,6 +38,10 @@ impl RecordsDriver {
     /// Serves this node's requests, and returns the function that answers workers.
     pub(crate) fn start(self, mut requests: Requests) -> Handler {
         let keeper = Rc::new(self);
+        if keeper.client.users.is_enforced() {
+            let keeper = keeper.clone();
+            keep_running("lease on the users", move || keeper.clone().renew_lease());
+        }
         let own = keeper.clone();
         let slots = std::sync::Arc::new(Semaphore::new(QUEUE_MAX));
         spawn_essential("record edits", async move {
@@ -61,9 +66,7 @@ impl RecordsDriver {
         }
         match request {
             _ if self.is_worker => self.forward(&request).await,
-            Request::Commit(edits) => {
-                Ok(self.membership.edit_records(edits).await.map(|()| None)?)
-            }
+            Request::Commit(edits) => self.commit(edits).await,
             Request::IssueUser(name, lifetime_s) => {
                 let cause = "this node has no certificate authority: it has not caught up yet, or \
                              `quorate init` did not create the cluster";
@@ -72,6 +75,17 @@ impl RecordsDriver {
                 issued.map(Some).map_err(|error| Refused(error.to_string()))
             }
         }
+    }
+
+    async fn commit(&self, edits: Vec<RecordEdit>) -> Reply {
+        let of_users = edits.iter().filter(|edit| edit.section == Section::USERS);
+        let user = |name: &str| self.client.users.current().by_name(name).cloned();
+        let before = Vec::from_iter(of_users.filter_map(|edit| user(&edit.key)));
+        self.membership.edit_records(edits).await?;
+        if before.iter().any(|old| is_revocation(old, user(&old.name).as_deref())) {
+            self.outlast_leases().await;
+        }
+        Ok(None)
     }
 
     async fn forward(&self, request: &Request) -> Reply {
@@ -87,7 +101,13 @@ impl RecordsDriver {
         reply
     }
 
+    /// An empty request asks only for the version of the users. An older build refuses it, and names
+    /// the version of all its records, which serves as well.
     async fn answer(self: Rc<Self>, body: Bytes) -> Outcome {
+        if body.is_empty() {
+            let answer: (u64, Reply) = (self.users_version(), Ok(None));
+            return Outcome::Done(serde_json::to_vec(&answer).unwrap_or_default().into());
+        }
         let reply = match Request::from_bytes(&body) {
             Ok(Request::Commit(edits)) if edits.iter().any(|it| !it.section.is_shared()) => {
                 Err(Refused("a worker cannot change this; ask a voter".into()))

@@ -7,9 +7,11 @@
 //! | `views` | views and their leases |
 //! | `records` | the handle to replicated users and settings |
 //! | `users` | logins, and the audit log |
+//! | `users_lease` | whether this node's users are recent enough to judge a request by |
 
 pub mod level;
 pub mod membership;
 pub mod records;
 pub mod users;
+pub mod users_lease;
 pub mod views;

@@ -17,6 +17,7 @@ use quorate_views::{
     ViewUpdate, Views,
 };
 
+use super::users::UserWatch;
 use crate::groups::{Administered, GroupBuilder, Inbox, Inspect, Shared, first_request};
 use crate::members::{Link, LinkEvent, Links};
 use crate::os::boot_clock;
@@ -36,6 +37,7 @@ pub struct ViewService {
     lease: Rc<RefCell<SharedLease>>,
     replicas: Rc<RefCell<Vec<Listener>>>,
     latest: Rc<RefCell<LatestViews>>,
+    users: UserWatch,
 }
 
 /// The newest views that this node has seen.
@@ -64,10 +66,10 @@ struct Adapter {
 
 impl ViewService {
     /// Creates the service. It has no group until it is hosted or connected.
-    pub fn new(node: NodeId, inbox: &Inbox) -> Self {
+    pub fn new(node: NodeId, inbox: &Inbox, users: UserWatch) -> Self {
         let lease = Rc::new(RefCell::new(SharedLease::new(node, LeaseTerms::default())));
         let (replicas, latest) = Default::default();
-        Self { node, queue: inbox.requests(GROUP), lease, replicas, latest }
+        Self { node, queue: inbox.requests(GROUP), lease, replicas, latest, users }
     }
 
     /// Runs the group on a member.
@@ -114,7 +116,12 @@ impl ViewService {
         self.latest.borrow().is_current
     }
 
+    /// A replica judges its clients by this node's users, so it gets no lease while those are in doubt.
     fn push(&self, request: ViewServerRequest) {
+        let is_ask = matches!(request, ViewServerRequest::Ask(_));
+        if is_ask && self.users.is_enforced() && !self.users.lease().is_valid() {
+            return;
+        }
         self.queue.push(ViewServerInput::Local(request));
     }
 

@@ -112,6 +112,10 @@ pub struct NodeConfig {
     /// 0, it does not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown_grace_ms: Option<u64>,
+    /// How long a node that reaches no majority serves reads of its own state to the users that it
+    /// knows, who may have been removed meanwhile. The default is a minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale_users_max_ms: Option<u64>,
     /// The number of threads for ZooKeeper's connections, and as many for etcd's.
     /// The default is half the cores, up to 8, or 0 with fewer than four cores. With 0,
     /// the thread of the service's group serves them, which is fastest for few clients.
@@ -176,6 +180,7 @@ crate::settings!(NodeConfig {
     replace_dead_voters: Setting::ms(1_000).or_zero().at_once(),
     snapshot_log_bytes: Setting::bytes(4 * KIB).at_restart(),
     shutdown_grace_ms: Setting::ms(1_000).or_zero(),
+    stale_users_max_ms: Setting::ms(1_000).or_zero(),
     segment_bytes: Setting::bytes(64 * KIB),
     log_reserve_bytes: Setting::bytes(RESERVE_BYTES_MIN),
     disk_free_bytes_min: Setting::bytes(64 * KIB).or_zero(),
@@ -246,6 +251,7 @@ impl Default for NodeConfig {
             hibernate_after_ms: 5_000,
             digest_interval_ms: None,
             shutdown_grace_ms: None,
+            stale_users_max_ms: None,
             segment_bytes: 64 << 20,
             log_reserve_bytes: 8 << 20,
             disk_free_bytes_min: 64 << 20,
@@ -308,6 +314,11 @@ impl NodeConfig {
     /// How long a graceful shutdown waits for transfers.
     pub fn shutdown_grace(&self) -> Duration {
         Duration::from_millis(self.shutdown_grace_ms.unwrap_or(60_000))
+    }
+
+    /// How long an isolated node trusts its users for local reads.
+    pub fn stale_users_max(&self) -> Duration {
+        Duration::from_millis(self.stale_users_max_ms.unwrap_or(60_000))
     }
 
     /// Checks that the settings are valid and consistent with each other.

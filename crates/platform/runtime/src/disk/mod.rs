@@ -32,7 +32,8 @@ use appending::Appender;
 
 pub use data_dir::Generation;
 pub use data_dir::{
-    DataDir, DataDirError, LockError, RESTORED_USERS, absolute, lock_file, write_atomically, write_privately,
+    DataDir, DataDirError, LockError, RESTORED_USERS, absolute, lock_file, write_atomically,
+    write_privately,
 };
 pub use member_state::MemberState;
 pub use private::make_private_directory;

@@ -26,7 +26,11 @@ pub fn make_private_directory(path: &Path) -> io::Result<()> {
     }
     match fs::set_permissions(path, Permissions::from_mode(PRIVATE)) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            if mode & OTHERS == 0 { Ok(()) } else { Err(is_open()) }
+            if mode & OTHERS == 0 {
+                Ok(())
+            } else {
+                Err(is_open())
+            }
         }
         changed => changed,
     }

@@ -144,7 +144,7 @@ pub(super) async fn check_move(api: &Rc<Api>, edit: &Edit) -> HandlerResult<()> 
     quorate_s3::check_move(&names, edit).await.map_err(response)
 }
 
-fn failure(error: &quorate_s3::Error) -> Reply {
+pub(super) fn failure(error: &quorate_s3::Error) -> Reply {
     let mut reply = Reply::new(Content { first: error.to_xml("").into(), rest: None });
     *reply.status_mut() = error.code.status().try_into().expect("S3 has valid statuses");
     reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));

@@ -16,6 +16,7 @@ pub use refusals::{Refusal, Refusals};
 use tokio::sync::watch;
 
 use crate::cluster::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
+use crate::cluster::users_lease::UsersLease;
 use crate::config::NodeConfig;
 pub use crate::config::credential_file::{CredentialFile, listed_user, parse_credentials};
 use crate::os::log_rate_limit::LogRateLimit;
@@ -27,6 +28,7 @@ pub struct UserWatch {
     records: ClusterRecords,
     records_are_usable: watch::Receiver<bool>,
     is_enforced: bool,
+    lease: Arc<UsersLease>,
     /// The users, and the version of the section that they were read from.
     parsed: Arc<Mutex<(u64, Arc<Users>)>>,
     audit: Audit,
@@ -55,6 +57,7 @@ impl UserWatch {
             records,
             records_are_usable,
             is_enforced: config.managed,
+            lease: Arc::new(UsersLease::new(config.stale_users_max())),
             parsed: Arc::default(),
             audit,
             refusals: Refusals::default(),
@@ -66,6 +69,12 @@ impl UserWatch {
     /// Whether clients must be users. That is so in a cluster that `quorate init` has made.
     pub fn is_enforced(&self) -> bool {
         self.is_enforced
+    }
+
+    /// Says whether [`Self::current`] is recent enough to judge a request by. It is renewed only if
+    /// users are enforced.
+    pub fn lease(&self) -> &UsersLease {
+        &self.lease
     }
 
     /// This node's audit log.

@@ -1,0 +1,188 @@
+//! Keeps a node from judging requests by users that have been revoked meanwhile.
+//!
+//! A node trusts its copy of the users for two seconds after enough voters have confirmed it, and a
+//! revocation is answered once every node has it, or after [`ACCESS_MAX`]. So a request that begins after
+//! the answer is either judged by the new users, or waits for them. Requests renew the lease before
+//! it ends, and an idle node lets it lapse. A chain's replica has its own process and its own lease,
+//! which the node renews only while it has this one.
+//!
+//! A node that reaches too few voters has no data from after a revocation either. It serves
+//! [local](Reach::Local) requests until its users are `stale_users_max_ms` old.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use quorate_contracts::Time;
+use thiserror::Error;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::os::boot_clock;
+
+/// How long a confirmation lasts, from the moment at which the node has asked for it.
+const LEASE: Duration = Duration::from_secs(2);
+/// How long a node may serve a user after it has last confirmed that user, with a chain's lease.
+pub const ACCESS_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
+const RENEW_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// What a request needs from the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    /// This node answers it at once from its own state.
+    Local,
+    /// It would wait for a majority, and so could outlast the users that it was judged by.
+    Majority,
+}
+
+/// What the voters say about this node's users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// They are the newest.
+    Current,
+    /// Too few voters have answered, and none has newer ones.
+    Isolated,
+    /// A voter has newer ones.
+    Behind,
+}
+
+/// Why a request cannot be judged. It has not been executed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error("this node cannot confirm its users with a majority of the voters; try another node")]
+pub struct Unconfirmed;
+
+/// This node's lease on its users. Any thread can use it.
+#[derive(Debug)]
+pub struct UsersLease {
+    /// When the lease ends, in nanoseconds of the boot clock.
+    ends_ns: AtomicU64,
+    /// When a request should next ask for a renewal.
+    renew_ns: AtomicU64,
+    started: Time,
+    stale_max: Duration,
+    wanted: Notify,
+    /// When the latest finished check began, and its result.
+    checked: watch::Sender<(Time, Verdict)>,
+}
+
+impl UsersLease {
+    /// A lease that has yet to be confirmed. The age of stored users counts from now.
+    pub(super) fn new(stale_max: Duration) -> Self {
+        Self {
+            ends_ns: AtomicU64::new(0),
+            renew_ns: AtomicU64::new(0),
+            started: boot_clock(),
+            stale_max,
+            wanted: Notify::new(),
+            checked: watch::Sender::new((Time::ZERO, Verdict::Isolated)),
+        }
+    }
+
+    /// Whether requests can be judged at once. In the lease's second half, this asks for a renewal.
+    pub fn is_valid(&self) -> bool {
+        let now = boot_clock();
+        if now.as_nanos() >= self.renew_ns.load(Relaxed) {
+            self.renew_ns.store((now + RETRY_DELAY).as_nanos(), Relaxed);
+            self.wanted.notify_one();
+        }
+        now.as_nanos() < self.ends_ns.load(Relaxed)
+    }
+
+    /// Waits, for at most `limit`, until a request can be judged by this node's users.
+    pub async fn confirm(&self, reach: Reach, limit: Duration) -> Result<(), Unconfirmed> {
+        if self.is_valid() {
+            return Ok(());
+        }
+        // The box keeps the wait out of the state of every request.
+        Box::pin(timeout(limit, self.wait(reach))).await.map_err(|_| Unconfirmed)
+    }
+
+    async fn wait(&self, reach: Reach) {
+        loop {
+            match self.check().await {
+                Verdict::Current => return,
+                Verdict::Isolated if reach == Reach::Local && !self.is_stale() => return,
+                _ => sleep(RETRY_DELAY).await,
+            }
+        }
+    }
+
+    /// An earlier check counts only if it has renewed the lease, because a link may have returned since.
+    async fn check(&self) -> Verdict {
+        let asked = boot_clock();
+        let mut checks = self.checked.subscribe();
+        self.wanted.notify_one();
+        let counts = |(began, verdict): &(Time, Verdict)| {
+            *began >= asked || (*verdict == Verdict::Current && asked < *began + LEASE)
+        };
+        checks.wait_for(counts).await.map_or(Verdict::Isolated, |check| check.1)
+    }
+
+    fn is_stale(&self) -> bool {
+        let confirmed = Time::from_nanos(self.ends_ns.load(Relaxed)).max(self.started);
+        boot_clock().since(confirmed) >= self.stale_max
+    }
+
+    /// Completes when a request wants the users checked.
+    pub async fn wanted(&self) {
+        self.wanted.notified().await;
+    }
+
+    /// Takes the result of a check that began at `began`, by the boot clock.
+    pub fn record(&self, began: Time, verdict: Verdict) {
+        if verdict == Verdict::Current {
+            self.ends_ns.store((began + LEASE).as_nanos(), Relaxed);
+            self.renew_ns.store((began + RENEW_AFTER).as_nanos(), Relaxed);
+        }
+        self.checked.send_replace((began, verdict));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_isolated_node_serves_only_local_requests_and_only_for_a_while() {
+        let day = Duration::from_secs(86_400);
+        // The verdict, the limit on the users' age, and whether local and other requests are served.
+        for (verdict, stale_max, expected) in [
+            (Verdict::Current, Duration::ZERO, [true, true]),
+            (Verdict::Isolated, day, [true, false]),
+            (Verdict::Isolated, Duration::ZERO, [false, false]),
+            (Verdict::Behind, day, [false, false]),
+        ] {
+            for (reach, is_served) in [Reach::Local, Reach::Majority].into_iter().zip(expected) {
+                let lease = UsersLease::new(stale_max);
+                let voters = async {
+                    loop {
+                        lease.wanted().await;
+                        lease.record(boot_clock(), verdict);
+                    }
+                };
+                let limit = if is_served { day } else { 2 * RETRY_DELAY };
+                tokio::select! {
+                    result = lease.confirm(reach, limit) => {
+                        assert_eq!(result.is_ok(), is_served, "{verdict:?} {reach:?}");
+                    }
+                    _ = voters => {}
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn access_ends_with_a_chains_lease() {
+        assert!(ACCESS_MAX >= LEASE + quorate_views::LeaseTerms::default().length);
+    }
+
+    /// A node that was paused during a check must not begin a lease when it resumes.
+    #[test]
+    fn a_lease_counts_from_the_beginning_of_its_check() {
+        let lease = UsersLease::new(Duration::ZERO);
+        lease.record(Time::ZERO, Verdict::Current);
+        assert!(!lease.is_valid());
+        lease.record(boot_clock() + Duration::from_secs(86_400), Verdict::Current);
+        assert!(lease.is_valid());
+    }
+}
