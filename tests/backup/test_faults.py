@@ -186,7 +186,7 @@ def test_node_ids_are_kept_and_unused_services_stay_unused(repository):
     with ManualCluster(0, start=False) as new:
         new.format(node := new.new_node(7))
         shutil.rmtree(node.data_dir)
-        repository.run(f"restore --ids 7 --to {node.data_dir}")
+        repository.run(f"restore --without-users --ids 7 --to {node.data_dir}")
         node.start()
         new.wait_until_serving()
         at_node = repository.but(variables={"QUORATE_CLUSTER": node.address("admin")})
