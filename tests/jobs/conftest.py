@@ -20,7 +20,7 @@ def own_python(isolated: None) -> None:
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[Cluster]:
-    with Cluster(config=EAGER, prepare=lambda node: node.configure({"jobs.readable": [str(node.cluster.dir / "hadoop")]})) as cluster:
+    with Cluster(config=EAGER, prepare=lambda node: node.configure({"jobs.readable": [os.path.relpath(node.cluster.dir / "hadoop", node.dir)]})) as cluster:
         yield cluster
 
 

@@ -46,7 +46,7 @@ pub struct Config {
     /// If a worker is silent for this long, its tasks run again on others.
     pub worker_timeout_ms: u64,
     /// Files and directories that tasks can read, besides the system's directories and the programs
-    /// on the node's `PATH`. Use absolute paths.
+    /// on the node's `PATH`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub readable: Vec<PathBuf>,
     /// Files and directories that tasks cannot read even if they are inside readable ones, besides

@@ -95,7 +95,8 @@ impl NodeService for Config {
     }
 
     fn resolve(&mut self, directory: &Path) {
-        self.hidden.iter_mut().chain(&mut self.writable).for_each(|it| *it = directory.join(&it));
+        let paths = self.readable.iter_mut().chain(&mut self.hidden).chain(&mut self.writable);
+        paths.for_each(|it| *it = directory.join(&it));
     }
 }
 
