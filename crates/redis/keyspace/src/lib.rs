@@ -14,8 +14,8 @@
 //!
 //! To see how a command works, start at its table entry in `commands/`. `keyspace.rs` runs its
 //! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
-//! and `types/` the values. `undo.rs` takes back a script's changes, and `bounds.rs` limits replies
-//! and memory. `upkeep.rs` frees and moves values in the background, through `heap.rs`.
+//! and `types/` the values. `undo.rs` takes back changes, `bounds.rs` limits replies and memory, and
+//! `reply_size.rs` predicts a write's reply. `upkeep.rs` frees and moves values in the background, through `heap.rs`.
 //!
 //! Out of scope: connections, `MULTI` queues, the log.
 
@@ -38,6 +38,7 @@ mod number;
 mod parts;
 pub mod rdb;
 mod reply;
+mod reply_size;
 mod scripts;
 mod settings;
 mod slots;

@@ -2,10 +2,13 @@
 //! equivalent for RESP2 clients.
 
 use crate::Dialect;
+use crate::bounds::HARD_STOP;
 use crate::number::{format_double, format_shortest};
 
 /// A command may write this much whatever the limit, so that errors and counts always get through.
 pub(crate) const SMALL_REPLY_BYTES: usize = 1 << 10;
+/// Only the replay of an older log, in which the write was not undone, keeps these words.
+const HAS_RUN: &str = "the command has run, but ";
 
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -30,8 +33,8 @@ pub struct Reply {
     pub limit: usize,
     /// The size at which the running command's output is dropped, or zero once that has happened.
     stop_at: usize,
-    /// Whether a command's reply has been replaced with an error because of a limit.
-    pub(crate) was_too_large: bool,
+    /// Whether the last command's reply has been replaced with an error because of a limit.
+    was_too_large: bool,
     dialect: Dialect,
 }
 
@@ -46,6 +49,7 @@ impl Reply {
     /// Starts a command's reply, which may take up to `bytes_max`. Returns its offset.
     pub(crate) fn begin_command(&mut self, bytes_max: usize, dialect: Dialect) -> usize {
         self.dialect = dialect;
+        self.was_too_large = false;
         let start = self.bytes.len();
         self.stop_at =
             self.limit.min(start.saturating_add(bytes_max)).max(start + SMALL_REPLY_BYTES);
@@ -60,11 +64,19 @@ impl Reply {
             self.was_too_large = true;
             self.discard_from(start);
             let limit = self.limit.min(bytes_max);
-            let has_run = if is_write { "the command has run, but " } else { "" };
+            let has_run = if is_write { HAS_RUN } else { "" };
             self.error(&format!(
                 "ERR {has_run}the reply would exceed {limit} bytes (max_reply_bytes in [redis])"
             ));
         }
+    }
+
+    /// The last command's error, if its reply or its memory has exceeded a limit that Redis does not
+    /// have. That reply begins at `start`. The caller must undo the command.
+    pub fn limit_error(&self, start: usize) -> Option<String> {
+        let [b'-', error @ .., b'\r', b'\n'] = &self.bytes[start..] else { return None };
+        let is_limit = self.was_too_large || error.starts_with(HARD_STOP.as_bytes());
+        is_limit.then(|| String::from_utf8_lossy(error).replacen(HAS_RUN, "", 1))
     }
 
     /// Ends the reply that began at `start` by discarding it.

@@ -1,4 +1,4 @@
-//! Undoes everything that a script has done to the replicated state.
+//! Undoes everything that a script, a command or a transaction has done to the replicated state.
 //!
 //! Each layer keeps a journal of before-images. It saves a part when that part first changes, so a
 //! journal grows with the amount of original state that has changed. It does not grow with the
@@ -16,8 +16,9 @@
 
 use quorate_contracts::Random;
 
-use crate::Keyspace;
+use crate::command::flag::NO_SCRIPT;
 use crate::store::Database;
+use crate::{Command, Keyspace, Route};
 
 /// A collection that can keep a journal of its changes.
 pub(crate) trait Undoable {
@@ -47,6 +48,7 @@ pub(crate) struct Undo {
     /// The number of flushes and swaps.
     replacements: u64,
     random: Random,
+    used_memory: u64,
     changes: u64,
     expired_keys: u64,
 }
@@ -58,9 +60,17 @@ pub struct UndoMark {
     edits: u64,
 }
 
+impl Command {
+    /// Whether the command changes nothing but keys, so that [`Keyspace::undo`] takes it back. A script
+    /// does not count, because it keeps a journal of its own.
+    pub fn is_undoable(&self) -> bool {
+        self.route != Route::WriteAny || !self.has(NO_SCRIPT)
+    }
+}
+
 impl Keyspace {
     /// Starts recording changes, until [`keep_changes`](Self::keep_changes) or
-    /// [`undo`](Self::undo). Only commands that a script may call can be undone.
+    /// [`undo`](Self::undo). See [`Command::is_undoable`].
     pub fn begin_undo(&mut self) {
         self.keep_changes();
         self.watches.record();
@@ -68,6 +78,7 @@ impl Keyspace {
             flushed: Vec::new(),
             replacements: 0,
             random: self.random.get_mut().clone(),
+            used_memory: self.used_memory(),
             changes: self.counters.changes.get(),
             expired_keys: self.counters.expired_keys.get(),
         });
@@ -111,6 +122,13 @@ impl Keyspace {
         let flushed = self.undo.iter().flat_map(|undo| &undo.flushed);
         flushed.map(|database| database.memory() + database.journal_bytes()).sum::<usize>()
             + self.databases.iter().map(Database::journal_bytes).sum::<usize>()
+    }
+
+    /// The part of [`undo_bytes`](Self::undo_bytes) that is not deleted data. Keeping deleted data takes
+    /// no more memory than before.
+    pub fn undo_extra_bytes(&self) -> usize {
+        let before = self.undo.as_ref().map_or(0, |undo| undo.used_memory);
+        self.undo_bytes().saturating_sub(before.saturating_sub(self.used_memory()) as usize)
     }
 
     /// Marks the present state for [`has_changed_since`](Self::has_changed_since).

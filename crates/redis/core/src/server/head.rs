@@ -1,7 +1,8 @@
 //! Executes a proposal on the head, and turns it into a log entry.
 //!
 //! Plain commands stay in the entry, because they are deterministic and the head has survived them.
-//! A script is replaced by its reply and its effects, so no other replica runs it.
+//! A script is replaced by its reply and its effects, so no other replica runs it. So is a command that
+//! the head has undone, because it exceeded a limit.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -80,6 +81,8 @@ fn position(batch: &Batch<'_>, offset: usize, execution: &Execution) -> Position
 }
 
 impl ExecutionHooks for HeadHooks<'_> {
+    const MAY_UNDO: bool = true;
+
     fn begin(&mut self, offset: usize, execution: &Execution) {
         self.position = position(self.batch, offset, execution);
         (self.config.executing)(Some(self.position));
@@ -110,7 +113,11 @@ impl Work {
         self.logged.extend_from_slice(&batch.operations[self.copied..span.start]);
         self.copied = span.end;
         self.execution.encode_effects(&output.reply, &output.effects, &mut self.logged);
-        self.execution.answer(store, &output.reply)
+        self.execution.answer(store, &output.reply)?;
+        if output.is_stopped {
+            self.execution.refuse_rest("ERR an earlier script was stopped");
+        }
+        Ok(())
     }
 }
 
@@ -216,7 +223,7 @@ impl Server {
         let engine = &mut self.scripts.engine;
         let seed = self.random.next_u64();
         let started = match refusal {
-            Some(error) => Err(error.into()),
+            Some(error) => Err(error),
             None => store
                 .keyspace()
                 .start_script(engine, &caller, command, &args, protocol, seed, limits),
@@ -226,7 +233,8 @@ impl Server {
             Err(error) => {
                 let mut reply = Reply::default();
                 reply.error(&error);
-                let output = ScriptOutput { reply: reply.bytes, effects: Vec::new() };
+                let output =
+                    ScriptOutput { reply: reply.bytes, effects: Vec::new(), is_stopped: false };
                 work.replace(span, &output, batch, store)?;
             }
         }

@@ -4,6 +4,8 @@
 //! A batch of version 2 stops at each script, and continues when it is given the script's reply. The
 //! head gets that reply by running the script, and the other replicas find it in the entry.
 
+mod undoing;
+
 use std::ops::Range;
 
 use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader};
@@ -15,12 +17,14 @@ use super::{Claim, RelayStep, Store, stages};
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
 use crate::frames::Ticket;
 use crate::request::integer;
+use undoing::{Refusal, Savepoint};
 
 /// In a batch of version 1, any large reply after this many bytes is replaced by an error.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 const SMALL_REPLY_BYTES: usize = 1 << 10;
 const PREFETCHED_KEYS: usize = 32;
 
+const STAGES_FULL: &str = "OOM too many large requests are in progress";
 const OUT_OF_MEMORY: &str = "EXECABORT Transaction discarded because of: \
     OOM command not allowed when used memory > 'maxmemory'.";
 
@@ -77,6 +81,9 @@ pub(crate) struct Gap {
 
 /// Callbacks that let the head observe and refuse operations.
 pub(crate) trait ExecutionHooks {
+    /// Whether the batch is not logged yet, so that its commands can still be undone.
+    const MAY_UNDO: bool = false;
+
     /// Announces the operation at this offset.
     fn begin(&mut self, _offset: usize, _: &Execution) {}
 
@@ -95,7 +102,28 @@ pub(crate) struct Intercepted<'a> {
     pub(crate) span: Range<usize>,
     pub(crate) command: &'static Command,
     pub(crate) args: Vec<&'a [u8]>,
-    pub(crate) refusal: Option<&'static str>,
+    pub(crate) refusal: Option<String>,
+}
+
+/// A command in a batch.
+#[derive(Clone, Copy)]
+struct Call<'a> {
+    /// The offset of its operation.
+    offset: usize,
+    command: &'static Command,
+    args: Args<'a>,
+    /// The places of its long arguments, if they are on the stage instead of in `args`.
+    staged_at: Option<&'a [u8]>,
+}
+
+/// What follows a command.
+enum Step {
+    /// The command has ended.
+    End(Ending),
+    /// The head must run the script, or log this error in the command's place.
+    Intercept(Option<String>),
+    /// The transaction has been undone, and continues with the operation at this offset.
+    Rewind(usize),
 }
 
 /// The progress of a batch.
@@ -116,6 +144,7 @@ pub(crate) struct Execution {
     reply: Reply,
     /// Where the reply to the current operation or transaction begins.
     reply_start: usize,
+    savepoint: Option<Savepoint>,
     results: Results,
 }
 
@@ -124,6 +153,7 @@ struct Transaction {
     /// The position of the next command.
     position: usize,
     gaps: Vec<Gap>,
+    refusal: Option<Refusal>,
 }
 
 impl Execution {
@@ -140,6 +170,7 @@ impl Execution {
             relayed: None,
             reply: Reply::default(),
             reply_start: 0,
+            savepoint: None,
             results: Results::default(),
         }
     }
@@ -191,6 +222,7 @@ impl Execution {
             hooks.begin(start, self);
             self.begin_operation(store, events);
             let mut args = &strings[..];
+            let mut staged_at = None;
             match (operation, args) {
                 (Operation::Command, _) => {}
                 (Operation::Tagged, [name, sequence, command @ ..]) => {
@@ -200,11 +232,7 @@ impl Execution {
                     args = command;
                 }
                 (Operation::Staged, [places, others @ ..]) => {
-                    // The head's refusal depends on no argument of such a command.
-                    if hooks.refusal(&store.keyspace, find(others)?, others).is_none() {
-                        self.run_staged(store, events, places, others)?;
-                        continue;
-                    }
+                    staged_at = Some(*places);
                     args = others;
                 }
                 (Operation::Multi, []) => {
@@ -217,25 +245,55 @@ impl Execution {
                 }
             }
             let command = find(args)?;
-            if command.is_blocking() {
-                self.note_attempt();
+            let call = Call { offset: start, command, args, staged_at };
+            match self.run_command(store, events, hooks, call) {
+                Step::End(ending) => self.end_operation(store, ending)?,
+                Step::Rewind(to) => input = WireReader::from_slice(&operations[to..]),
+                Step::Intercept(refusal) => {
+                    self.release_savepoint(store);
+                    self.next = offset(&input);
+                    let span = start..self.next;
+                    return Ok(Some(Intercepted { span, command, args: args.to_vec(), refusal }));
+                }
             }
-            if operation != Operation::Staged && !self.admit(store, command, args) {
-                self.end_operation(store, Ending::Done)?;
-                continue;
-            }
-            let refusal = hooks.refusal(&store.keyspace, command, args);
-            if refusal.is_some() || (self.stamp.bounds.is_some() && command.runs_script()) {
-                self.next = offset(&input);
-                let span = start..self.next;
-                let args = args.to_vec();
-                return Ok(Some(Intercepted { span, command, args, refusal }));
-            }
-            let ending = self.execute(store, events, command, args);
-            self.end_operation(store, ending)?;
         }
         self.evict(store, events);
         Ok(None)
+    }
+
+    fn run_command<H: ExecutionHooks>(
+        &mut self,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+        hooks: &H,
+        call: Call<'_>,
+    ) -> Step {
+        let Call { command, args, staged_at, .. } = call;
+        if command.is_blocking() {
+            self.note_attempt();
+        }
+        if let Some(error) = self.refusal_of_rest() {
+            return Step::Intercept(Some(error));
+        }
+        if staged_at.is_none() && !self.admit(store, command, args) {
+            return Step::End(Ending::Done);
+        }
+        // The head's refusal of a staged command depends on none of its arguments.
+        if let Some(error) = hooks.refusal(&store.keyspace, command, args) {
+            return Step::Intercept(Some(error.into()));
+        }
+        if staged_at.is_none() && self.stamp.bounds.is_some() && command.runs_script() {
+            return Step::Intercept(None);
+        }
+        if H::MAY_UNDO {
+            self.prepare_undo(store, events, call);
+        }
+        let reply_at = self.reply.bytes.len();
+        let ending = match staged_at {
+            Some(places) => self.execute_staged(store, events, command, places, args),
+            None => self.execute(store, events, command, args),
+        };
+        self.undo_at_limit(store, events, reply_at).unwrap_or(Step::End(ending))
     }
 
     /// Gives the intercepted command its reply.
@@ -336,6 +394,7 @@ impl Execution {
             transaction.position += 1;
             return Ok(());
         }
+        self.release_savepoint(store);
         let reply = &self.reply.bytes[self.reply_start..];
         if let Some((name, sequence)) = self.tag.take() {
             let (client, sequence) = self.tagged_as(&name, &sequence)?;
@@ -382,23 +441,23 @@ impl Execution {
     }
 
     /// Runs a write whose long arguments are on its node's stage.
-    fn run_staged(
+    fn execute_staged(
         &mut self,
         store: &mut Store,
         events: &mut Vec<Event>,
+        command: &'static Command,
         places: &[u8],
         others: Args<'_>,
-    ) -> Result<(), Malformed> {
-        let command = find(others)?;
+    ) -> Ending {
         let stage = store.stages.get(self.node);
         match stages::assemble(&stage, places, others) {
             Some(args) if self.admit(store, command, &args) => {
                 self.execute(store, events, command, &args);
             }
             Some(_) => {}
-            None => self.reply.error("OOM too many large requests are in progress"),
+            None => self.reply.error(STAGES_FULL),
         }
-        self.end_operation(store, Ending::Done)
+        Ending::Done
     }
 
     /// Runs an operation that cannot be intercepted.
@@ -455,7 +514,7 @@ impl Execution {
     /// Returns whether a command runs here. The user's permissions may have changed since the node
     /// accepted it.
     fn admit(&mut self, store: &Store, command: &'static Command, args: Args<'_>) -> bool {
-        if let Some(Transaction { position, gaps }) = &mut self.transaction
+        if let Some(Transaction { position, gaps, .. }) = &mut self.transaction
             && matches!(command.route, Route::Connection)
             && command.name != "select"
         {

@@ -9,6 +9,7 @@ mod scripts;
 mod shards;
 mod staging;
 mod tracking;
+mod undoing;
 
 use script::{run, run_with};
 

@@ -7,7 +7,6 @@ use super::effects::{KeyEffect, Recorder};
 use super::engine::text;
 use super::permissions::{Permissions, may_call};
 use super::{Script, ScriptEngine, ScriptLimits, failed};
-use crate::bounds::HARD_STOP;
 use crate::command::Handler;
 use crate::commands::database_index;
 use crate::lua::Failure;
@@ -43,6 +42,8 @@ pub struct ScriptOutput {
     pub reply: Vec<u8>,
     /// The input of [`Keyspace::apply_effects`]. It is empty if the script has changed nothing.
     pub effects: Vec<u8>,
+    /// Whether the script was stopped and undone, by a limit or by a kill.
+    pub is_stopped: bool,
 }
 
 /// How a script reaches the keyspace.
@@ -181,7 +182,7 @@ impl RunningScript {
         };
         match access.writable() {
             Some((keyspace, events)) => self.commit(keyspace, events, reply),
-            None => ScriptOutput { reply, effects: Vec::new() },
+            None => ScriptOutput { reply, effects: Vec::new(), is_stopped: false },
         }
     }
 
@@ -203,7 +204,8 @@ impl RunningScript {
         if !self.is_stored {
             keyspace.scripts.insert(Arc::clone(&self.script), keyspace.bounds);
         }
-        ScriptOutput { reply, effects: std::mem::take(&mut self.session.recorder.bytes) }
+        let effects = std::mem::take(&mut self.session.recorder.bytes);
+        ScriptOutput { reply, effects, is_stopped: false }
     }
 
     fn abort(
@@ -216,7 +218,11 @@ impl RunningScript {
             keyspace.undo();
             events.truncate(before.events);
         }
-        ScriptOutput { reply: error_reply(&self.named(error)), effects: Vec::new() }
+        ScriptOutput {
+            reply: error_reply(&self.named(error)),
+            effects: Vec::new(),
+            is_stopped: true,
+        }
     }
 
     fn describe(&self, failure: Failure) -> String {
@@ -279,7 +285,6 @@ pub(super) struct Session {
 #[derive(Clone, Copy)]
 struct InitialSizes {
     events: usize,
-    used_memory: u64,
 }
 
 impl Session {
@@ -309,10 +314,8 @@ impl Session {
             Ok(command) => self.run(access, command, args, &mut reply),
             Err(refusal) => reply.error(&refusal),
         }
-        if let [b'-', error @ .., b'\r', b'\n'] = &reply.bytes[..]
-            && (reply.was_too_large || error.starts_with(HARD_STOP.as_bytes()))
-        {
-            return Err(refused(&String::from_utf8_lossy(error)));
+        if let Some(error) = reply.limit_error(0) {
+            return Err(refused(&error));
         }
         if self.recorder.bytes.len() > recorded {
             self.check_output(0)?;
@@ -406,8 +409,7 @@ impl Session {
     fn begin_undo(&mut self, keyspace: &mut Keyspace, events: &[Event]) {
         if self.before.is_none() {
             keyspace.begin_undo();
-            self.before =
-                Some(InitialSizes { events: events.len(), used_memory: keyspace.used_memory() });
+            self.before = Some(InitialSizes { events: events.len() });
         }
     }
 
@@ -418,14 +420,9 @@ impl Session {
         Ok(())
     }
 
-    /// Deleted data does not count, because keeping it takes no more memory than before.
     fn check_undo(&self, keyspace: &Keyspace) -> Result<(), String> {
         let limit = self.limits.effects_bytes.saturating_mul(2).max(self.limits.heap_bytes);
-        let exceeds = |before: InitialSizes| {
-            let freed = || before.used_memory.saturating_sub(keyspace.used_memory()) as usize;
-            keyspace.undo_bytes().checked_sub(limit).is_some_and(|excess| excess > freed())
-        };
-        if self.before.is_some_and(exceeds) {
+        if keyspace.undo_extra_bytes() > limit {
             return Err(stopped(&format!(
                 "the data that it replaced exceeded {limit} bytes {HINT}"
             )));
@@ -452,6 +449,5 @@ fn caller(user: &str, db: usize, now_ms: i64) -> Caller<'_> {
 /// Turns a command's limit error into the script's error, with the same error code.
 fn refused(error: &str) -> String {
     let (code, reason) = error.split_once(' ').unwrap_or(("ERR", error));
-    let reason = reason.trim_start_matches("the command has run, but ");
     format!("{code} Script stopped and undone: {reason}.")
 }

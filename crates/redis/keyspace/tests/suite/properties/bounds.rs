@@ -265,3 +265,27 @@ fn a_long_pattern_cannot_multiply_the_work_without_end() {
     }
     assert_eq!(session.strings(&format!("KEYS {text}*")), [text]);
 }
+
+/// A write that returns stored data must be listed in `reply_size.rs`, or the head would not undo it.
+#[test]
+fn no_reply_to_a_write_passes_its_predicted_size() {
+    let long = vec![b'v'; 20_000];
+    let mut long_replies = 0;
+    for_workloads(1, |mut session, workload, _| {
+        for words in workload {
+            let Some(command) = command_of(words).filter(|it| it.is_write()) else { continue };
+            let stores = ["set", "rpush", "lpush", "sadd", "zadd", "hset", "xadd"];
+            let mut words = words.clone();
+            if stores.contains(&command.name) {
+                words.last_mut().unwrap().extend(&long);
+            }
+            let args = Vec::from_iter(words.iter().map(Vec::as_slice));
+            let predicted =
+                session.keyspace.write_reply_bytes_max(session.caller.db, command, &args);
+            let reply = run_into(&mut session, &words, Reply::default());
+            assert!(reply.len() <= predicted, "{:.80}", join(&words));
+            long_replies += usize::from(reply.len() > long.len());
+        }
+    });
+    assert!(long_replies > 20, "{long_replies}");
+}
