@@ -34,6 +34,10 @@ def test_create_prints_a_url_that_works(cluster):
         assert connect(node, username="shop", password=login.password).get("own") == b"1"
         for wrong in ("wrong", urlsplit(printed).password):
             assert "invalid username-password" in refusal(connect(node, username="shop", password=wrong).get, "own")
+        for mistake in ("HELLO 3 AUTH default wrong", "AUTH wrong", f"PING\r\nAUTH {login.password}"):
+            with cluster.admin.socket("redis", node) as stream:
+                stream.sendall(f"{mistake}\r\nSET own 2\r\nQUIT\r\n".encode())
+                assert [it.split()[0] for it in stream.makefile("rb")][-3:] == [b"-WRONGPASS", b"-NOAUTH", b"+OK"], mistake
         # A client without a login gets `default`.
         assert send(node, reads) == replies and not connect(node).exists("own")
     # A login that is pipelined with the commands after it chooses the instance for all of them.

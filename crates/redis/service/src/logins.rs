@@ -6,7 +6,7 @@
 //! | | the token, with or without `USER` | `default`, or else the only one that the user may use |
 //! | without users | `INSTANCE` or `default`, and the instance's password | that one |
 //! | | `ACL_USER.INSTANCE` | that one |
-//! | | any other, or none | `default` |
+//! | | any other, or none | `default`, which refuses a password that is not its own |
 
 use std::collections::BTreeSet;
 
@@ -85,22 +85,24 @@ fn stored(instances: &Instances, name: &str) -> Result<Option<Stored>, Malformed
     instances.get(name)?.map(|instance| Stored::of(name, instance)).transpose()
 }
 
-fn for_user(user: &User, name: &[u8]) -> Choice {
+/// The instance of a login that names none.
+pub(super) fn implied_instance(user: &User) -> Option<&str> {
+    if user.may_enter(CHAIN.name) {
+        return Some(DEFAULT_INSTANCE);
+    }
     let granted =
         BTreeSet::from_iter(user.grants.iter().filter_map(|it| it.instance_of(CHAIN.name)));
+    if granted.len() == 1 { granted.first().copied() } else { None }
+}
+
+fn for_user(user: &User, name: &[u8]) -> Choice {
     let named = split_login(name).map(|(_, instance)| instance.escape_ascii().to_string());
-    let chosen = match (named, granted.first()) {
-        (Some(named), _) => named,
-        (None, Some(first)) if !user.may_enter(CHAIN.name) => {
-            if granted.len() > 1 {
-                let user = &user.name;
-                return Choice::Refuse(format!(
-                    "ERR name the instance in the login, as in '{user}.{first}'"
-                ));
-            }
-            (*first).into()
-        }
-        (None, _) => return Choice::default_instance(),
+    let Some(chosen) = named.or_else(|| implied_instance(user).map(Into::into)) else {
+        let first = user.grants.iter().find_map(|it| it.instance_of(CHAIN.name));
+        return first.map_or_else(Choice::default_instance, |first| {
+            let user = &user.name;
+            Choice::Refuse(format!("ERR name the instance in the login, as in '{user}.{first}'"))
+        });
     };
     let grant = grant_name(&chosen);
     match user.may_enter(&grant) {

@@ -53,6 +53,7 @@ pub(super) struct InstanceSettings {
     pub(super) slots: Option<[u16; 2]>,
     pub(super) policy: Option<(u32, String)>,
     pub(super) other_masters: Vec<KnownMaster>,
+    pub(super) has_neighbours: bool,
 }
 
 /// A [`Master`] on its way to the process.
@@ -65,15 +66,23 @@ pub(super) struct KnownMaster {
 
 impl Default for InstanceSettings {
     fn default() -> Self {
-        Self { name: DEFAULT_INSTANCE.into(), slots: None, policy: None, other_masters: Vec::new() }
+        Self {
+            name: DEFAULT_INSTANCE.into(),
+            slots: None,
+            policy: None,
+            other_masters: Vec::new(),
+            has_neighbours: false,
+        }
     }
 }
 
 impl From<InstanceSettings> for InstanceConfig {
-    fn from(InstanceSettings { name, slots, policy, other_masters }: InstanceSettings) -> Self {
+    fn from(settings: InstanceSettings) -> Self {
+        let InstanceSettings { name, slots, policy, other_masters, has_neighbours } = settings;
         let master = |KnownMaster { name, primary, replicas }| Master { name, primary, replicas };
         let slots = slots.map(|[first, last]| Slots { first, last });
-        Self { name, slots, policy, other_masters: other_masters.into_iter().map(master).collect() }
+        let other_masters = other_masters.into_iter().map(master).collect();
+        Self { name, slots, policy, other_masters, has_neighbours }
     }
 }
 

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
+use quorate_chain::Instances;
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind, SentinelConfig};
 use quorate_roster::{Replicas, Role};
@@ -318,7 +319,8 @@ impl DefaultInstance {
         self.chain.set_limits(config.chain_limits(settings));
     }
 
-    /// Tells the process where the named instances are, for its Sentinel clients.
+    /// Tells the process where the named instances are, for its Sentinel clients, and whether
+    /// there have been any, for its logins.
     async fn follow_masters(
         self: Rc<Self>,
         instances: InstanceChains,
@@ -327,8 +329,13 @@ impl DefaultInstance {
         let mut state = instances.watch();
         loop {
             let masters = instances::masters(&state.borrow().instances, &placement.borrow());
-            if self.state.borrow().1.instance.other_masters != masters {
-                self.change(|_, settings| settings.instance.other_masters = masters);
+            let has_neighbours = state.borrow().instances != Instances::default();
+            let old = self.state.borrow().1.instance.clone();
+            if old.other_masters != masters || old.has_neighbours != has_neighbours {
+                self.change(|_, settings| {
+                    settings.instance.other_masters = masters;
+                    settings.instance.has_neighbours = has_neighbours;
+                });
             }
             tokio::select! {
                 Ok(()) = state.changed() => {}

@@ -20,6 +20,8 @@ pub struct Accounts {
     users: BTreeSet<String>,
     /// The names of the users who may not use Redis, by the SHA-256 of their passwords.
     outsiders: BTreeMap<String, String>,
+    /// The SHA-256 of the passwords that lead here only if the login names this instance.
+    named_only: BTreeSet<String>,
     is_upgraded: bool,
 }
 
@@ -29,6 +31,12 @@ impl Accounts {
         let user = Granted::describe(name, id, patterns);
         self.users.extend([Granted::upgrade(&user), user.clone()]);
         self.by_password.insert(sha256.into(), user);
+    }
+
+    /// Accepts a password only in a login that names this instance, because any other login with it
+    /// means another instance.
+    pub fn require_instance_name(&mut self, sha256: &str) {
+        self.named_only.insert(sha256.into());
     }
 
     /// Applies [`Granted::upgrade`] to the users that have been added, and to their connections.
@@ -47,8 +55,17 @@ impl Accounts {
     }
 
     /// Returns the password's owner. The name may be `default`, for clients that send none.
-    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&str> {
-        let user = self.by_password.get(&hex(&Sha256::digest(password)))?;
+    pub(super) fn log_in(
+        &self,
+        name: &[u8],
+        password: &[u8],
+        names_instance: bool,
+    ) -> Option<&str> {
+        let sha256 = hex(&Sha256::digest(password));
+        if !names_instance && self.named_only.contains(&sha256) {
+            return None;
+        }
+        let user = self.by_password.get(&sha256)?;
         [Granted::name_of(user), DEFAULT_USER].map(str::as_bytes).contains(&name).then_some(user)
     }
 }

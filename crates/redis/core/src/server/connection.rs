@@ -137,6 +137,9 @@ pub(super) struct Connection {
     pub(super) is_delayed: bool,
     /// Whether `CLIENT NO-TOUCH` is on.
     pub(super) leaves_keys_untouched: bool,
+    /// Whether a login has failed that may have meant another instance. The client must then log in,
+    /// although this instance is open.
+    pub(super) is_locked_out: bool,
     /// Whether the client has said that it wants only an RDB file from `SYNC`.
     pub(super) wants_only_rdb: bool,
     pub(super) export: Option<Box<Download>>,
@@ -190,6 +193,7 @@ impl Connection {
             last_result: (0, now),
             is_delayed: false,
             leaves_keys_untouched: false,
+            is_locked_out: false,
             wants_only_rdb: false,
             export: None,
             labels: Labels::default(),
@@ -234,7 +238,8 @@ impl Connection {
 
     /// Whether the connection has no state beyond what a gateway's checkpoint holds.
     pub(super) fn can_move(&self) -> bool {
-        let has_mode = self.replies != Replies::On || self.leaves_keys_untouched;
+        let has_mode =
+            self.replies != Replies::On || self.leaves_keys_untouched || self.is_locked_out;
         !self.is_provisional && !has_mode && self.tracking.is_none() && self.export.is_none()
     }
 

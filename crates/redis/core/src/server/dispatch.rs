@@ -114,7 +114,9 @@ impl Turn<'_> {
 
     pub(super) fn require_authenticated(&self) -> Result<(), Stop> {
         let is_open = || self.default_access() == Access::Authenticated;
-        if self.connection.access == Access::Authenticated || is_open() || self.is_open_sentinel() {
+        let is_admitted =
+            self.connection.access == Access::Authenticated || is_open() || self.is_open_sentinel();
+        if is_admitted && !self.connection.is_locked_out {
             return Ok(());
         }
         Err("NOAUTH Authentication required.".into())

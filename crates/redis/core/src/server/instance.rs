@@ -3,11 +3,11 @@
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Command, SLOTS, Slots, lookup};
 
-use super::Server;
-use super::connection::{DEFAULT_USER, borrow};
+use super::connection::{Access, DEFAULT_USER, borrow};
 use super::executor::{Stop, Turn};
 use super::local::{Handled, is, number};
 use super::transaction::Transaction;
+use super::{Port, Server};
 use crate::Store;
 use crate::entry::Entry;
 
@@ -27,11 +27,19 @@ pub struct InstanceConfig {
     pub policy: Option<(u32, String)>,
     /// The other instances that Sentinel clients are told of.
     pub other_masters: Vec<Master>,
+    /// Whether the cluster has, or has had, named instances. Only the default instance is told.
+    pub has_neighbours: bool,
 }
 
 impl Default for InstanceConfig {
     fn default() -> Self {
-        Self { name: DEFAULT_INSTANCE.into(), slots: None, policy: None, other_masters: Vec::new() }
+        Self {
+            name: DEFAULT_INSTANCE.into(),
+            slots: None,
+            policy: None,
+            other_masters: Vec::new(),
+            has_neighbours: false,
+        }
     }
 }
 
@@ -99,6 +107,14 @@ impl Server {
 }
 
 impl Turn<'_> {
+    /// Whether this instance needs no login while others do. A password that is not one of its own was
+    /// then meant for another instance, and the client must not go on here.
+    pub(super) fn is_open_beside_others(&self) -> bool {
+        self.server.config.instance.has_neighbours
+            && self.connection.peer.port == Port::Data
+            && self.default_access() == Access::Authenticated
+    }
+
     /// Refuses a command that does not belong to this shard. As in Redis, the keys of a transaction
     /// are checked together, by `EXEC`.
     pub(super) fn check_slots(&self, command: &Command, args: Args<'_>) -> Result<(), Stop> {

@@ -14,6 +14,7 @@ use super::saving::NO_REPLICAS;
 use crate::request::integer;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 /// A handler's result. `Ok` means that the reply has been written, and `Err` holds the error
 /// message to send.
@@ -242,7 +243,10 @@ impl Turn<'_> {
 
     fn auth(&mut self, args: Args<'_>) -> Handled {
         match args {
-            [_] if self.default_access() == Access::Authenticated => {
+            // Some clients ignore this error.
+            [_] if self.default_access() == Access::Authenticated
+                && !self.is_open_beside_others() =>
+            {
                 return Err("ERR AUTH <password> called without any password configured for the default user. \
                             Are you sure your configuration is correct?".into());
             }
@@ -254,7 +258,9 @@ impl Turn<'_> {
     }
 
     fn log_in(&mut self, user: &[u8], password: &[u8]) -> Handled {
+        let names_instance = self.server.user_of(user) != user;
         let user = self.server.user_of(user);
+        let is_open_beside_others = self.is_open_beside_others();
         let users = self.store.keyspace().users();
         let is_valid = match &self.server.config.password {
             _ if self.sentinel_password().is_some() => {
@@ -264,10 +270,13 @@ impl Turn<'_> {
             Some(configured) if user == DEFAULT_USER.as_bytes() && users.is_open() => {
                 configured.ct_eq(password).into()
             }
+            _ if is_open_beside_others && user == DEFAULT_USER.as_bytes() => false,
             _ => users.authenticate(user, password),
         };
         let known = match &self.server.config.accounts {
-            Some(accounts) if self.sentinel_password().is_none() => accounts.log_in(user, password),
+            Some(accounts) if self.sentinel_password().is_none() => {
+                accounts.log_in(user, password, names_instance)
+            }
             _ => str::from_utf8(user).ok().filter(|_| is_valid),
         };
         let known = known.map(str::to_owned);
@@ -277,8 +286,12 @@ impl Turn<'_> {
                 None => self.log_denial("auth", b"AUTH", user),
             }
         }
-        self.connection.user =
-            known.ok_or("WRONGPASS invalid username-password pair or user is disabled.")?;
+        self.connection.is_locked_out =
+            known.is_none() && (is_open_beside_others || self.connection.is_locked_out);
+        if self.connection.is_locked_out {
+            return Err(format!("{WRONG_PASSWORD} A login to a named instance must come first."));
+        }
+        self.connection.user = known.ok_or(WRONG_PASSWORD)?;
         self.connection.access = Access::Authenticated;
         Ok(())
     }

@@ -155,6 +155,45 @@ fn a_password_guards_commands_extensions_and_sentinel() {
 }
 
 #[test]
+fn an_open_instance_refuses_a_password_that_may_be_meant_for_a_neighbour() {
+    run("1a> HELLO 2 AUTH default typo
+         1a< *14...");
+    for node in [1, 3] {
+        run_with(
+            |config| config.instance.has_neighbours = true,
+            &format!(
+                "{node}a> HELLO 3 AUTH default typo; SET k 1
+                 {node}a< -WRONGPASS...
+                 {node}b> PING; AUTH late; SET k 1
+                 {node}b< +PONG -WRONGPASS...
+                 {node}c> AUTH shop typo; SET k 1
+                 {node}c< -WRONGPASS...
+                 {node}d> EXISTS k; ACL SETUSER ann on >pw +@all; AUTH ann pw; ACL SETUSER default >own
+                 {node}d< :0 +OK +OK +OK
+                 {node}e> AUTH typo; AUTH own
+                 {node}e< -WRONGPASS invalid username-password pair or user is disabled. +OK"
+            ),
+        );
+    }
+}
+
+#[test]
+fn a_later_login_that_means_another_instance_is_refused() {
+    let configure = |config: &mut quorate_redis::Config| {
+        let sha256 = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+        let accounts = config.accounts.insert(Default::default());
+        accounts.add("ann", "1", sha256, None);
+        accounts.require_instance_name(sha256);
+        config.instance.name = "shop".into();
+    };
+    run_with(
+        configure,
+        "1a> AUTH ann.shop secret; AUTH secret
+         1a< +OK -WRONGPASS...",
+    );
+}
+
+#[test]
 fn without_a_password_only_local_clients_are_served() {
     run("1r> SET k 1
          1r< -DENIED...

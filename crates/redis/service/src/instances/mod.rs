@@ -110,7 +110,7 @@ impl InstanceService for Processes {
                 name: name.into(),
                 slots: stored.is_cluster.then_some([first, last]),
                 policy: stored.policy.map(|policy| (stored.policy_version, policy)),
-                other_masters: Vec::new(),
+                ..InstanceSettings::default()
             },
             master_name: Some(name.into()),
             password: stored.password.map(String::into_bytes),
