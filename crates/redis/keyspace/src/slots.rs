@@ -42,6 +42,11 @@ impl Slots {
         ((usize::from(slot) + 1) * count - 1) / SLOTS
     }
 
+    /// Whether these are all slots, as in an instance with one shard.
+    pub fn is_all(self) -> bool {
+        self == Self::of_shard(0, 1)
+    }
+
     fn contains(self, slot: u16) -> bool {
         (self.first..=self.last).contains(&slot)
     }
@@ -68,7 +73,30 @@ impl Slots {
         if !is_local {
             return Err("ERR Script attempted to access a non local key in a cluster node");
         }
+        if !self.is_all() && !self.covers_walk(command, args) {
+            return Err("ERR Script would reach only the keys of its own shard; send the command \
+                directly, or match a pattern that begins with a {tag} of that shard");
+        }
         command.check_in_cluster(args)
+    }
+
+    /// Returns false for a command on all keys that could miss those of other slots.
+    fn covers_walk(self, command: &Command, args: Args) -> bool {
+        let is_local = |pattern: &[u8]| {
+            let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+            let has_one_slot = literal == pattern || tag(literal).is_some();
+            has_one_slot && self.contains(slot_of(literal))
+        };
+        match command.name {
+            "dbsize" | "randomkey" | "flushall" | "flushdb" => false,
+            "keys" => is_local(args[1]),
+            "scan" => {
+                let (options, _) = args[2..].as_chunks();
+                let pattern = options.iter().rfind(|[option, _]| is(option, "match"));
+                pattern.is_some_and(|[_, pattern]| is_local(pattern))
+            }
+            _ => true,
+        }
     }
 }
 
@@ -142,6 +170,26 @@ mod tests {
                 assert_eq!([first, last].map(|slot| Slots::shard_of(slot, count)), [shard; 2]);
             }
             assert_eq!(usize::from(next), SLOTS);
+        }
+    }
+
+    #[test]
+    fn a_script_walks_through_keys_only_if_its_shard_has_all_that_match() {
+        for (line, is_allowed) in [
+            ("KEYS {foo}*", true),
+            ("KEYS foo", true),
+            ("SCAN 0 COUNT 9 MATCH a{foo}?", true),
+            ("KEYS {bar}*", false),
+            ("KEYS foo*", false),
+            ("KEYS *{foo}", false),
+            ("SCAN 0", false),
+            ("DBSIZE", false),
+            ("FLUSHALL", false),
+        ] {
+            let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let check = |slots: Slots| slots.check_call(lookup(&args).unwrap(), &args).is_ok();
+            assert_eq!(check(Slots::of_shard(1, 2)), is_allowed, "{line}");
+            assert!(check(Slots::of_shard(0, 1)), "{line}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! The `CLIENT` command, which can name, list and close this node's connections.
 
 use quorate_contracts::Time;
-use quorate_keyspace::{Args, Protocol, Reply};
+use quorate_keyspace::{Args, Protocol, Reply, Slots};
 
 use super::ConnectionId;
 use super::connection::{Connection, Labels, Wait};
@@ -20,6 +20,14 @@ pub(super) fn label(what: &str, text: &[u8]) -> Result<String, String> {
         return Err(format!("ERR {what} cannot contain spaces, newlines or special characters."));
     }
     Ok(String::from_utf8_lossy(text).into())
+}
+
+/// Splits off the last argument if it is `LOCAL`, which accepts that a command covers only one replica.
+pub(super) fn split_local<'a>(args: Args<'a>) -> (Args<'a>, bool) {
+    match args {
+        [rest @ .., last] if is(last, "local") => (rest, true),
+        _ => (args, false),
+    }
 }
 
 /// Selects connections for `CLIENT LIST` and `CLIENT KILL`.
@@ -176,11 +184,31 @@ impl Turn<'_> {
         )
     }
 
+    /// Refuses a command on all clients if other replicas or shards serve some of them.
+    pub(super) fn require_all_clients(&self, verb: &str, is_local: bool) -> Handled {
+        let has_all_slots = self.server.config.instance.slots.is_none_or(Slots::is_all);
+        if is_local || (has_all_slots && self.server.chain.serving.len() <= 1) {
+            return Ok(());
+        }
+        Err(format!(
+            "ERR CLIENT {verb} would miss the clients of the other replicas; add LOCAL to cover only \
+             those of this one"
+        ))
+    }
+
     fn kill(&mut self, args: Args<'_>) -> Handled {
+        // Filters come in pairs, and a user may be named `local`.
+        let (args, is_local) = match args.len() {
+            count if count > 1 && count % 2 == 1 => split_local(args),
+            _ => (args, false),
+        };
         let filter = match args {
             [remote] => Filter { remote: Some(remote), includes_caller: true, ..Filter::default() },
             _ => Filter::parse(args)?,
         };
+        if filter.ids.is_empty() && filter.remote.is_none() && filter.local.is_none() {
+            self.require_all_clients("KILL", is_local)?;
+        }
         let others = self.server.select(|it| !it.is_closing && filter.matches(it, self.server.now));
         others.iter().for_each(|id| self.server.update(*id, Connection::close));
         let kills_caller =

@@ -1,5 +1,5 @@
 //! `CLIENT REPLY`, which silences one connection, and `CLIENT PAUSE`, which stops all connections of
-//! this node.
+//! this replica.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use quorate_contracts::Time;
 use quorate_keyspace::{Args, Command, Reply, Route};
 
 use super::Server;
+use super::clients::split_local;
 use super::connection::{Connection, Wait};
 use super::executor::{Stop, Turn};
 use super::interface::Port;
@@ -106,6 +107,7 @@ impl Turn<'_> {
 
     /// A second pause can only extend the first.
     pub(super) fn pause(&mut self, args: Args<'_>) -> Handled {
+        let (args, is_local) = split_local(args);
         let includes_reads = match args {
             [_] => true,
             [_, mode] if is(mode, "all") || is(mode, "write") => is(mode, "all"),
@@ -113,6 +115,7 @@ impl Turn<'_> {
         };
         let ms: i64 = number(args[0]).or(Err("ERR timeout is not an integer or out of range"))?;
         let ms = u64::try_from(ms).or(Err("ERR timeout is negative"))?.min(PAUSE_MAX_MS);
+        self.require_all_clients("PAUSE", is_local)?;
         let until = self.server.now + Duration::from_millis(ms);
         let pause = self.server.pause.get_or_insert(Pause { until, includes_reads });
         pause.until = pause.until.max(until);

@@ -37,16 +37,33 @@ fn replies_can_be_skipped_or_switched_off() {
 
 #[test]
 fn a_pause_holds_writes_until_it_ends() {
-    run("1a> CLIENT PAUSE 100 WRITE
+    run("1a> CLIENT PAUSE 100 WRITE LOCAL
          1b> GET k; SET k 1
          1b< $-1
          wait 100
          1b< +OK
-         1a> CLIENT PAUSE 100000 WRITE
+         1a> CLIENT PAUSE 100000 WRITE LOCAL
          1b> MULTI; DEL k; EXEC
          1b< +OK
          1a> CLIENT UNPAUSE
          1b< +QUEUED *1 :1");
+}
+
+#[test]
+fn a_command_on_all_clients_is_refused_while_other_replicas_serve_some() {
+    run("1b> PING
+         1a> CLIENT PAUSE 100 WRITE
+         1a< -ERR CLIENT PAUSE would miss the clients of the other replicas; add LOCAL...
+         1a> CLIENT KILL USER default
+         1a< -ERR CLIENT KILL would miss...
+         1b> SET k 1
+         1b< +PONG +OK
+         1a> CLIENT KILL ID 999; CLIENT KILL USER default LOCAL
+         1a< :0 :1
+         1b< (closed)
+         view 1
+         1a> CLIENT KILL TYPE pubsub; CLIENT PAUSE 100
+         1a< :0 +OK");
 }
 
 #[test]
