@@ -78,9 +78,20 @@ def test_keys_of_two_slots_are_refused_and_those_of_one_are_not(user, tags):
         assert [run(client, it.replace("@", tag)) for it in ("WATCH @1", "INCR @1", "MULTI", "INCR @2", "EXEC")][-1] is None
 
 
-def test_each_primary_lists_and_flushes_its_own_keys(user, shards, tags):
+def test_a_plain_client_lists_and_flushes_all_keys(four_nodes, tags):
+    user, keys = four_nodes.add_user("plain", "redis@wide"), sorted(f"{tag}all" for tag in tags)
+    for node in four_nodes:
+        assert all(user.redis(1, "wide").set(key, 1) for key in keys)
+        assert sorted(user.redis(node, "wide", decode_responses=True).scan_iter("*all")) == keys
+        assert user.redis(node, "wide").flushall() and not any(user.redis(1, "wide").exists(key) for key in keys)
+
+
+def test_each_primary_lists_and_flushes_its_own_keys_for_a_cluster_client(four_nodes, shards, tags):
+    """Like many cluster clients, it fetches the map on a connection of its own. Here that leads to a worker."""
+    user = four_nodes.add_user("mapper", "redis@wide")
+    assert run(connect(user, 4), "CLUSTER SLOTS")
     clients, keys = [connect(user, it["primary"]) for it in shards], [f"{tag}own" for tag in tags]
-    assert all(client.flushall() for client in clients) and all(clients[0].set(key, 1) for key in keys)
+    assert all(client.flushall() for client in clients) and all(client.set(key, 1) for client, key in zip(clients, keys, strict=True))
     for client, key in zip(clients, keys, strict=True):
         slot = run(client, f"CLUSTER KEYSLOT {key}")
         assert client.keys() == run(client, f"CLUSTER GETKEYSINSLOT {slot} 10") == [key]

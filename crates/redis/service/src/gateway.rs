@@ -18,6 +18,7 @@ use quorate_runtime::chains::{ChainRoute, GatewayDialler, InstanceState};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::{Detached, Slot};
+use quorate_runtime::threads::Remote;
 use quorate_runtime::threads::event_loop::{
     self, EventLoop, LoadEstimate, Mailbox, Next, RestartableThread,
 };
@@ -27,7 +28,7 @@ use tokio::task::JoinHandle;
 
 use super::CHAIN;
 use super::connections::Connections;
-use super::instances::{Stored, client_addresses};
+use super::instances::{Manager, Stored, client_addresses, programs};
 use super::limits::ProcessLimits;
 use super::relay::Relay;
 
@@ -44,6 +45,7 @@ pub(super) struct NodeFacts {
     pub(super) limits: watch::Receiver<ProcessLimits>,
     pub(super) route: watch::Receiver<ChainRoute>,
     pub(super) instances: watch::Receiver<Arc<InstanceState>>,
+    pub(super) manager: Remote<Manager>,
     pub(super) placement: PlacementWatch,
     pub(super) dialler: GatewayDialler,
     pub(super) budgets: Budgets,
@@ -157,12 +159,12 @@ impl NodeFacts {
                 Guards { needs_password: false, ..self.guards },
                 stored.limits(instance),
             ),
-            map: stored.is_cluster.then(|| self.slot_map(instance, state.version)),
+            map: stored.is_cluster.then(|| self.slot_map(instance, &stored, state.version)),
             shards: (0..instance.shards.len()).map(shard).collect(),
         })
     }
 
-    fn slot_map(&self, instance: &Instance, epoch: u64) -> SlotMap {
+    fn slot_map(&self, instance: &Instance, stored: &Stored, epoch: u64) -> SlotMap {
         // Some clients visit every replica in the map, so it omits a node that any shard has lost.
         let is_lost = |node: &NodeId| {
             instance.shards.iter().any(|shard| {
@@ -182,6 +184,7 @@ impl NodeFacts {
             epoch,
             shards: shards.collect(),
             addresses: client_addresses(&self.placement.borrow()),
+            cluster_programs: programs::known(stored, &self.level),
         }
     }
 }
@@ -291,6 +294,7 @@ impl Driver {
         self.load.count(actions.len());
         actions.into_iter().for_each(|action| self.act(action));
         self.connections.flush();
+        self.record_programs();
         self.connections.sockets.limit_reads(self.relay.allowance());
         if let clients @ 1.. = self.relay.resumed() - resumed {
             let instance = self.served.as_ref().map_or(DEFAULT_INSTANCE, |(name, _)| name);
@@ -303,6 +307,15 @@ impl Driver {
             self.input.set(self.relay.input_bytes() as u64);
             self.output.set(output.enforce(sockets) as u64);
             self.output.set_refusals(output.disconnected());
+        }
+    }
+
+    fn record_programs(&mut self) {
+        let new = self.relay.take_new_programs();
+        if !new.is_empty()
+            && let Some((name, id)) = &self.served
+        {
+            programs::record(&self.node.manager, name.clone(), *id, new);
         }
     }
 
@@ -364,8 +377,10 @@ impl Changes {
         let flag = has_changed.clone();
         waker.notify_one();
         spawn_essential("redis gateway settings", async move {
+            let mut is_upgraded = false;
             loop {
                 tokio::select! {
+                    () = node.level.reached(Feature::SixthRelease), if !is_upgraded => is_upgraded = true,
                     Ok(()) = node.route.changed() => {}
                     Ok(()) = node.limits.changed() => {}
                     Ok(()) = node.instances.changed() => {}

@@ -2,7 +2,7 @@
 //! protocol.
 
 use quorate_contracts::{NodeId, Time};
-use quorate_redis::{Gateway, GatewayAction, GatewayConfig, Request, Router, SlotMap};
+use quorate_redis::{Gateway, GatewayAction, GatewayConfig, Program, Request, Router, SlotMap};
 use quorate_runtime::chains::ChainRoute;
 
 pub(super) enum Relay {
@@ -29,6 +29,13 @@ impl Relay {
     pub(super) fn set_map(&mut self, now: Time, map: Option<SlotMap>) {
         if let (Self::Cluster(router), Some(map)) = (self, map) {
             router.set_map(now, map);
+        }
+    }
+
+    pub(super) fn take_new_programs(&mut self) -> Vec<Program> {
+        match self {
+            Self::Plain(_) => Vec::new(),
+            Self::Cluster(router) => router.take_new_programs(),
         }
     }
 

@@ -157,7 +157,7 @@ impl NodeService for Config {
                     report_while_unused(node.node(), placement, demand),
                 );
             }
-            let instances = host_instances(node, &chain, &settings);
+            let (instances, manager) = host_instances(node, &chain, &settings);
             let limits = watch::Sender::new(settings.limits);
             let is_stopping = watch::Sender::new(false);
             let facts = NodeFacts {
@@ -165,6 +165,7 @@ impl NodeService for Config {
                 limits: limits.subscribe(),
                 route: chain.route(),
                 instances: instances.watch(),
+                manager,
                 placement: node.placement.clone(),
                 dialler: chain.open_gateway_lane(node, GATEWAY_LANE, &instances),
                 budgets: node.budgets.clone(),
@@ -231,18 +232,19 @@ fn host_instances(
     node: &mut StartContext<'_>,
     chain: &Chain,
     default: &Settings,
-) -> InstanceChains {
+) -> (InstanceChains, Remote<Manager>) {
     let address = default.client_address.clone();
     node.published.send_modify(|all| _ = all.insert(instances::ADDRESS.into(), address));
     let processes = Processes { default: default.clone(), refusals: node.users.refusals().clone() };
     let chains = chain.host_instances(node, INSTANCE_LANE, processes);
-    node.exports.insert(Remote::new(Rc::new(Manager {
+    let manager = Remote::new(Rc::new(Manager {
         chains: chains.clone(),
         level: node.level.clone(),
         has_users: default.has_users,
         master_name: default.master_name.clone().unwrap_or(SentinelConfig::default().master_name),
-    })));
-    chains
+    }));
+    node.exports.insert(manager.clone());
+    (chains, manager)
 }
 
 /// Until its first client connects, the chain has no head that could give up its memory. Any

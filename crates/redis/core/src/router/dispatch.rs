@@ -19,7 +19,7 @@ const NOT_IN_TRANSACTION: &str = "ERR Command not allowed inside a transaction";
 pub(super) enum Stop {
     /// The replies to earlier requests.
     Replies,
-    /// A link to a shard.
+    /// A link to a shard, or news from the other nodes.
     Link,
 }
 
@@ -134,10 +134,6 @@ impl Client {
         if self.peer.port == Port::Sentinel { ShardSet::of(0) } else { shards.all() }
     }
 
-    pub(super) fn own_shards(&self, shards: &Shards) -> ShardSet {
-        if self.setup.is_loader() { shards.all() } else { shards.own() }
-    }
-
     fn resolve(&self, target: Target, shards: &mut Shards) -> Result<ShardSet, NotSent> {
         let all = self.all_shards(shards);
         let resolved = match target {
@@ -210,7 +206,13 @@ impl Client {
     fn route_extension(&mut self, args: Args<'_>, shards: &mut Shards) -> Sent {
         match args {
             [_, verb, _, _, inner @ ..] if is(verb, "once") && !inner.is_empty() => {
-                self.route_plain(lookup(inner)?, inner, args, shards)
+                let command = lookup(inner)?;
+                if command.name == "scan" && shards.count() > 1 {
+                    return Err(
+                        "ERR a sharded instance does not support QUORATE ONCE with SCAN".into()
+                    );
+                }
+                self.route_plain(command, inner, args, shards)
             }
             _ => self.route_setup(args, shards),
         }
@@ -224,6 +226,11 @@ impl Client {
             let to = self.resolve(Target::Slot(slot.ok_or("ERR Invalid slot")? as u16), shards)?;
             self.send(to, args, Merge::Agree, shards);
         } else {
+            let asks_for_map =
+                |verb: &&[u8]| ["slots", "shards", "nodes"].iter().any(|it| is(verb, it));
+            if args.get(1).is_some_and(asks_for_map) {
+                self.require_known_program(shards)?;
+            }
             self.reply(|reply| shards.map.answer(&args[1..], reply));
         }
         Ok(())

@@ -3,11 +3,12 @@
 //! In `CLUSTER NODES`, an address has one role. So a node that is the primary of any shard appears as a
 //! primary, and any other node with a replica appears as the replica of one primary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Reply, SLOTS, Slots, slot_of};
 
+use super::Program;
 use super::shards::ShardSet;
 use crate::server::host_and_port;
 
@@ -29,6 +30,8 @@ pub struct SlotMap {
     pub shards: Vec<ShardNodes>,
     /// The nodes' addresses for clients.
     pub addresses: BTreeMap<NodeId, String>,
+    /// The programs that have asked any node for the map. If they cannot be recorded, any may have.
+    pub cluster_programs: Option<BTreeSet<Program>>,
 }
 
 /// The nodes of one shard.

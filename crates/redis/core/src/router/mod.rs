@@ -22,6 +22,7 @@
 //! | `turns` | the order in which large requests may arrive |
 //! | `dispatch` | sends a request to its shards |
 //! | `targets` | the shards that each command needs |
+//! | `kinds` | tells cluster clients from plain ones |
 //! | `setup` | the login and the other state that each new session must get |
 //! | `subscriptions` | Pub/Sub across shards |
 //! | `replies` | splits and merges replies |
@@ -29,6 +30,7 @@
 
 mod client;
 mod dispatch;
+mod kinds;
 mod map;
 mod replies;
 mod setup;
@@ -45,6 +47,7 @@ use quorate_contracts::{NodeId, Time};
 use crate::allowance::allowance;
 use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Request, Response};
 use client::Client;
+pub use kinds::{PROGRAMS_MAX, Program};
 pub use map::{ShardNodes, SlotMap};
 use shards::Shards;
 use turns::Turns;
@@ -86,6 +89,15 @@ impl Router {
     /// Replaces the map.
     pub fn set_map(&mut self, now: Time, map: SlotMap) {
         self.shards.set_map(now, map);
+    }
+
+    /// The programs that must be added to [`SlotMap::cluster_programs`] on all nodes. Each is returned
+    /// again from time to time, until the map has it.
+    pub fn take_new_programs(&mut self) -> Vec<Program> {
+        match self.shards.map.cluster_programs {
+            Some(_) => self.shards.new_programs.take_due(self.shards.now),
+            None => Vec::new(),
+        }
     }
 
     /// See [`Gateway::set_replicas`] and [`Gateway::set_local`].

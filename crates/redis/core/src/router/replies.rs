@@ -20,6 +20,8 @@ pub(super) enum Merge {
     /// The reply to a command that may block.
     Blocking,
     Sum,
+    /// Arrays of the same names, each followed by a count.
+    SumPairs,
     Concatenate,
     /// Arrays of 0 and 1, of which each element is the least.
     Least,
@@ -132,6 +134,7 @@ impl Client {
             (_, Some(error)) => self.output.extend_from_slice(error),
             (Merge::Agree | Merge::Blocking, None) => self.output.extend_from_slice(&parts[0]),
             (Merge::Sum, None) => merged.integer(parts.iter().map(number).sum()),
+            (Merge::SumPairs, None) => _ = write_sums(parts, &mut merged),
             (Merge::Concatenate, None) => {
                 merged.array(parts.iter().map(number).sum::<i64>() as usize);
                 let items = parts.iter().filter_map(|part| header(part));
@@ -156,6 +159,26 @@ impl Client {
         let version = self.setup.record(shard, words);
         self.sessions.entry(shard).and_modify(|session| session.setup = version);
     }
+}
+
+/// Writes each name of the parts, followed by the sum of its counts.
+fn write_sums(parts: &[Bytes], reply: &mut Reply) -> Option<()> {
+    let (_, length, items) = header(&parts[0])?;
+    let header_bytes = parts[0].len() - items.len();
+    reply.bytes.extend_from_slice(&parts[0][..header_bytes]);
+    let mut rests = Vec::from_iter(parts.iter().map(|part| &part[header_bytes..]));
+    for _ in 0..length? / 2 {
+        let name_bytes = rests[0].len() - skip_value(rests[0])?.len();
+        reply.bytes.extend_from_slice(&rests[0][..name_bytes]);
+        let mut sum = 0;
+        for rest in &mut rests {
+            let (_, count, after) = header(skip_value(rest)?)?;
+            sum += count?;
+            *rest = after;
+        }
+        reply.integer(sum);
+    }
+    Some(())
 }
 
 /// Writes a shard's page of `SCAN` with the instance's cursor.

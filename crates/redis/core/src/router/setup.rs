@@ -96,9 +96,16 @@ impl Setup {
         self.home
     }
 
+    pub(super) fn login_name(&self) -> &[u8] {
+        self.word(Part::Login, 1).unwrap_or_default()
+    }
+
+    pub(super) fn library(&self) -> &[u8] {
+        self.word(Part::Library, 3).unwrap_or_default()
+    }
+
     pub(super) fn is_loader(&self) -> bool {
-        let login = self.word(Part::Login, 1).and_then(split_login);
-        login.is_some_and(|(user, _)| user == LOADER.as_bytes())
+        split_login(self.login_name()).is_some_and(|(user, _)| user == LOADER.as_bytes())
     }
 
     pub(super) fn is_tracking(&self) -> bool {

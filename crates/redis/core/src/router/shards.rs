@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_contracts::Time;
 use rustc_hash::FxHashMap;
 
+use super::kinds::NewPrograms;
 use super::{Actions, SlotMap};
 use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Peer, Request, Response};
 
@@ -99,9 +100,10 @@ pub(super) struct SessionOf {
 pub(super) struct Shards {
     pub(super) now: Time,
     pub(super) map: SlotMap,
+    pub(super) new_programs: NewPrograms,
     shards: Vec<Shard>,
     linked: ShardSet,
-    /// The shards that this node answers for in commands without a key.
+    /// The shards that this node answers for in a cluster client's commands on all keys.
     own: ShardSet,
     /// The clients of the sessions, by the ids that the gateways know.
     sessions: FxHashMap<ConnectionId, ConnectionId>,
@@ -133,6 +135,7 @@ impl Shards {
             linked: ShardSet::default(),
             own: map.own_shards(),
             map,
+            new_programs: NewPrograms::default(),
             sessions: FxHashMap::default(),
             last_session: 0,
         }
@@ -144,6 +147,7 @@ impl Shards {
                 shard.settled_at = now + SETTLED_AFTER;
             }
         }
+        self.new_programs.follow(now, &map);
         self.own = map.own_shards();
         self.map = map;
     }

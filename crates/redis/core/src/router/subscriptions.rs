@@ -1,6 +1,6 @@
 //! Pub/Sub across shards. A message is published in one shard, also by a script or a transaction, so
 //! a channel or pattern is subscribed to in all of them. A shard channel has one shard. Keyspace
-//! notifications come from the node's own shards, because cluster clients subscribe at each primary.
+//! notifications come from the shards of `own_shards`, because cluster clients subscribe at each primary.
 
 use std::collections::BTreeMap;
 

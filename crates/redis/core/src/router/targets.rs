@@ -1,6 +1,7 @@
 //! Says which shards a command needs, and how their replies become one.
 //!
 //! Cluster clients send a command on all keys to each primary, so it covers the node's own shards.
+//! For a plain client, it covers all; see `kinds`.
 //! A change of settings, scripts or users goes to all shards, because they move between nodes.
 
 use quorate_keyspace::{Args, Command, slot_of};
@@ -13,7 +14,7 @@ pub(super) enum Target {
     Slot(u16),
     /// Any one shard can answer.
     Any,
-    /// The shards that clients expect at this node.
+    /// The shards that the client expects at this node.
     Own,
     All,
     /// All shards that are not down.
@@ -29,6 +30,7 @@ pub(super) fn of(command: &Command, args: Args<'_>) -> (Target, Merge) {
     }
     match command.name {
         "publish" => (Target::Slot(slot_of(args[1])), Merge::Agree),
+        "pubsub|shardnumsub" if args.len() > 3 => (Target::All, Merge::SumPairs),
         "pubsub|shardnumsub" if args.len() > 2 => (Target::Slot(slot_of(args[2])), Merge::Agree),
         "dbsize" => (Target::Own, Merge::Sum),
         "keys" | "pubsub|shardchannels" => (Target::Own, Merge::Concatenate),

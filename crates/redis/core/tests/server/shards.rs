@@ -4,6 +4,9 @@
 //! | line | meaning |
 //! | --- | --- |
 //! | `primaries 3 1` | the map names these nodes for the two shards; at first it is `3 3` |
+//! | `record` | the map gets the programs that the router has asked for |
+//! | `restart` | replaces the router by another with the same map, which has no clients |
+//! | `old` | the map cannot hold programs |
 //! | `down 1`, `up 1` | breaks a shard's links and refuses new ones; accepts them again |
 //! | `in 1 hold` | runs a line of `script` in one shard |
 
@@ -18,6 +21,7 @@ struct Instance {
     /// Holds only the clients and the clock.
     front: Cluster,
     router: Router,
+    map: SlotMap,
     shards: [Cluster; 2],
     is_down: [bool; 2],
 }
@@ -31,7 +35,16 @@ fn map(primaries: impl Iterator<Item = u64>) -> SlotMap {
         epoch: 1,
         shards: primaries.map(shard).collect(),
         addresses,
+        cluster_programs: Some(Default::default()),
     }
+}
+
+fn router(map: SlotMap) -> Router {
+    let config =
+        GatewayConfig { guards: Guards::default(), input_bytes: 1 << 30, reply_bytes: 1 << 30 };
+    let mut router = Router::new(config, map);
+    (0..2).for_each(|shard| router.set_replicas(shard, NODES.into(), None));
+    router
 }
 
 fn run(script: &str) {
@@ -43,13 +56,11 @@ fn run(script: &str) {
         }
         shard
     };
-    let config =
-        GatewayConfig { guards: Guards::default(), input_bytes: 1 << 30, reply_bytes: 1 << 30 };
-    let mut router = Router::new(config, map([3, 3].into_iter()));
-    (0..2).for_each(|shard| router.set_replicas(shard, NODES.into(), None));
+    let map = map([3, 3].into_iter());
     let mut instance = Instance {
         front: Cluster::default(),
-        router,
+        router: router(map.clone()),
+        map,
         shards: [0, 1].map(shard),
         is_down: [false; 2],
     };
@@ -65,7 +76,24 @@ impl Instance {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         let mut numbers = rest.split(' ').map(|it| it.parse::<u64>().expect("a number"));
         match word {
-            "primaries" => self.router.set_map(self.front.now(), map(numbers)),
+            "primaries" | "record" | "old" => {
+                match word {
+                    "primaries" => self.map.shards = map(numbers).shards,
+                    "old" => self.map.cluster_programs = None,
+                    _ => {
+                        let recorded = self.map.cluster_programs.get_or_insert_default();
+                        recorded.extend(self.router.take_new_programs());
+                    }
+                }
+                self.router.set_map(self.front.now(), self.map.clone());
+            }
+            "restart" => {
+                self.run_line("down 0");
+                self.run_line("down 1");
+                self.is_down = [false; 2];
+                self.front.to_gateway.clear();
+                self.router = router(self.map.clone());
+            }
             "down" | "up" => {
                 let shard = numbers.next().expect("a shard") as usize;
                 self.is_down[shard] = word == "down";
@@ -179,12 +207,56 @@ fn keys_of_different_slots_are_refused_in_a_command_and_in_a_transaction() {
 }
 
 #[test]
-fn a_command_on_all_keys_covers_the_shards_that_the_map_gives_this_node() {
+fn a_cluster_clients_command_on_all_keys_covers_the_shards_that_the_map_gives_this_node() {
     run("3a> SET a 1; SET b 1; SET c 1; DBSIZE
          3a< +OK +OK +OK :3
          primaries 1 3
-         3b> DBSIZE; KEYS *; FLUSHALL; GET b; GET a
-         3b< :1 *1 $1 a +OK $1 1 $-1");
+         3b> CLUSTER SLOTS
+         wait 800
+         3b< *2...
+         3b> DBSIZE; KEYS *; FLUSHALL; GET b; GET a; DBSIZE
+         3b< :1 *1 $1 a +OK $1 1 $-1 :0");
+}
+
+#[test]
+fn a_plain_clients_command_on_all_keys_covers_all_shards() {
+    run("primaries 1 3
+         3a> SET a 1; SET b 1
+         3b> DBSIZE; KEYS *; SCAN 0; SCAN 1; FLUSHALL; EXISTS a; EXISTS b
+         3b< :2 *2 $1 b $1 a *2 $1 1 *1 $1 b *2 $1 0 *1 $1 a +OK :0 :0
+         3a> SSUBSCRIBE a b
+         3b> PUBSUB SHARDNUMSUB a b c
+         3b< *6 $1 a :1 $1 b :1 $1 c :0");
+}
+
+#[test]
+fn every_node_knows_a_program_that_has_asked_for_the_map() {
+    run("primaries 1 3
+         3a> SET a 1; SET b 1
+         3b> CLIENT SETINFO lib-name cluster; CLUSTER SLOTS
+         wait 100
+         record
+         wait 200
+         3b< +OK
+         wait 100
+         3b< *2...
+         restart
+         3c> AUTH default any; CLIENT SETINFO lib-name cluster; DBSIZE
+         3c< +OK +OK :1
+         3c> GET b; DBSIZE
+         3c< $1 1 :1
+         3d> AUTH default any; CLIENT SETINFO lib-name plain; DBSIZE
+         3d< +OK +OK :2");
+}
+
+#[test]
+fn until_programs_can_be_recorded_every_client_counts_as_a_cluster_client() {
+    run("primaries 1 3
+         old
+         3a> SET a 1; SET b 1; DBSIZE
+         3a< +OK +OK :1
+         3b> CLUSTER SLOTS
+         3b< *2...");
 }
 
 #[test]

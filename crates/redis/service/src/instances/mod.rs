@@ -5,18 +5,20 @@
 //! | here | an instance's stored settings, its memory, and the settings of its processes |
 //! | `options` | checks what an operator asks for, and creates or changes an instance |
 //! | `api`, `routes` | the admin port's routes, and their handlers |
+//! | `programs` | records which programs are cluster clients |
 //! | `status` | the replicas' status and metrics |
 
 pub mod api;
 mod options;
+pub(crate) mod programs;
 mod routes;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_chain::{Instance, Instances};
 use quorate_contracts::NodeId;
-use quorate_redis::Slots;
+use quorate_redis::{Program, Slots};
 use quorate_roster::{MalformedRecord, Placement, Section};
 use quorate_runtime::chains::{ChainObserver, InstanceService, ReplicaSettings};
 use quorate_runtime::cluster::users::Refusals;
@@ -47,6 +49,9 @@ pub(crate) struct Stored {
     pub(crate) password: Option<String>,
     /// Whether an import or a restore is under way, or was interrupted.
     pub(crate) is_loading: bool,
+    /// The programs that have asked for the slot map. They are recorded from level 15 on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) cluster_programs: BTreeSet<Program>,
 }
 
 impl Stored {
@@ -134,6 +139,14 @@ mod tests {
     #[test]
     fn the_first_format_of_the_settings_opens() {
         let settings = r#"{"maxmemory":8,"policy":"allkeys-lru","policy_version":2,"is_cluster":true,"password":"p","is_loading":true}"#;
+        let instance = Instance { settings: settings.into(), ..Instance::default() };
+        let stored = Stored::of("shop", &instance).unwrap();
+        assert_eq!(serde_json::to_string(&stored).unwrap(), settings);
+    }
+
+    #[test]
+    fn the_settings_with_cluster_programs_open() {
+        let settings = r#"{"maxmemory":8,"policy":null,"policy_version":0,"is_cluster":true,"password":null,"is_loading":false,"cluster_programs":[7,4000000000]}"#;
         let instance = Instance { settings: settings.into(), ..Instance::default() };
         let stored = Stored::of("shop", &instance).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), settings);
