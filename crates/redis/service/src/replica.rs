@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
+use quorate_chain::Durability;
 use quorate_contracts::NodeId;
 use quorate_redis::{
     Addresses, Config as ServerConfig, DEFAULT_INSTANCE, Guards, InstanceConfig, Master,
@@ -42,7 +43,7 @@ pub(super) struct Settings {
     pub(super) allows_anonymous: bool,
     pub(super) needs_tls: bool,
     pub(super) needs_certificate: bool,
-    pub(super) is_durable: bool,
+    pub(super) durability: Durability,
     pub(super) limits: ProcessLimits,
 }
 
@@ -145,7 +146,8 @@ fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
         allows_anonymous: settings.allows_anonymous,
         needs_tls: settings.needs_tls,
         needs_certificate: settings.needs_certificate,
-        is_durable: settings.is_durable,
+        is_durable: settings.durability == Durability::Always,
+        is_memory_only: settings.durability == Durability::Memory,
         process_id: std::process::id(),
         stopwatch_us: || STARTED.elapsed().as_micros() as u64,
         limits: settings.limits.of_server(),

@@ -18,7 +18,7 @@ use quorate_runtime::budget::{Budgets, DemandGauge, Weights};
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, InstanceChains};
+use quorate_runtime::chains::{Chain, ChainName, ChainSetup, InstanceChains};
 use quorate_runtime::cluster::users::GrantKind;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
@@ -303,7 +303,7 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
             || config.tls.as_ref().is_some_and(needs_certificate),
         needs_tls: config.tls.is_some(),
         needs_certificate: config.tls.as_ref().is_some_and(needs_certificate),
-        is_durable: config.durability == Durability::Always,
+        durability: config.durability,
         limits: ProcessLimits::new(config, node.budgets.share(CHAIN.name)),
     })
 }

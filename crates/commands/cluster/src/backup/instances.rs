@@ -86,6 +86,8 @@ impl Restoring {
             settings.retain(|(name, _)| *name != "requirepass");
             users.retain(|(name, _)| name != DEFAULT);
         }
+        // These have no effect, and an instance with the durability `memory` refuses them.
+        settings.retain(|(name, _)| !["appendonly", "save"].contains(name));
         // A client's limit applies to each shard, so it would evict keys at another size.
         if from == DEFAULT || size.is_given() {
             settings.retain(|(name, _)| *name != "maxmemory");

@@ -142,6 +142,13 @@ impl Turn<'_> {
         {
             return Err("ERR 'script-timeout' can be set once all members run this version".into());
         }
+        if self.server.config.is_memory_only && name == "config|set" && asks_for_disk(&args[2..]) {
+            return Err(
+                "ERR the durability of this instance is `memory`, and CONFIG SET cannot change \
+                it; copy the data into an instance from `quorate redis create`"
+                    .into(),
+            );
+        }
         let only_listens =
             self.connection.reply.protocol == Protocol::Resp2 && self.connection.is_subscribed();
         if only_listens
@@ -292,6 +299,14 @@ impl Turn<'_> {
         self.feed_monitors(command, args);
         Ok(())
     }
+}
+
+/// Whether the arguments of `CONFIG SET` turn on Redis' persistence.
+fn asks_for_disk(settings: Args<'_>) -> bool {
+    let (pairs, _) = settings.as_chunks();
+    pairs.iter().any(|[name, value]| {
+        (is(name, "appendonly") && is(value, "yes")) || (is(name, "save") && !value.is_empty())
+    })
 }
 
 /// The object that a command reads, if it reads exactly one.

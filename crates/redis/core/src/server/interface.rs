@@ -35,6 +35,8 @@ pub struct Config {
     pub needs_certificate: bool,
     /// Whether a write is on disk when it is acknowledged.
     pub is_durable: bool,
+    /// Whether writes reach no log on disk at all.
+    pub is_memory_only: bool,
     /// The process id that `INFO` reports.
     pub process_id: u32,
     /// A monotonic clock in microseconds, for statistics and for the slices of scripts.
@@ -154,6 +156,7 @@ impl Config {
             needs_tls: false,
             needs_certificate: false,
             is_durable: true,
+            is_memory_only: false,
             process_id: 0,
             stopwatch_us: || 0,
             entry_bytes: ENTRY_BYTES,

@@ -194,6 +194,21 @@ fn a_later_login_that_means_another_instance_is_refused() {
 }
 
 #[test]
+fn an_instance_in_memory_does_not_promise_persistence() {
+    run("1a> CONFIG SET appendonly yes save '60 1'
+         1a< +OK");
+    run_with(
+        |config| config.is_memory_only = true,
+        "1a> CONFIG SET timeout 0 appendonly yes
+         1a< -ERR the durability of this instance is `memory`...
+         1a> CONFIG SET save '60 1'
+         1a< -ERR the durability...
+         1a> CONFIG SET appendonly no save ''
+         1a< +OK",
+    );
+}
+
+#[test]
 fn without_a_password_only_local_clients_are_served() {
     run("1r> SET k 1
          1r< -DENIED...

@@ -119,7 +119,7 @@ impl InstanceService for Processes {
             },
             master_name: Some(name.into()),
             password: stored.password.map(String::into_bytes),
-            is_durable: instance.durability == quorate_chain::Durability::Always,
+            durability: instance.durability,
             limits,
             ..self.default.clone()
         };
