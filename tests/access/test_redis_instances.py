@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from tests.harness import wait_until
 from tests.redis.chains import refusal, retry
 
 from .probes import WRONG_TOKEN, ask, wait_until_closed, with_token
@@ -99,3 +100,17 @@ def test_a_revocation_ends_only_the_access_to_its_instances(shared):
         for (name, node), connection in connections.items():
             wait_until_closed(connection)
             assert not readable(user, f"loser.{name}", node)
+
+
+@pytest.mark.usefixtures("users")
+def test_a_change_of_grants_moves_a_login_only_on_request(shared):
+    user = shared.add_user("worker", "redis@shop")
+    shared.quorate("user grant worker etcd")
+    shared.admin.fails("quorate user grant worker 'read:redis:app:*'", "`default` instead of `shop`", "--move-login")
+    shared.admin.fails("""quorate apply --dry-run <(echo 'users.worker.grants = ["redis@sho"]')""", "`sho` instead of `shop`")
+    assert set(readable(user, "", 1).values()) == {"shop"}
+    shared.quorate("user grant worker redis --move-login")
+    wait_until("the new grant", lambda: set(readable(user, "", 1).values()) == {"default"})
+    assert set(readable(user, "worker.shop", 1).values()) == {"shop"}
+    shared.admin.fails("quorate user revoke worker redis", "`shop` instead of `default`")
+    shared.quorate("user revoke worker redis --move-login")

@@ -136,6 +136,9 @@ struct Grants {
     /// Grants
     #[arg(value_name = "SERVICE[:SCOPE]", required = true)]
     grants: Vec<String>,
+    /// Accept that a Redis login without an instance's name then leads to another instance
+    #[arg(long)]
+    move_login: bool,
 }
 
 /// How a user is added.
@@ -252,7 +255,8 @@ fn list(cluster: &Connection) -> Output {
 
 impl Grants {
     fn run(&self, cluster: &Connection, call: Call<Changed, UserRequest>) -> Output {
-        let Self { name, grants } = self;
+        let Self { name, grants, move_login } = self;
+        let call = call.query(if *move_login { api::MOVE_LOGIN } else { "" });
         let what = format!("change the grants of {name}");
         let user = change(cluster, &what, call.at(name).json(&with_grants(grants)))?.user;
         Ok((json!(user), format!("the grants of {name}: {}", grants_of(&user))))

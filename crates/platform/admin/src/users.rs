@@ -73,6 +73,8 @@ struct Call {
     login: Option<Login>,
     /// Whether a new user may have the name of a removed one.
     inherits: bool,
+    /// Whether a login without an instance may reach another one after the change.
+    moves_login: bool,
     body: UserRequest,
 }
 
@@ -93,6 +95,7 @@ impl FromRequest<AdminHandle> for Call {
             return Err(ApiError::forbidden(cause));
         }
         let inherits = head.uri.query() == Some(api::INHERIT);
+        let moves_login = head.uri.query() == Some(api::MOVE_LOGIN);
         let text = Bytes::from_request(Request::from_parts(head, body), admin)
             .await
             .map_err(ApiError::invalid)?;
@@ -107,6 +110,7 @@ impl FromRequest<AdminHandle> for Call {
             name,
             login,
             inherits,
+            moves_login,
             body: body.map_err(ApiError::invalid)?,
         })
     }
@@ -136,6 +140,12 @@ impl Call {
                 return Err(RecordError::Refused(format!(
                     "{name} is the last user with the grant `admin`"
                 )));
+            }
+            if !self.moves_login
+                && let Some(old) = users.by_name(name)
+                && let Some(new) = &new
+            {
+                new.check_logins_stay(old).map_err(RecordError::Refused)?;
             }
             let mut edits = vec![match &new {
                 Some(user) => put_user(records, user),
@@ -377,6 +387,9 @@ async fn declare(call: Call) -> Audited<Declared> {
         known.unwrap_or_else(|| listed_user(&call.name, Vec::new(), Default::default()));
     let differences =
         trial.declare(grants, keys, &call.kinds, &users).map_err(ApiError::conflict)?;
+    if let Some(old) = users.by_name(&call.name) {
+        trial.check_logins_stay(old).map_err(ApiError::conflict)?;
+    }
     let mut warning = None;
     if !dry_run {
         let stored = call.store(|old, users| {

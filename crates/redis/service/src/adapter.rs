@@ -15,7 +15,6 @@ use tokio::sync::oneshot;
 
 use super::connections::Connections;
 use super::instances::grant_name;
-use super::logins::implied_instance;
 use super::refusals::Reported;
 use super::replica::{Settings, to_position};
 use super::status::Report;
@@ -97,7 +96,7 @@ impl ChainAdapter for RedisAdapter {
                 continue;
             };
             accounts.add(&login.user.name, id, token_sha256, scope.into_parts().as_deref());
-            if implied_instance(&login.user) != Some(&self.config.instance.name) {
+            if login.user.implied_instance(crate::CHAIN.name) != Some(&self.config.instance.name) {
                 accounts.require_instance_name(token_sha256);
             }
         }

@@ -8,8 +8,6 @@
 //! | | `ACL_USER.INSTANCE` | that one |
 //! | | any other, or none | `default`, which refuses a password that is not its own |
 
-use std::collections::BTreeSet;
-
 use quorate_chain::Instances;
 use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, LOADER, Port, split_login};
 use quorate_roster::MalformedRecord;
@@ -85,19 +83,9 @@ fn stored(instances: &Instances, name: &str) -> Result<Option<Stored>, Malformed
     instances.get(name)?.map(|instance| Stored::of(name, instance)).transpose()
 }
 
-/// The instance of a login that names none.
-pub(super) fn implied_instance(user: &User) -> Option<&str> {
-    if user.may_enter(CHAIN.name) {
-        return Some(DEFAULT_INSTANCE);
-    }
-    let granted =
-        BTreeSet::from_iter(user.grants.iter().filter_map(|it| it.instance_of(CHAIN.name)));
-    if granted.len() == 1 { granted.first().copied() } else { None }
-}
-
 fn for_user(user: &User, name: &[u8]) -> Choice {
     let named = split_login(name).map(|(_, instance)| instance.escape_ascii().to_string());
-    let Some(chosen) = named.or_else(|| implied_instance(user).map(Into::into)) else {
+    let Some(chosen) = named.or_else(|| user.implied_instance(CHAIN.name).map(Into::into)) else {
         let first = user.grants.iter().find_map(|it| it.instance_of(CHAIN.name));
         return first.map_or_else(Choice::default_instance, |first| {
             let user = &user.name;

@@ -19,9 +19,10 @@ admin_routes! {
     /// Gives a user exactly these `grants` and further access `keys`, and lists the differences. With
     /// `dry_run`, it changes nothing, and the user need not exist.
     DECLARE = PUT "/users/{name}", Grant(ADMIN), Change, UserRequest => Declared;
-    /// Adds `grants`.
+    /// Adds `grants`. If a login without an instance would then reach another one, it needs
+    /// `?move_login=true`.
     GRANT = POST "/users/{name}/grant", Grant(ADMIN), Change, UserRequest => Changed;
-    /// Takes `grants` away.
+    /// Takes `grants` away. It may need `?move_login=true` too.
     REVOKE = POST "/users/{name}/revoke", Grant(ADMIN), Change, UserRequest => Changed;
     /// Adds a credential for `days`, and answers with its secrets. With `?confirm=true`, it ends no
     /// other before `rotated` or `keep`.
@@ -44,6 +45,8 @@ admin_routes! {
 
 /// The query that lets a new user have a removed user's name.
 pub const INHERIT: &str = "inherit=true";
+/// The query that lets a change of grants lead a login to another instance.
+pub const MOVE_LOGIN: &str = "move_login=true";
 
 /// Empty digests are not sent, because older builds refuse fields that they do not know.
 #[derive(Default, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `grant` | grants, scopes, and the kinds of grant that exist |
 //! | `user` | a user's record, and the changes to it |
+//! | `instances` | the instance that a login reaches if it names none |
 //! | `declared` | the grants and keys that a file declares |
 //! | `removed` | the names of removed users |
 //! | `table` | all users, indexed by their credentials |
@@ -14,6 +15,7 @@
 
 mod declared;
 mod grant;
+mod instances;
 mod removed;
 mod table;
 #[cfg(test)]
