@@ -5,6 +5,7 @@ import hashlib
 import pytest
 
 from tests.harness import Cluster, eventually, faults, step, wait_until
+from tests.redis.chains import refusal
 
 from .probes import APP, CLOSED, OK, SERVED, audit_log, copy_of, get, log_in, outcome, session, with_token
 
@@ -141,12 +142,16 @@ def test_a_renewal_replaces_only_the_certificate(shared, admin):
     admin.fails("quorate user renew shop --to before", "not valid any more")
 
 
-def test_a_grant_that_outlives_its_instance_is_named(shared):
+def test_a_grant_ends_with_its_instance_unless_it_is_kept(shared):
+    former = shared.add_user("former", "redis@cache", "read:redis@cache:a*", "redis@cache2")
+    for flag in ("--keep-grants", ""):
+        assert "former" in shared.quorate("redis create cache --maxmemory 16M 2>&1")
+        assert former.redis(instance="cache").set("session", 1)
+        assert "former" in shared.quorate(f"redis delete cache --yes {flag} 2>&1")
+    assert [it["grants"] for it in shared.admin.json("user list") if it["name"] == "former"] == [["redis@cache2"]]
     assert "note" not in shared.quorate("redis create cache --maxmemory 16M 2>&1")
-    shared.add_user("former", "redis@cache")
-    assert "former" in shared.quorate("redis delete cache --yes 2>&1")
-    assert "former" in shared.quorate("redis create cache --maxmemory 16M 2>&1")
-    shared.quorate("redis delete cache --yes")
+    assert "WRONGPASS" in refusal(former.redis(instance="cache").get, "session")
+    assert shared.quorate("redis delete cache --yes") == "deleted cache\n"
 
 
 def test_actions_are_audited_without_secrets(shared, app):

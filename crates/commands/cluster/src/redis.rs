@@ -14,9 +14,9 @@ use quorate_cli::waiting::announce_if_slow;
 use quorate_contracts::NodeId;
 use quorate_contracts::admin::Call;
 use quorate_management::api::users;
-use quorate_runtime::cluster::users::check_name;
+use quorate_runtime::cluster::users::{Grant, check_name};
 use quorate_server::health::{Shard, shards};
-use quorate_server::redis_api::{self as api, InstanceReply};
+use quorate_server::redis_api::{self as api, Deleted, InstanceReply};
 use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,7 +90,7 @@ enum Action {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Delete an instance with all its data
+    /// Delete an instance with all its data, and end the grants for it
     #[command(after_help = "Example:\n  quorate redis delete cache --yes")]
     Delete {
         #[command(flatten)]
@@ -98,6 +98,9 @@ enum Action {
         /// Do not ask at a terminal
         #[arg(long)]
         yes: bool,
+        /// Let its users into the next instance of that name, such as a restored one
+        #[arg(long)]
+        keep_grants: bool,
     },
 }
 
@@ -165,7 +168,9 @@ impl Redis {
             Action::Recover { name: Name { name }, accept_loss } => {
                 crate::redis_recovery::recover(cluster, name, *accept_loss)?
             }
-            Action::Delete { name: Name { name }, yes } => delete(&cluster, name, *yes)?,
+            Action::Delete { name: Name { name }, yes, keep_grants } => {
+                delete(&cluster, name, *yes, *keep_grants)?
+            }
         };
         print(self.json, &value, &text);
         Ok(Done::Yes)
@@ -197,7 +202,7 @@ pub(crate) fn create(cluster: Cluster, name: &str, options: RedisOptions) -> Out
     Ok((json!({ "instance": answer.instance, "url": url }), text))
 }
 
-/// Names the users with a grant for an instance. Grants outlive it, because a restore creates it again.
+/// Names the users with a grant for an instance. A grant can precede it, or be kept for the next one.
 fn note_grants(cluster: &Cluster, name: &str, consequence: &str) {
     // A cluster without users refuses this.
     let users = ask(cluster, "list the users", users::LIST).unwrap_or_default();
@@ -367,7 +372,7 @@ fn show_url(cluster: &Cluster, name: &str) -> Output {
     Ok((json!({ "url": url }), url))
 }
 
-fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
+fn delete(cluster: &Cluster, name: &str, is_confirmed: bool, keeps_grants: bool) -> Output {
     let what = format!("delete {name}");
     let keys: usize =
         shards_of(cluster, name).iter().filter_map(Shard::newest).map(|it| it.keys).sum();
@@ -385,9 +390,15 @@ fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
             ));
         }
     }
-    ask(cluster, &what, api::DELETE.at(name))?;
+    let query = if keeps_grants { api::KEEP_GRANTS } else { "" };
+    let Deleted { revoked, .. } = ask(cluster, &what, api::DELETE.query(query).at(name))?;
     note_grants(cluster, name, "can use the next instance of that name");
-    Ok((json!({ "deleted": name }), format!("deleted {name}")))
+    let mut lines = vec![format!("deleted {name}")];
+    for (user, grants) in &revoked {
+        let grants = Vec::from_iter(grants.iter().map(Grant::to_string));
+        lines.push(format!("revoked from {user}: {}", grants.join(" ")));
+    }
+    Ok((json!({ "deleted": name, "revoked": revoked }), lines.join("\n")))
 }
 
 fn ask<R: DeserializeOwned>(cluster: &Cluster, what: &str, call: Call<R>) -> Result<R, Failure> {

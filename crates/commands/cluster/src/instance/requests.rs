@@ -38,7 +38,7 @@ impl Cluster {
         let found = self.instances()?.into_iter().find(|it| it.name == name && it.is_loading());
         let Some(instance) = found else { return Ok(None) };
         let is_gone = || self.instances().is_ok_and(|all| all.iter().all(|it| it.name != name));
-        match self.members.ask(api::DELETE.at(name)) {
+        match self.members.ask(api::DELETE.query(api::KEEP_GRANTS).at(name)) {
             Ok(_) | Err(Fault::Refused(404, _)) => Ok(Some(instance)),
             Err(Fault::Unknown(_)) if is_gone() => Ok(Some(instance)),
             Err(fault) => Err(fault),

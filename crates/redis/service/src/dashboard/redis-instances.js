@@ -63,7 +63,7 @@ function change({ name, maxmemory, policy, replicas }) {
 function remove({ name }) {
   return {
     title: `Delete ${name}`,
-    text: "All keys of the instance are deleted for good.",
+    text: "All keys of the instance are deleted for good, and the grants for it end.",
     destroys: true,
     confirmation: name,
     commands: () => [["quorate", "redis", "delete", name]],

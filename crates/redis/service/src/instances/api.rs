@@ -1,9 +1,9 @@
 //! Declares the admin port's routes for instances.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::NodeId;
-use quorate_runtime::cluster::users::{ADMIN, BACKUP, STATUS};
+use quorate_runtime::cluster::users::{ADMIN, BACKUP, Grant, STATUS};
 use serde::{Deserialize, Serialize};
 
 use super::{Described, Options};
@@ -19,8 +19,8 @@ quorate_contracts::admin_routes! {
     /// Tries a list of `name` and `options` in order, as creations or changes, and stores nothing. It
     /// answers with the first refusal, or `null`.
     TRY = POST "/redis/dry-run", Grant(ADMIN), Secret, Vec<Wanted> => Option<Refused>;
-    /// Deletes an instance with its data.
-    DELETE = DELETE "/redis/instances/{name}", Grant(ADMIN), Change, () => InstanceReply;
+    /// Deletes an instance with its data, and ends the grants for it unless `?keep_grants=true` is given.
+    DELETE = DELETE "/redis/instances/{name}", Grant(ADMIN), Change, () => Deleted;
     /// An instance with its password.
     PASSWORD = GET "/redis/instances/{name}/password", Grant(ADMIN), Secret, () => InstanceReply;
     /// Restarts a chain that is down from this node's replica. It takes the view's `epoch`, and the `idle` nodes.
@@ -29,6 +29,20 @@ quorate_contracts::admin_routes! {
     BACKUP_LIST = GET "/backup/redis", Grant(BACKUP), Secret, () => Vec<Listed>;
     /// A snapshot of a shard.
     SNAPSHOT = GET "/backup/redis/{name}/{shard}", Grant(BACKUP), Secret;
+}
+
+/// The query that leaves the grants for a deleted instance to the next one of its name.
+pub const KEEP_GRANTS: &str = "keep_grants=true";
+
+/// The reply to a deletion.
+#[derive(Serialize, Deserialize)]
+pub struct Deleted {
+    /// The instance.
+    #[serde(flatten)]
+    pub reply: InstanceReply,
+    /// The grants that each user has lost.
+    #[serde(default)]
+    pub revoked: BTreeMap<String, Vec<Grant>>,
 }
 
 /// The reply to a request about one instance.

@@ -5,10 +5,12 @@
 //! | here | an instance's stored settings, its memory, and the settings of its processes |
 //! | `options` | checks what an operator asks for, and creates or changes an instance |
 //! | `api`, `routes` | the admin port's routes, and their handlers |
+//! | `grants` | ends the grants for an instance that is deleted |
 //! | `programs` | records which programs are cluster clients |
 //! | `status` | the replicas' status and metrics |
 
 pub mod api;
+mod grants;
 mod options;
 pub(crate) mod programs;
 mod routes;

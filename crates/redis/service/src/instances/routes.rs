@@ -1,10 +1,11 @@
 //! Answers the admin port's requests about instances.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
@@ -19,9 +20,9 @@ use quorate_runtime::threads::Remote;
 use quorate_views::Epoch;
 use tokio::time::{sleep, timeout};
 
-use super::api::{self, InstanceReply, Listed, RecoverRequest, Refused, Wanted};
+use super::api::{self, Deleted, InstanceReply, Listed, RecoverRequest, Refused, Wanted};
 use super::options::missing;
-use super::{Described, Options, Stored};
+use super::{Described, Options, Stored, grants};
 use crate::process::secret_bytes;
 
 /// A cluster that has just started needs a moment to learn its level and to divide its memory.
@@ -147,16 +148,26 @@ async fn dry_run(State(admin): Admin, body: Bytes) -> Answer<Option<Refused>> {
     ask(&admin, async move |manager| manager.dry_run(&all).await.map(Json)).await
 }
 
-async fn delete(State(admin): Admin, Path(name): Path<String>) -> Answer<InstanceReply> {
+/// The grants end first, so that a deletion that fails halfway can be repeated.
+async fn delete(
+    State(admin): Admin,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Answer<Deleted> {
     read_options(&name, &[])?;
+    let records = admin.records().clone();
     ask(&admin, async move |manager| {
         find(&manager.chains.current(), &name)?;
+        let revoked = match query.as_deref() {
+            Some(api::KEEP_GRANTS) => BTreeMap::new(),
+            _ => grants::revoke_all(&records, &name).await?,
+        };
         let deleted = manager
             .chains
             .change(|instances, _| instances.delete(&name).ok_or_else(|| missing(&name)));
         let instance = Described::new(&name, &deleted.await?)?;
-        tracing::info!(name, "deleted a Redis instance");
-        Ok(Json(InstanceReply { instance, password: None }))
+        tracing::info!(name, ?revoked, "deleted a Redis instance");
+        Ok(Json(Deleted { reply: InstanceReply { instance, password: None }, revoked }))
     })
     .await
 }
