@@ -19,7 +19,10 @@ const keys = 100
 var ctx = context.Background()
 
 func main() {
-	cluster := redis.NewClusterClient(must(redis.ParseClusterURL(os.Args[1])))
+	options := must(redis.ParseClusterURL(os.Args[1]))
+	// Otherwise every node's certificate must name the host in the URL.
+	options.TLSConfig.ServerName = ""
+	cluster := redis.NewClusterClient(options)
 	job(cluster, "before")
 	fmt.Println("ready")
 	fmt.Scanln()
