@@ -63,7 +63,9 @@ def test_after_a_total_outage_a_torn_log_waits_for_the_intact_one_or_for_the_ope
     for name in users:
         settled(cluster, name)
     clients = {name: connect(second, name) for name in ("default", *users)}
-    assert cluster.quorate("redis recover urgent --accept-loss") == "urgent needs no recovery\n"
+    for name in ("urgent", "default"):
+        assert cluster.quorate(f"redis recover {name} --accept-loss") == f"{name} needs no recovery\n"
+    cluster.admin.fails("quorate redis recover missing", "missing")
     assert all(it.set("early", 1) for it in clients.values()) and all(it.set("greeting", "hello") for it in clients.values())
     cluster.kill()
     for directory in cluster[1].data_dir.glob("redis*"):

@@ -84,8 +84,8 @@ enum Action {
   quorate redis recover default                  says what would be lost, and exits with 1
   quorate redis recover default --accept-loss")]
     Recover {
-        #[command(flatten)]
-        name: Name,
+        /// Instance name, or `default`
+        name: String,
         /// Give up the writes that only absent replicas have
         #[arg(long)]
         accept_loss: bool,
@@ -165,7 +165,7 @@ impl Redis {
                 settings.options(durability.as_deref(), *shards)?,
             )?,
             Action::Url(Name { name }) => show_url(&cluster, name)?,
-            Action::Recover { name: Name { name }, accept_loss } => {
+            Action::Recover { name, accept_loss } => {
                 crate::redis_recovery::recover(cluster, name, *accept_loss)?
             }
             Action::Delete { name: Name { name }, yes, keep_grants } => {
