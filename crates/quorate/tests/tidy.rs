@@ -25,12 +25,13 @@ use workspace::Workspace;
 
 /// Whether a crate may use sockets, files, clocks, threads and system randomness.
 fn does_io(name: &str) -> bool {
-    const OTHERS: [&str; 9] = [
+    const OTHERS: [&str; 10] = [
         "runtime",
         "management",
         "admin",
         "bulk",
         "http1",
+        "owner",
         "server",
         "client",
         "mapreduce",
