@@ -112,6 +112,8 @@ pub(crate) struct NodeEdge {
     listen: SocketAddr,
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
+    #[arg(long)]
+    owner_only: bool,
     #[command(flatten)]
     control: Control,
 }
@@ -122,6 +124,7 @@ impl NodeEdge {
         run_member_edge(
             self.listen,
             self.certificate.zip(self.key).map(|(chain, key)| Certificate::new(chain, key)),
+            self.owner_only,
         )?;
         Ok(std::process::ExitCode::FAILURE)
     }

@@ -43,6 +43,7 @@ pub(super) struct LocalGuests {
     pub(super) placement: PlacementWatch,
     pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
     pub(super) level: ClusterLevel,
+    pub(super) is_owner_only: bool,
     pub(super) stop_deadline: OnceCell<Instant>,
 }
 

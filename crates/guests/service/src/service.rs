@@ -123,6 +123,7 @@ fn start(
         placement: node.placement.clone(),
         guests: RefCell::default(),
         level: node.level.clone(),
+        is_owner_only: node.config.owner_only,
         stop_deadline: Default::default(),
     });
     match to_group {

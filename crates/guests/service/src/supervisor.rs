@@ -129,6 +129,7 @@ impl Supervisor<'_> {
             Command::new(self.local_guests.config.find_program().map_err(io::Error::other)?);
         if self.kind == Kind::Edge {
             command.args(["node-edge", &self.address()?]);
+            command.args(self.local_guests.is_owner_only.then_some("--owner-only"));
             let tls = self.local_guests.config.certificate(&self.guest.record.borrow().spec);
             command.args(
                 tls.map_err(io::Error::other)?.iter().flat_map(|it| [&it.certificate, &it.key]),

@@ -20,8 +20,13 @@ use sockets::Sockets;
 pub use tls::Certificate;
 
 /// Runs an edge for the node that is connected to standard input, until that node exits. If the
-/// edge cannot listen, it reports this to the node and returns.
-pub fn run_member_edge(listen: SocketAddr, mut certificate: Option<Certificate>) -> io::Result<()> {
+/// edge cannot listen, it reports this to the node and returns. With `is_owner_only`, a port on
+/// loopback admits only this process's Unix user and root.
+pub fn run_member_edge(
+    listen: SocketAddr,
+    mut certificate: Option<Certificate>,
+    is_owner_only: bool,
+) -> io::Result<()> {
     let poller = Poller::new()?;
     let (record, nodes) = control::connect(&poller)?;
     let place = Place::Member { upstream: record.spec.upstream };
@@ -34,6 +39,7 @@ pub fn run_member_edge(listen: SocketAddr, mut certificate: Option<Certificate>)
     );
     let Ok(mut driver) = driver else { return Ok(()) };
     driver.sockets.certificate = certificate;
+    driver.sockets.is_owner_only = is_owner_only && listen.ip().is_loopback();
     driver.sockets.tells_addresses = record.spec.options.is_some();
     driver.sockets.proxy_protocol = record.spec.options.is_some_and(|it| it.proxy_protocol);
     loop {

@@ -1,12 +1,13 @@
 //! An edge's listening socket, and the connections that the edge proxies.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use quorate_contracts::Time;
 use quorate_machine::WINDOW_BYTES;
+use quorate_owner::{look_up, search};
 use quorate_replication::{CONNECTIONS_MAX, Edge, Socket};
 use rustix::event::epoll::EventFlags;
 use rustix::net::{Shutdown, shutdown, sockopt};
@@ -16,6 +17,7 @@ use super::tls::{Certificate, Session};
 use crate::stream::Stream;
 use crate::system::{Poller, Token, now};
 
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Beyond this number, a new handshake displaces the oldest.
 const HANDSHAKES_MAX: usize = 1024;
@@ -42,6 +44,9 @@ pub(super) struct Sockets {
     pub(super) certificate: Option<Certificate>,
     pub(super) tells_addresses: bool,
     pub(super) proxy_protocol: bool,
+    pub(super) is_owner_only: bool,
+    /// When the next refusal of another Unix user may be logged.
+    next_refusal_log: Time,
     handshakes: BTreeMap<u64, Handshake>,
     last_handshake: u64,
     sessions: BTreeMap<Socket, Session>,
@@ -69,6 +74,8 @@ impl Sockets {
             certificate: None,
             tells_addresses: false,
             proxy_protocol: false,
+            is_owner_only: false,
+            next_refusal_log: Time::ZERO,
             handshakes: BTreeMap::new(),
             last_handshake: 0,
             sessions: BTreeMap::new(),
@@ -105,6 +112,9 @@ impl Sockets {
 
     fn admit(&mut self, edge: &mut Edge, stream: TcpStream, client: SocketAddr) -> io::Result<()> {
         let ends = (client, stream.local_addr()?);
+        if self.is_owner_only && !self.is_from_owner(ends) {
+            return Ok(());
+        }
         let Some(certificate) = &mut self.certificate else {
             self.add(edge, Some(ends), |poller, token| Stream::new(stream.into(), poller, token));
             return Ok(());
@@ -119,6 +129,28 @@ impl Sockets {
         let deadline = now() + HANDSHAKE_TIMEOUT;
         self.handshakes.insert(self.last_handshake, Handshake { stream, session, ends, deadline });
         Ok(())
+    }
+
+    /// Whether a connection is from this Unix user or root. A refusal is logged, because the client
+    /// only sees its connection close.
+    fn is_from_owner(&mut self, (client, server): (SocketAddr, SocketAddr)) -> bool {
+        let socket = look_up(client, server).or_else(|| search(client, server));
+        if socket.is_some_and(quorate_owner::Socket::is_trusted) {
+            return true;
+        }
+        if let Some(quorate_owner::Socket::Open { uid }) = socket
+            && now() >= self.next_refusal_log
+        {
+            self.next_refusal_log = now() + REFUSAL_LOG_INTERVAL;
+            // The node's log is this process's standard error.
+            let line = format!(
+                "a guest refused a connection that is not from this Unix user or root; \
+                 `quorate up --trust-local-users` admits all uid={uid} port={}\n",
+                server.port()
+            );
+            _ = io::stderr().write_all(line.as_bytes());
+        }
+        false
     }
 
     pub(super) fn advance_handshake(&mut self, edge: &mut Edge, number: u64) -> Option<()> {

@@ -68,12 +68,14 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
     let member =
         std::net::ToSocketAddrs::to_socket_addrs(member).ok().and_then(|mut all| all.next());
     let has_secret = config.member_tls.is_some() || config.member_secret_file.is_some();
-    // The admin port, the metrics and the guests' own ports do not follow `owner_only`.
+    // The admin port and the metrics do not follow `owner_only`.
     let is_exposed = |(_, address, ..): &Port| {
         !config.owner_only || address.is_some_and(|it| !it.ip().is_loopback())
     };
     let members = ("members", member, !has_secret, "set `member_tls` or `member_secret_file`");
-    let mut ports = Vec::from_iter([members].into_iter().filter(is_exposed));
+    let advice = "let guests authenticate their clients, or use a firewall";
+    let guests = ("guests and their edge", services.guests.listen, true, advice);
+    let mut ports = Vec::from_iter([members, guests].into_iter().filter(is_exposed));
     ports.extend([
         (
             "administrators",
@@ -86,12 +88,6 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
             config.metrics,
             !asks(config.metrics_tls.as_ref()),
             "set `metrics_tls`, if metrics are confidential",
-        ),
-        (
-            "guests and their edge",
-            services.guests.listen,
-            true,
-            "let guests authenticate their clients, or use a firewall",
         ),
     ]);
     if config.managed {
@@ -147,9 +143,13 @@ mod tests {
             let named = ports(config).into_iter().filter(|port| port.1.is_some() && port.2);
             named.map(|port| port.0).collect::<Vec<_>>()
         };
-        assert_eq!(open(&config), ["guests and their edge"]);
+        assert_eq!(open(&config), [""; 0]);
         config.owner_only = false;
-        assert!(["ZooKeeper", "etcd", "Redis"].iter().all(|who| open(&config).contains(who)));
+        assert!(
+            ["ZooKeeper", "etcd", "Redis", "guests and their edge"]
+                .iter()
+                .all(|who| open(&config).contains(who))
+        );
         assert!(!open(&config).contains(&"administrators"));
         config.admin_trusts_everyone = true;
         config.services.redis.password_file = Some("password".into());
