@@ -5,7 +5,8 @@ import socket
 
 import pytest
 
-from tests.harness import PATIENCE_S, LocalCluster, tools
+from tests.guests.replicas import MODULES, report_of
+from tests.harness import PATIENCE_S, LocalCluster, eventually, tools
 
 from .probes import CONNECT, ask, http_request
 
@@ -21,21 +22,21 @@ REQUESTS = {
 }
 
 
-def connect_as(uid, node, service):
+def connect_as(uid, port):
     os.seteuid(uid)
     try:
         connection = socket.socket()
     finally:
         os.seteuid(0)
     connection.settimeout(PATIENCE_S)
-    connection.connect(("127.0.0.1", node.port(service)))
+    connection.connect(("127.0.0.1", port))
     return connection
 
 
 def answering(uid, node):
     found = set()
     for service, request in REQUESTS.items():
-        with connect_as(uid, node, service) as connection:
+        with connect_as(uid, node.port(service)) as connection:
             if ask(connection, request):
                 found.add(service)
     return found
@@ -54,7 +55,7 @@ def test_other_unix_users_see_only_the_status_until_a_flag_admits_them():
         # With an instance, the node accepts Redis' clients, instead of its replica's process.
         cluster.quorate("redis create cache --maxmemory 16M")
         assert answering(STRANGER, node) == {"admin"}
-        with connect_as(STRANGER, node, "member") as connection:
+        with connect_as(STRANGER, node.port("member")) as connection:
             assert not ask(connection)
         refusals = [line for line in node.log.read().splitlines() if "--trust-local-users" in line and f"uid={STRANGER}" in line]
         assert [sum(f"port={node.port(it)}" in line for line in refusals) for it in ("etcd", "member")] == [1, 1]
@@ -63,6 +64,28 @@ def test_other_unix_users_see_only_the_status_until_a_flag_admits_them():
             cluster.flags = f"--nodes 1 {flag}"
             cluster.up()
             assert answering(STRANGER, node) == REQUESTS.keys()
+
+
+@pytest.mark.needs(tools.REAL_ROOT, tools.GUESTS)
+def test_a_guest_refuses_other_unix_users_until_a_flag_admits_them():
+    def ping(uid):
+        with connect_as(uid, 7100) as connection:
+            return ask(connection, b"PING\r\n")
+
+    def owner_is_served():
+        assert (report_of(cluster[1], "kv") or {}).get("address")
+        assert ping(0) == b"+PONG\r\n"
+
+    with LocalCluster(1) as cluster:
+        cluster.quorate(f"guest run kv {MODULES}/kv.wasm --port 7100")
+        eventually(owner_is_served)
+        assert ping(STRANGER) == b""
+        assert f"--trust-local-users` admits all uid={STRANGER} port=7100" in cluster[1].log.read()
+        cluster.down()
+        cluster.flags = "--nodes 1 --trust-local-users"
+        cluster.up()
+        eventually(owner_is_served)
+        assert ping(STRANGER) == b"+PONG\r\n"
 
 
 def test_the_files_stay_private_and_a_damaged_key_is_not_replaced():
