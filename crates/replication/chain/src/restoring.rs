@@ -53,11 +53,12 @@ impl<S: ChainService> Replica<S> {
     pub(crate) fn may_restore(&self, now: Time) -> bool {
         let others = || self.view().serving().filter(|member| member.node != self.config.node);
         let answer = |member: &Member| self.roll.get(&member.node);
-        let has_every_write =
-            !self.has_torn_tail || others().filter_map(answer).any(|it| it.is_intact);
+        let last = self.log.last().index;
+        let has_every_write = !self.has_torn_tail
+            || others().filter_map(answer).any(|it| it.is_intact && it.last <= last);
         let has_waited = now >= self.first_view_at + self.config.restore_wait;
         let is_ruled_out = |member: &Member| match answer(member) {
-            Some(answer) if answer.last <= self.log.last().index => true,
+            Some(answer) if answer.last <= last => true,
             _ if !has_waited || !self.leased_view.silent.contains(&member.node) => false,
             _ => has_every_write || self.is_removed(member.node),
         };

@@ -67,8 +67,10 @@ impl Volume {
         self.has_files = false;
     }
 
-    /// Flips a bit in the log's last batch. Recovery takes that for a torn write.
+    /// Cuts the power, and flips a bit in the log's last batch. Recovery takes that for a torn write.
     pub(super) fn damage_last_batch(&self, is_in_header: bool) {
+        // If only the process has died, the next sync would overwrite the damage.
+        self.disk.crash();
         let offset = if is_in_header { 8 } else { 72 };
         let mut segments = self.disk.batches();
         segments.retain(|(_, batches)| !batches.is_empty());
