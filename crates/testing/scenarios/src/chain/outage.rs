@@ -70,7 +70,7 @@ impl Script<'_> {
         while !absent.is_empty() {
             let node = absent.swap_remove(self.random.below(absent.len() as u64) as usize);
             returned.push(self.bring_back(node, is_unsynced));
-            if self.check_availability(&returned, absent.is_empty(), is_unsynced) {
+            if self.check_availability(&mut returned, absent.is_empty(), is_unsynced) {
                 break;
             }
         }
@@ -110,8 +110,13 @@ impl Script<'_> {
     }
 
     /// Returns whether the chain serves. With an unsynced write, the outage itself may have torn a
-    /// disk that was spared damage.
-    fn check_availability(&mut self, disks: &[Condition], is_all: bool, is_unsynced: bool) -> bool {
+    /// disk that was spared damage, or the damage may have hit the remains of that write.
+    fn check_availability(
+        &mut self,
+        disks: &mut Vec<Condition>,
+        is_all: bool,
+        is_unsynced: bool,
+    ) -> bool {
         let has_intact = disks.contains(&Condition::Intact);
         let has_files = disks.iter().any(|it| *it != Condition::Lost);
         if (has_intact && !is_unsynced) || (is_all && has_files) {
@@ -120,7 +125,12 @@ impl Script<'_> {
         }
         self.fixture.pass(2 * RESTORE_WAIT);
         if self.fixture.serves() {
-            assert!(has_intact, "doubtful disks wait: the chain serves from {disks:?}");
+            assert!(
+                has_intact || is_unsynced,
+                "doubtful disks wait: the chain serves from {disks:?}"
+            );
+            // A chain that does not wait must have every acknowledged write.
+            disks.push(Condition::Intact);
             return true;
         }
         let gives_up = is_all || self.random.chance_ppm(200_000);
