@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
-use rustix::process::{Signal, WaitOptions, getpid, set_child_subreaper, setpgid, wait};
+use rustix::process::{Signal, WaitOptions, getpid, set_child_subreaper, setsid, wait};
 
 use super::POLL;
 use super::term::{GRACE_MAX, Moment};
@@ -70,8 +70,10 @@ fn keep(
         return Ok(TERM_ENDED);
     }
     let command = kernel_pid(Command::new(program).args(arguments).spawn()?.id());
-    // A signal to the command's process group must neither kill nor stop the keeper.
-    _ = setpgid(None, None);
+    // A signal to the command's process group must neither kill nor stop the keeper. Another group in
+    // this session would not do: under a daemon, the command's exit would orphan the first group, and
+    // the kernel hangs up an orphaned group in which a process is stopped.
+    _ = setsid();
 
     let mut code = FAILED;
     let mut is_term_over = false;
