@@ -237,12 +237,15 @@ mod tests {
     }
 
     #[test]
-    fn a_local_cluster_gets_one_warning_about_its_open_ports() {
-        let configs = would_be(Path::new("/nonexistent")).unwrap();
-        let findings = configs.iter().flat_map(|config| access::examine(config).all).collect();
-        let text = in_words(&without_repetition(findings));
-        assert_eq!(text.matches("without authentication").count(), 1, "{text}");
-        assert_eq!(text.matches("can do more than read the status").count(), 1, "{text}");
+    fn a_local_cluster_that_trusts_local_users_gets_one_warning_about_its_open_ports() {
+        for (owner_only, warnings) in [(true, 0), (false, 1)] {
+            let mut configs = would_be(Path::new("/nonexistent")).unwrap();
+            configs.iter_mut().for_each(|config| config.owner_only = owner_only);
+            let findings = configs.iter().flat_map(|config| access::examine(config).all).collect();
+            let text = in_words(&without_repetition(findings));
+            assert_eq!(text.matches("without authentication").count(), warnings, "{text}");
+            assert_eq!(text.matches("can do more than read the status").count(), 1, "{text}");
+        }
     }
 
     fn severity_of(findings: &Findings, word: &str) -> Option<Severity> {
