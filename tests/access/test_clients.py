@@ -108,6 +108,6 @@ def test_an_s3_key_opens_only_its_bucket_and_ends_with_its_user(shared, app):
     sam = shared.add_user("sam", "s3:photos")
     assert [status(sam, "PUT", path) for path in ("/photos", "/photos/a", "/photos2")] == [200, 200, 403]
     assert [status(user, "GET", "/photos/a") for user in (sam, app)] == [200, 403]
-    for change in ("remove sam", "add sam --grant admin --to namesake"):
+    for change in ("remove sam", "add sam --inherit --grant admin --to namesake"):
         shared.quorate(f"user {change}")
         assert status(sam, "GET", "/photos/a") == 403

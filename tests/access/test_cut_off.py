@@ -86,7 +86,7 @@ def test_without_a_majority_local_reads_end_but_the_status_stays():
             refusal = admin.request("GET", "/users", at=node)
             assert refusal.status == 503 and "cannot confirm its users" in refusal.text
         with step("nobody is locked out"):
-            assert "no_majority" in admin.quorate("status", code=1)
+            admin.fails("quorate status", "no_majority", code=1)
             assert "quorate_" in admin.request("GET", "/metrics", at=node).ok().text
             assert "admit only the cluster's users" in admin.run(f"quorate doctor --config {node.config_file}").stdout
             node.stop()
