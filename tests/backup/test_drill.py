@@ -224,7 +224,7 @@ def test_the_manuals_drill_starts_only_with_the_users(tmp_path):
     drill.quorate(f"{restore} --to {node}")
     assert node.stat().st_mode & 0o777 == 0o700
     with step("nothing starts it without the users, or overwrites it"):
-        members = '[{ id = 1, member = "127.0.0.1:7400", admin = "127.0.0.1:8080" }]'
+        members = '[{ id = 1, member = "127.0.0.1:7400", admin = "127.0.0.1:8080", zookeeper = "127.0.0.1:2181", etcd = "127.0.0.1:2379" }]'
         for data_dir in (node, node / "data"):
             (tmp_path / "serve.toml").write_text(f'node = 1\ndata_dir = "{data_dir}"\nmembers = {members}')
             drill.admin.fails(f"quorate serve --config {tmp_path}/serve.toml", "starts only with its users", "quorate up", code=78)
@@ -237,8 +237,10 @@ def test_the_manuals_drill_starts_only_with_the_users(tmp_path):
         stranger = drill.admin.but(certificate=None, token="")
         with pytest.raises(Refused):
             stranger.etcd().get("/shop/key")
-        assert stranger.but(token=shop.token).etcd().get("/shop/key") == "secret"
-        assert stranger.but(token=shop.token).redis().get("session") == b"secret"
+        etcd = stranger.etcd()
+        etcd.headers["Authorization"] = etcd.call("auth/authenticate", name="shop", password=shop.token)["token"]
+        assert etcd.get("/shop/key") == "secret"
+        assert stranger.but(name="shop", token=shop.token).redis().get("session") == b"secret"
     plain = LocalCluster(1)
     plain.quorate(f"{restore} --without-users --to {plain.data_dir}/n1")
     with step("a flag leaves the users out"), plain:
