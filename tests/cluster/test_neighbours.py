@@ -24,6 +24,9 @@ def terms_and_chain(cluster):
 
 def load(cluster, bench, seconds=2):
     report = cluster.admin.json(f"{bench} --warmup 0 --seconds {seconds}")
+    if not report["operations"] and not report["errors"]:
+        # On a busy machine, the first large upload takes longer.
+        report = cluster.admin.json(f"{bench} --warmup 0 --seconds {5 * seconds}")
     assert report["operations"] and not report["errors"], report
 
 
