@@ -8,7 +8,7 @@
 //! close (2)  node 8 | session 8
 //! expire (3)
 //! batch (4)  node 8 | session 8 | number 8 | touches any key 1 | key hashes, 4 each | operations
-//! upgrade (5)
+//! upgrade (5 for the dialect of Redis 7.4, 7 for that of Valkey)
 //! operation  kind 1 | count 4 | strings
 //! ```
 //!
@@ -17,7 +17,7 @@
 //! whose scripts run on every replica.
 
 use quorate_contracts::{Malformed, NodeId, Object, WireReader, WireWriter};
-use quorate_keyspace::{Args, Bounds, Protocol, Subscription};
+use quorate_keyspace::{Args, Bounds, Dialect, Protocol, Subscription};
 
 const PROPOSED: u8 = 1;
 const EXECUTED: u8 = 2;
@@ -65,8 +65,8 @@ pub(crate) enum Entry<'a> {
     /// Deletes expired keys, and frees some of the memory still held by flushed databases.
     Expire,
     Batch(Batch<'a>),
-    /// Switches the keyspace to the dialect of Redis 7.4.
-    Upgrade,
+    /// Switches the keyspace to a newer dialect.
+    Upgrade(Dialect),
     /// Sets the eviction policy that an operator has given a named instance.
     SetPolicy {
         version: u32,
@@ -196,7 +196,8 @@ impl<'a> Entry<'a> {
             }
             Self::Close { node, session } => begin(2, &[node.0, session.0]),
             Self::Expire => begin(3, &[]),
-            Self::Upgrade => begin(5, &[]),
+            Self::Upgrade(Dialect::Redis72 | Dialect::Redis74) => begin(5, &[]),
+            Self::Upgrade(Dialect::Valkey) => begin(7, &[]),
             Self::SetPolicy { version, policy } => {
                 begin(6, &[]);
                 out.u32(*version);
@@ -231,8 +232,9 @@ impl<'a> Entry<'a> {
                 key_hashes: input.bytes()?,
                 operations: input.rest(),
             }),
-            5 => Self::Upgrade,
+            5 => Self::Upgrade(Dialect::Redis74),
             6 => Self::SetPolicy { version: input.u32()?, policy: input.str()? },
+            7 => Self::Upgrade(Dialect::Valkey),
             _ => return Err(Malformed("unknown kind of entry")),
         };
         Ok((stamp, entry))
@@ -310,6 +312,16 @@ impl<'a> Origin<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_upgrade_keeps_its_number() {
+        for (kind, dialect) in [(5, Dialect::Redis74), (7, Dialect::Valkey)] {
+            let mut entry = Vec::new();
+            WireWriter::append(&mut entry, |out| Entry::Upgrade(dialect).encode(out));
+            assert_eq!(entry[Stamp::BYTES..], [kind]);
+            assert!(matches!(Entry::decode(&entry), Ok((_, Entry::Upgrade(it))) if it == dialect));
+        }
+    }
 
     #[test]
     fn the_first_format_of_a_policy_opens() {

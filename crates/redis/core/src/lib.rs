@@ -42,7 +42,7 @@ pub use entry::Addresses;
 pub use frames::Guards;
 pub use gateway::{Gateway, GatewayAction, GatewayConfig};
 pub use greeting::{FirstRequest, Greeting};
-pub use quorate_keyspace::{Defragmentation, Granted, POLICIES, Slots, slot_of};
+pub use quorate_keyspace::{Defragmentation, Dialect, Granted, POLICIES, Slots, slot_of};
 pub use router::{PROGRAMS_MAX, Program, Router, ShardNodes, SlotMap};
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,

@@ -46,7 +46,7 @@ pub fn describe_entry(entry: &[u8]) -> Result<EntryText, Malformed> {
     let summary = match decoded {
         Entry::Open { node, .. } => format!("opens a session of {node}"),
         Entry::Close { node, .. } => format!("closes a session of {node}"),
-        Entry::Upgrade => "enables the commands of Redis 7.4".into(),
+        Entry::Upgrade(dialect) => format!("enables the dialect {dialect:?}"),
         Entry::SetPolicy { policy, .. } => format!("sets the policy {}", policy.escape_debug()),
         Entry::Expire => "expires keys".into(),
         Entry::Batch(batch) => format!("batch {} of {}", batch.number, batch.node),

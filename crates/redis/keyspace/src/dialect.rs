@@ -15,14 +15,19 @@ pub enum Dialect {
     Redis72,
     /// Redis 7.4, and some commands of later versions.
     Redis74,
+    /// The same, and a function library can use Valkey's name `server` while it loads.
+    Valkey,
 }
 
 impl Dialect {
+    /// The dialect of a cluster whose members all run this build.
+    pub const NEWEST: Self = Self::Valkey;
+
     /// The version that clients are told. They use it to decide which commands to send.
     pub fn version(self) -> &'static str {
         match self {
             Self::Redis72 => "7.2.0",
-            Self::Redis74 => "7.4.0",
+            Self::Redis74 | Self::Valkey => "7.4.0",
         }
     }
 
@@ -43,9 +48,14 @@ impl Keyspace {
         self.dialect
     }
 
-    /// Switches to the newest dialect. Every replica must do so at the same place in the log.
+    /// Switches a keyspace that is not replicated yet to the newest dialect.
     pub fn upgrade(&mut self) {
-        self.dialect = Dialect::Redis74;
+        self.upgrade_to(Dialect::NEWEST);
+    }
+
+    /// Switches to a newer dialect. Every replica must do so at the same place in the log.
+    pub fn upgrade_to(&mut self, dialect: Dialect) {
+        self.dialect = self.dialect.max(dialect);
     }
 
     pub(crate) fn speaks_7_4(&self) -> bool {

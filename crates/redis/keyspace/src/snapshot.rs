@@ -27,11 +27,12 @@ use crate::parts::{Frame, PART};
 use crate::store::{Database, Deadline, Entry, Garbage};
 use crate::types::stream::EncodedGroups;
 use crate::value::{Value, ValueRef};
-use crate::{DATABASES, Keyspace};
+use crate::{DATABASES, Dialect, Keyspace};
 
-/// The format says which dialect the keyspace has. Only the second has fields with deadlines.
+/// The format says which dialect the keyspace has. The first has no fields with deadlines.
 const FORMAT_OF_7_2: u32 = 1;
-const FORMAT: u32 = 2;
+const FORMAT_OF_7_4: u32 = 2;
+const FORMAT: u32 = 3;
 const ENTRY: u8 = 1;
 const DEADLINE: u8 = 2;
 /// The target size of a frame. No more records are added once a frame exceeds this size.
@@ -113,7 +114,11 @@ impl Snapshot {
     fn of(keyspace: &Keyspace) -> Self {
         let mut state = WireWriter::default();
         keyspace.encode_header(&mut state);
-        let format = if keyspace.speaks_7_4() { FORMAT } else { FORMAT_OF_7_2 };
+        let format = match keyspace.dialect {
+            Dialect::Redis72 => FORMAT_OF_7_2,
+            Dialect::Redis74 => FORMAT_OF_7_4,
+            Dialect::Valkey => FORMAT,
+        };
         let mut header = format.to_be_bytes().to_vec();
         write_frame(state, 0, &mut header);
         let mut chunks = VecDeque::new();
@@ -381,7 +386,8 @@ impl Keyspace {
     fn restore_header(&mut self, reader: &mut dyn Read) -> Result<(), BadSnapshot> {
         match u32::from_be_bytes(read_array(reader)?) {
             FORMAT_OF_7_2 => {}
-            FORMAT => self.upgrade(),
+            FORMAT_OF_7_4 => self.upgrade_to(Dialect::Redis74),
+            FORMAT => self.upgrade_to(Dialect::Valkey),
             found => return Err(BadSnapshot::Version { found, known: FORMAT }),
         }
         self.decode_header(&mut WireReader::from_slice(&read_frame(reader)?)).map_err(damaged)

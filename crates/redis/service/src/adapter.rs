@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_chain::Replica;
 use quorate_contracts::{Feature, Time};
 use quorate_redis::{
-    Accounts, Config, Defragmentation, LOW_PERCENT, Request, Response, Server, Store,
+    Accounts, Config, Defragmentation, Dialect, LOW_PERCENT, Request, Response, Server, Store,
 };
 use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::cluster::users::{Credential, Users};
@@ -77,8 +77,10 @@ impl ChainAdapter for RedisAdapter {
         if Feature::BoundedWork.is_on(level) {
             self.connections.sockets.push(Request::Upgrade);
         }
-        if Feature::UsersAndObjects.is_on(level) {
-            self.connections.sockets.push(Request::UpgradeDialect);
+        if Feature::SixthRelease.is_on(level) {
+            self.connections.sockets.push(Request::UpgradeDialect(Dialect::Valkey));
+        } else if Feature::UsersAndObjects.is_on(level) {
+            self.connections.sockets.push(Request::UpgradeDialect(Dialect::Redis74));
         }
         self.level = level;
         if let Some(accounts) = self.config.accounts.take() {

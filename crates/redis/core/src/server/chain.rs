@@ -29,8 +29,8 @@ pub(super) struct Chain {
     pub(super) is_head_full: bool,
     /// The session that this node is trying to open, and when to propose it again.
     opening: Option<(SessionId, Time)>,
-    /// Whether every member knows the newest dialect.
-    pub(super) may_upgrade: bool,
+    /// The newest dialect that every member knows.
+    pub(super) known_dialect: Dialect,
     /// When to propose that dialect or an operator's policy, while the keyspace lacks it.
     upgrade_at: Option<Time>,
     expire_at: Option<Time>,
@@ -74,7 +74,7 @@ impl Server {
     }
 
     fn lacks_dialect(&self, store: &Store) -> bool {
-        self.chain.may_upgrade && store.keyspace().dialect() < Dialect::Redis74
+        store.keyspace().dialect() < self.chain.known_dialect
     }
 
     pub(super) fn schedule_upgrade(&mut self, store: &Store) {
@@ -177,7 +177,7 @@ impl Server {
         if self.chain.upgrade_at.is_some_and(|at| at <= now) {
             self.chain.upgrade_at = Some(now + REPEAT_AFTER);
             if self.lacks_dialect(store) {
-                self.pipeline.propose_entry(&Entry::Upgrade, out);
+                self.pipeline.propose_entry(&Entry::Upgrade(self.chain.known_dialect), out);
             }
             self.propose_policy(store, out);
         }

@@ -129,7 +129,7 @@ impl Turn<'_> {
             self.check_slots(command, args)?;
         }
         if !self.store.keyspace().dialect().has(command) {
-            if self.server.chain.may_upgrade {
+            if self.server.chain.known_dialect.has(command) {
                 self.require_writable()?;
             }
             return Err(Dialect::refusal(command).into());

@@ -4,7 +4,7 @@
 use std::fmt::{Display, Write};
 
 use quorate_contracts::Time;
-use quorate_keyspace::{Args, Dialect};
+use quorate_keyspace::Args;
 
 use super::denials::REASONS;
 use super::executor::Turn;
@@ -78,12 +78,7 @@ impl Turn<'_> {
     /// The Redis version that this server emulates. Clients use it to decide which features are
     /// available.
     pub(super) fn version(&self) -> &'static str {
-        if self.server.chain.may_upgrade {
-            Dialect::Redis74
-        } else {
-            self.store.keyspace().dialect()
-        }
-        .version()
+        self.server.chain.known_dialect.max(self.store.keyspace().dialect()).version()
     }
 
     /// The address of the head, if Sentinel clients know this connection's address as a replica's.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::NodeId;
+use quorate_keyspace::Dialect;
 
 use crate::Addresses;
 
@@ -222,8 +223,8 @@ pub enum Request {
     Drain,
     /// Every member of the cluster can apply entries that the head has executed.
     Upgrade,
-    /// Every member of the cluster knows the dialect of Redis 7.4.
-    UpgradeDialect,
+    /// Every member of the cluster knows this dialect.
+    UpgradeDialect(Dialect),
     /// The settings have changed.
     Tune {
         /// See [`Config::replicas_min`].

@@ -273,7 +273,7 @@ impl Server {
                 self.pressure.set(percent, store.keyspace().stats().used_memory as usize);
             }
             Request::Upgrade => self.is_upgraded = true,
-            Request::UpgradeDialect => self.chain.may_upgrade = true,
+            Request::UpgradeDialect(dialect) => self.chain.known_dialect = dialect,
             Request::Fatal(position) => self.head.remember_fatal(position),
         }
     }

@@ -150,8 +150,8 @@ impl Store {
                 self.keyspace.expire(stamp.now_ms, EXPIRED_KEYS_MAX, events);
                 Applied::Expiry
             }
-            Entry::Upgrade => {
-                self.keyspace.upgrade();
+            Entry::Upgrade(dialect) => {
+                self.keyspace.upgrade_to(dialect);
                 Applied::Session
             }
             Entry::SetPolicy { version, policy } => {

@@ -18,6 +18,25 @@ fn new_commands_and_replies_wait_for_the_upgrade() {
          1a< :1 $3 0.1 +OK +OK");
 }
 
+/// An older build refuses the library, and so must every replica that replays the same entry.
+#[test]
+fn a_library_with_valkeys_name_waits_for_the_upgrade() {
+    let load = r##"FUNCTION LOAD "#!lua name=a\nserver.register_function('f', function() return server.call('INCR', 'n') end)""##;
+    run(&format!(
+        "old
+         upgrade 7.4
+         1a> {load}
+         1a< -ERR Error registering functions: ...
+         1a> EVAL \"return server.call('INCR', 'n')\" 0
+         1a< :1
+         upgrade
+         1a> {load}
+         1a< $1 a
+         2a> FCALL f 0
+         2a< :2"
+    ));
+}
+
 #[test]
 fn the_head_deletes_expired_fields() {
     run("2a> HSETEX h PX 50 FIELDS 1 f v; DBSIZE

@@ -13,7 +13,7 @@
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
 //! | `pass` | passes the newest waiting barrier |
 //! | `mute`, `cut` | loses the output on the gateway's link; breaks the link, which only the gateway notices |
-//! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest |
+//! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest, or with `7.4` that one |
 //! | `scopes old`, `scopes new` | gives node 1 the user `ann`, with the password `secret` and the scope `a:*`, under these rules |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `room 100` | tells node 1 that its sockets can take 100 more bytes |
@@ -117,7 +117,9 @@ impl Cluster {
             "delay" | "commit" => self.is_delayed = word == "delay",
             "old" => {}
             "upgrade" => {
-                self.step(NODES[1], ServiceInput::Requested(vec![Request::UpgradeDialect]))
+                use quorate_redis::Dialect;
+                let dialect = if rest == "7.4" { Dialect::Redis74 } else { Dialect::NEWEST };
+                self.step(NODES[1], ServiceInput::Requested(vec![Request::UpgradeDialect(dialect)]))
             }
             "scopes" => {
                 let mut accounts = quorate_redis::Accounts::default();

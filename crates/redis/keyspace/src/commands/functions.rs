@@ -44,20 +44,20 @@ fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
         return Err(format!("ERR Unknown option given: {}", shown(unknown)).into());
     }
-    let scripts = &mut context.keyspace.scripts;
-    let library = Library::load(text, &mut scripts.engine, context.keyspace.bounds)?;
+    let Keyspace { scripts, dialect, bounds, .. } = &mut *context.keyspace;
+    let library = Library::load(text, &mut scripts.engine, *dialect, *bounds)?;
     let mut libraries = scripts.libraries.clone();
     if libraries.remove(&library.name) && options.is_empty() {
         return Err(format!("ERR Library '{}' already exists", library.name).into());
     }
     reply.bulk(library.name.as_bytes());
     libraries.insert(library)?;
-    scripts.libraries.replace(libraries, context.keyspace.bounds)
+    scripts.libraries.replace(libraries, *bounds)
 }
 
 fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let room = context.keyspace.scratch_room();
-    let scripts = &mut context.keyspace.scripts;
+    let Keyspace { scripts, dialect, bounds, .. } = &mut *context.keyspace;
     let policy = Keyword::new(last_optional(args, 3)?.unwrap_or(b"append"));
     let mut libraries =
         match policy.as_str() {
@@ -68,15 +68,15 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
                     .into(),
             ),
         };
-    let texts = payload::to_libraries(args[2], room, context.keyspace.dialect)?;
-    let restored = Library::load_all(&texts, &mut scripts.engine, context.keyspace.bounds)?;
+    let texts = payload::to_libraries(args[2], room, *dialect)?;
+    let restored = Library::load_all(&texts, &mut scripts.engine, *dialect, *bounds)?;
     if policy.as_str() == "replace" {
         for library in &restored {
             libraries.remove(&library.name);
         }
     }
     restored.into_iter().try_for_each(|library| libraries.insert(library))?;
-    scripts.libraries.replace(libraries, context.keyspace.bounds)?;
+    scripts.libraries.replace(libraries, *bounds)?;
     reply.ok();
     Ok(())
 }
@@ -101,7 +101,7 @@ impl Keyspace {
         };
         let deadline = Deadline { stopwatch_us, at_us: stopwatch_us() + LOAD_US_MAX };
         // The command itself reports all other errors.
-        _ = Library::load_all(&texts, &mut Engine::until(deadline), self.bounds);
+        _ = Library::load_all(&texts, &mut Engine::until(deadline), self.dialect, self.bounds);
         match deadline.has_passed() {
             true => Err("ERR Error registering functions: ERR FUNCTION LOAD timeout"),
             false => Ok(()),

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Flags, Script, header, not_loaded};
-use crate::Bounds;
 use crate::error::{Error, Result};
 use crate::lua::Failure;
 use crate::lua::legacy::{Engine, Registration};
+use crate::{Bounds, Dialect};
 
 /// How errors name the limit on libraries.
 const LIMITED: &str = "function libraries";
@@ -83,11 +83,16 @@ impl Libraries {
 
 impl Library {
     /// Runs the library's body to find out which functions it registers.
-    pub(crate) fn load(text: &[u8], engine: &mut Engine, bounds: Bounds) -> Result<Self> {
+    pub(crate) fn load(
+        text: &[u8],
+        engine: &mut Engine,
+        dialect: Dialect,
+        bounds: Bounds,
+    ) -> Result<Self> {
         let name = header::library_name(text)?;
         let script = Arc::new(Script::new(text));
         check_name(&name)?;
-        let registered = engine.register(script.source(), bounds);
+        let registered = engine.register(script.source(), dialect, bounds);
         if matches!(registered, Err(Failure::OutputTooLarge)) {
             bounds.check_definitions(LIMITED, usize::MAX)?;
         }
@@ -107,11 +112,12 @@ impl Library {
     pub(crate) fn load_all(
         texts: &[impl AsRef<[u8]>],
         engine: &mut Engine,
+        dialect: Dialect,
         bounds: Bounds,
     ) -> Result<Vec<Self>> {
         let mut bytes = 0;
         let libraries = texts.iter().map(|text| {
-            let library = Self::load(text.as_ref(), engine, bounds)?;
+            let library = Self::load(text.as_ref(), engine, dialect, bounds)?;
             bytes += library.bytes();
             bounds.check_definitions(LIMITED, bytes).map(|()| library)
         });

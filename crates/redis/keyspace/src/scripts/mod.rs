@@ -19,10 +19,10 @@ pub(crate) use permissions::{Invocation, Permissions, may_call};
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 pub use running::{RunningScript, ScriptOutput};
 
-use crate::Bounds;
 use crate::error::{Error, Result};
 use crate::lua::legacy::{Engine, SCRIPT_BYTES_MAX, load_bytes_max};
 use crate::lua::{Failure, Source, sha1_hex};
+use crate::{Bounds, Dialect};
 
 /// How many scripts EVAL keeps in the cache. As in Redis 7.4, scripts from SCRIPT LOAD are never evicted.
 const EVICTABLE_MAX: usize = 10_000;
@@ -142,8 +142,9 @@ impl WireFormat for Scripts {
         for _ in 0..input.u32()? {
             scripts.evictable.push_back(input.str()?.to_owned());
         }
+        // A library's body cannot catch an error, so what has loaded once loads alike in a newer dialect.
         for _ in 0..input.u32()? {
-            Library::load(input.bytes()?, &mut scripts.engine, Bounds::default())
+            Library::load(input.bytes()?, &mut scripts.engine, Dialect::NEWEST, Bounds::default())
                 .and_then(|library| scripts.libraries.insert(library))
                 .map_err(|_| Malformed("a function library does not load"))?;
         }

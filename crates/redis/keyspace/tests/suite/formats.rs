@@ -19,3 +19,12 @@ fn a_snapshot_of_version_2_has_its_dialect_and_the_deadlines_of_fields() {
         assert_eq!(session.run(&format!("OBJECT ENCODING {key}")), encoding);
     }
 }
+
+#[test]
+fn a_snapshot_of_version_3_has_its_dialect_and_a_library_of_valkey() {
+    let mut keyspace = Keyspace::default();
+    let mut snapshot = &include_bytes!("keyspace-3.snapshot")[..];
+    assert_eq!(keyspace.restore_slice(&mut snapshot, usize::MAX).unwrap(), Progress::Done);
+    assert_eq!(keyspace.dialect(), Dialect::Valkey);
+    assert_eq!(Session { keyspace, ..Session::new() }.run("FCALL hit 1 hits"), "1");
+}

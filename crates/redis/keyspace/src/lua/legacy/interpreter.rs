@@ -12,7 +12,7 @@ use crate::lua::api::{self, Commands};
 use crate::lua::native::{Call, Library, RESULTS_MAX};
 use crate::lua::run::Run;
 use crate::lua::{Failure, Source, convert, failure, install_libraries, strings};
-use crate::{Args, Reply};
+use crate::{Args, Dialect, Reply};
 
 /// The step budget for loading a library. It is not configurable, because a library that has been
 /// stored must always remain loadable.
@@ -21,7 +21,12 @@ const LOAD_STEPS_MAX: i64 = 5_000_000;
 const SANDBOX: &str =
     concat!(include_str!("sandbox.lua"), include_str!("stdlib.lua"), include_str!("entry.lua"));
 
+/// The sandbox's last line, and what precedes it from [`Dialect::Valkey`] on.
+const ENTRY_POINTS: &str = "return environment, run, register";
+const VALKEY_NAME: &str = "loading_globals.server = loading_globals.redis ";
+
 pub(super) struct Interpreter {
+    pub(super) dialect: Dialect,
     run: Rc<Run>,
     scripts: Chunks,
     libraries: Chunks,
@@ -42,17 +47,22 @@ struct Chunks {
 }
 
 impl Interpreter {
-    pub(super) fn new(is_shared: bool, bytes_max: usize) -> mlua::Result<Self> {
+    pub(super) fn new(dialect: Dialect, is_shared: bool, bytes_max: usize) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let run = Rc::new(Run::new(is_shared));
         install_libraries(&lua, &run, install_support)?;
+        let sandbox = match dialect >= Dialect::Valkey {
+            true => &SANDBOX.replace(ENTRY_POINTS, &[VALKEY_NAME, ENTRY_POINTS].concat()),
+            false => SANDBOX,
+        };
         let (environment, run_entry, register_entry) =
-            lua.load(SANDBOX).set_name("=sandbox").call(())?;
+            lua.load(sandbox).set_name("=sandbox").call(())?;
         let scripts = Chunks { name: "@user_script", by_sha: lua.create_table()? };
         let libraries = Chunks { name: "@user_function", by_sha: lua.create_table()? };
         limits::enforce(&lua, Rc::clone(&run), bytes_max)?;
         let live_bytes = lua.used_memory();
         Ok(Self {
+            dialect,
             run,
             scripts,
             libraries,

@@ -54,7 +54,7 @@ pub(crate) use limits::{SCRIPT_BYTES_MAX, load_bytes_max};
 use session::Session;
 
 use super::{Failure, Source};
-use crate::{Args, Bounds, Reply};
+use crate::{Args, Bounds, Dialect, Reply};
 
 /// One call of a script or function.
 struct Job<'a> {
@@ -90,23 +90,28 @@ impl Engine {
 
     /// Checks that a script compiles.
     pub(crate) fn compile(&mut self, source: Source, bounds: Bounds) -> Result<(), Failure> {
-        self.attempt(load_bytes_max(bounds), |interpreter| interpreter.check(source))
+        self.attempt(Dialect::Redis72, load_bytes_max(bounds), |interpreter| {
+            interpreter.check(source)
+        })
     }
 
     /// Runs the body of a library and returns the functions that it registers.
     pub(crate) fn register(
         &mut self,
         source: Source,
+        dialect: Dialect,
         bounds: Bounds,
     ) -> Result<Vec<Registration>, Failure> {
-        self.attempt(load_bytes_max(bounds), |it| it.register(source, bounds.definition_bytes()))
+        self.attempt(dialect, load_bytes_max(bounds), |it| {
+            it.register(source, bounds.definition_bytes())
+        })
     }
 
     /// Runs a job and appends its result to `reply`. After a failure `reply` is unchanged.
     fn run(&mut self, job: &Job, session: &mut Session, reply: &mut Reply) -> Result<(), Failure> {
         let start = reply.bytes.len();
         let mut journal = Journal::new(session);
-        self.attempt(SCRIPT_BYTES_MAX, |interpreter| {
+        self.attempt(Dialect::Redis72, SCRIPT_BYTES_MAX, |interpreter| {
             reply.bytes.truncate(start);
             journal.rewind();
             interpreter.run(job, &mut journal, reply)
@@ -128,6 +133,7 @@ impl Engine {
     /// shared one.
     fn attempt<T>(
         &mut self,
+        dialect: Dialect,
         bytes_max: usize,
         mut work: impl FnMut(&Interpreter) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
@@ -138,14 +144,14 @@ impl Engine {
             catch_unwind(AssertUnwindSafe(|| work(interpreter)))
                 .unwrap_or(Err(Failure::OutOfMemory))
         };
-        let mut shared = match self.shared.take() {
+        let mut shared = match self.shared.take().filter(|it| it.dialect == dialect) {
             Some(shared) => shared,
-            None => Box::new(Interpreter::new(true, SHARED_BYTES_MAX)?),
+            None => Box::new(Interpreter::new(dialect, true, SHARED_BYTES_MAX)?),
         };
         let result = work(&shared);
         if matches!(result, Err(Failure::OutOfMemory)) {
             drop(shared);
-            return work(&Interpreter::new(false, bytes_max)?);
+            return work(&Interpreter::new(dialect, false, bytes_max)?);
         }
         if shared.collect_garbage().is_ok() && shared.heap_bytes() < SHARED_BYTES_MAX / 4 {
             self.shared = Some(shared);

@@ -172,6 +172,8 @@ local strict = freeze({
 for _, name in ipairs({ "bit", "cjson", "cmsgpack", "math", "redis", "string", "struct", "table" }) do
   globals[name] = freeze(_G[name])
 end
+-- Valkey's name for the same table.
+globals.server = globals.redis
 freeze(getmetatable(""))
 freeze(setmetatable(globals, strict))
 
@@ -192,7 +194,8 @@ function loading_redis.register_function(name, callback)
   registered[name] = callback
 end
 
-local loading_globals = setmetatable({ redis = freeze(setmetatable(loading_redis, strict)) }, strict)
+loading_redis = freeze(setmetatable(loading_redis, strict))
+local loading_globals = setmetatable({ redis = loading_redis, server = loading_redis }, strict)
 local library_metatable = { __index = globals }
 local library_globals = freeze(setmetatable({}, library_metatable))
 

@@ -1,7 +1,7 @@
 //! Tests of snapshots with many keys or large values, and of damaged snapshots.
 
 use quorate_contracts::{BadSnapshot, Progress};
-use quorate_keyspace::Keyspace;
+use quorate_keyspace::{Dialect, Keyspace};
 
 use crate::support::Session;
 
@@ -119,12 +119,13 @@ fn every_change_shows_in_the_digest() {
     }
 }
 
-/// The digests are those of a build that wrote the groups in one slice.
+/// The digests are those of a build that wrote the groups in one slice, in its newest dialect.
 #[test]
 fn many_pending_entries_span_slices_and_keep_their_digest() {
     let mut digests = Vec::new();
     for last in ["XACK k g 7", "XTRIM k MAXLEN 0", "SET later 1"] {
-        let mut session = Session::new();
+        let mut session = Session { keyspace: Keyspace::default(), ..Session::new() };
+        session.keyspace.upgrade_to(Dialect::Redis74);
         (1..=6_000).for_each(|id| session.run_all(&format!("XADD k {id} f v")));
         session.run_all("XGROUP CREATE k g 0; XGROUP CREATE k idle 0; XGROUP CREATE k other 0");
         for consumer in ["a", "b", "a"] {

@@ -24,7 +24,7 @@ use std::time::Duration;
 use quorate_checker::models::Kv;
 use quorate_checker::{ClientId, HistoryOf};
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_redis::{Config, ConnectionId, Peer, Port, Request, Response, Server};
+use quorate_redis::{Config, ConnectionId, Dialect, Peer, Port, Request, Response, Server};
 
 use super::fault_profile::FaultProfile;
 use super::workload::Workload;
@@ -277,7 +277,7 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
         if now >= self.upgrade_at {
             for node in std::mem::take(&mut self.not_upgraded) {
                 self.submit(node, Request::Upgrade);
-                self.submit(node, Request::UpgradeDialect);
+                self.submit(node, Request::UpgradeDialect(Dialect::NEWEST));
             }
         }
         for client in 0..self.clients.len() {
