@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.harness import wait_until
+from tests.harness import Cluster, wait_until
 from tests.zookeeper.wire import four_letter_word
 
 OPEN_WORDS = ("ruok", "srvr", "stat", "mntr", "envi", "conf", "isro", "cons", "dump", "dirs", "wchs")
@@ -52,6 +52,24 @@ def test_the_metrics_have_the_names_of_zookeeper(shared):
     # The service learns about its host once a second.
     wait_until(f"the metrics {lines}", lambda: all(line in shared.leader().get("/metrics") for line in lines))
     wait_until("counted syncs", lambda: shared.leader().metrics()["fsynctime_count"])
+
+
+def test_the_metrics_of_zookeepers_alert_rules_move():
+    """The rules are those of ZooKeeper's monitor guide."""
+    used, limit = 'jvm_memory_bytes_used{area="heap"}', 'jvm_memory_bytes_max{area="heap"}'
+    with Cluster(config={"zookeeper.data_bytes_max": 1 << 20}) as cluster:
+        old = cluster.leader()
+        node = next(it for it in cluster if it is not old)
+        before = wait_until("the metrics", lambda: (it := node.metrics()).get("open_file_descriptor_count") and it)
+        with cluster.admin.zookeeper(node) as zk:
+            zk.create("/large", b"x" * 900_000)
+            zk.get("/large", watch=print)
+            command(node, "snapshot", "POST")
+            risen = ("znode_count", "num_alive_connections", "approximate_data_size", "watch_count", "fsynctime_sum", "snapshottime_sum")
+            after = wait_until(f"a rise of {risen}", lambda: all(node.metrics()[name] > before[name] for name in risen) and node.metrics())
+        assert before[used] / before[limit] < 0.8 < after[used] / after[limit] and after["avg_latency"] > 0
+        old.kill()
+        wait_until("a counted election", lambda: node.metrics().get("election_time_count", 0) > after["election_time_count"])
 
 
 def test_a_snapshot_is_taken_on_demand(shared):

@@ -728,7 +728,7 @@ impl<S: RaftService> Replica<S> {
             // Restart loading, because the new snapshot replaces the file that is being read.
             self.loading = Loading::Wanted;
         }
-        self.handle_own_snapshot(&event, out);
+        self.handle_own_snapshot(now, &event, out);
         self.raft_step(now, Input::Snapshot(event));
     }
 }

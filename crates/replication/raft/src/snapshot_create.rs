@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    LogIndex, Output, Progress, RaftService, SnapshotInput, SnapshotMeta, SnapshotOutput,
-    SnapshotPace, Snapshottable, Time, WireFormat,
+    Histogram, LogIndex, Output, Progress, RaftService, SnapshotInput, SnapshotMeta,
+    SnapshotOutput, SnapshotPace, Snapshottable, Time, WireFormat,
 };
 
 use crate::{Limits, Replica};
@@ -32,6 +32,10 @@ pub(crate) struct SnapshotProgress {
     pace: Option<SnapshotPace>,
     /// What the checkpoint in progress covers.
     meta: SnapshotMeta,
+    /// When the last snapshot began.
+    began_at: Time,
+    /// How long each finished snapshot has taken.
+    durations: Box<Histogram>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,10 +54,21 @@ enum Stage {
 
 impl SnapshotProgress {
     pub(crate) fn new(last_bytes: u64) -> Self {
-        let (log_bytes, log_entries, wanted, is_abandoned) = Default::default();
+        let (log_bytes, log_entries, wanted, is_abandoned, durations) = Default::default();
         let stage = Stage::Idle;
         let meta = SnapshotMeta::default();
-        Self { stage, meta, log_bytes, log_entries, last_bytes, wanted, is_abandoned, pace: None }
+        Self {
+            stage,
+            meta,
+            log_bytes,
+            log_entries,
+            last_bytes,
+            wanted,
+            is_abandoned,
+            pace: None,
+            began_at: Time::ZERO,
+            durations,
+        }
     }
 
     /// The size of the newest snapshot.
@@ -131,6 +146,11 @@ impl SnapshotProgress {
 }
 
 impl<S: RaftService> Replica<S> {
+    /// How long each of this replica's own snapshots has taken, from its start until it was durable.
+    pub fn snapshot_durations(&self) -> &Histogram {
+        &self.snapshot_progress.durations
+    }
+
     /// Starts a snapshot if one is due and none is being sent or received. By default, a snapshot
     /// is due once the log has grown by 64 MiB or by the size of the last snapshot, whichever is
     /// larger.
@@ -144,6 +164,7 @@ impl<S: RaftService> Replica<S> {
             && !self.raft.is_receiving_snapshot()
             && !self.is_waiting_for_transfer(now)
         {
+            self.snapshot_progress.began_at = now;
             self.snapshot_progress.wanted = false;
             self.snapshot_progress.is_abandoned = false;
             self.snapshot_progress.log_bytes = 0;
@@ -273,6 +294,7 @@ impl<S: RaftService> Replica<S> {
     /// event, and compacts the log once the snapshot is durable.
     pub(crate) fn handle_own_snapshot(
         &mut self,
+        now: Time,
         event: &SnapshotInput,
         out: &mut Vec<Output<Self>>,
     ) {
@@ -293,6 +315,8 @@ impl<S: RaftService> Replica<S> {
                 let checkpoint = self.checkpoints.pending.take_if(|_| stage == Stage::Finishing);
                 self.checkpoints.set_newest(checkpoint);
                 if stage == Stage::Finishing {
+                    let took = now.since(self.snapshot_progress.began_at);
+                    self.snapshot_progress.durations.add(took);
                     self.snapshot_progress.stage = Stage::Idle;
                 }
             }

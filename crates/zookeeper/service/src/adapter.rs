@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{DiskSpace, NodeId, RequestId, load};
+use quorate_contracts::{NodeId, RequestId, load};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
@@ -288,9 +288,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {
         self.parts.meters.update(&replica.service().limit_use(replica.machine()));
-        let voters = replica.raft().membership().voters.len();
-        let room = replica.raft().room();
-        Some(ClientRequest::HostFacts(Box::new(host_facts(uptime, voters, room, &self.parts.disk))))
+        Some(ClientRequest::HostFacts(Box::new(host_facts(replica, uptime, &self.parts.disk))))
     }
 
     fn drain(&mut self) {
@@ -388,7 +386,7 @@ fn error_code(reason: NotChanged) -> ErrorCode {
     }
 }
 
-fn host_facts(uptime: Duration, voters: usize, room: DiskSpace, disk: &DiskGauge) -> HostFacts {
+fn host_facts(replica: &Replica<Server>, uptime: Duration, disk: &DiskGauge) -> HostFacts {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let environment = [
         ("host.name", rustix::system::uname().nodename().to_string_lossy().into_owned()),
@@ -401,11 +399,12 @@ fn host_facts(uptime: Duration, voters: usize, room: DiskSpace, disk: &DiskGauge
         open_files: quorate_runtime::os::open_files::count(),
         open_files_max: limit.unwrap_or(u64::MAX),
         environment: environment.map(|(key, value)| (key.to_string(), value)).into(),
-        voters,
-        room,
+        voters: replica.raft().membership().voters.len(),
+        room: replica.raft().room(),
         log_bytes: disk.files(".log").bytes,
         snapshot_bytes: disk.files(".snap").bytes,
         fsyncs: disk.syncs(),
+        snapshots: replica.snapshot_durations().clone(),
     }
 }
 

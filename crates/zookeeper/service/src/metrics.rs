@@ -5,10 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_runtime::status::Metrics;
 
+/// ZooKeeper's alert rules watch the JVM's heap, which the znodes fill. Here their budget takes its
+/// place. Each row has a key of `mntr`, and the metric's name and help.
+const HEAP: [(&str, &str, &str); 2] = [
+    (
+        "budget_data_used",
+        "jvm_memory_bytes_used",
+        "the memory of the znodes, in place of a JVM's heap",
+    ),
+    ("budget_data_limit", "jvm_memory_bytes_max", "the limit on the memory of the znodes"),
+];
+
 /// Converts `mntr` output to Prometheus metrics. Distributions become summaries, and other numbers
 /// become gauges.
 pub(super) fn add(metrics: &mut Metrics, mntr: &str) {
     let pairs = mntr.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
+    for (key, value) in pairs.clone() {
+        if let Some((_, name, help)) = HEAP.iter().find(|it| it.0 == key) {
+            metrics.head(name, help, "gauge");
+            metrics.labelled(name, "area", "heap", value);
+        }
+    }
     // The meters already export the budgets.
     let pairs = pairs.filter(|(name, _)| !name.starts_with("budget_"));
     let numbers: BTreeMap<&str, &str> =

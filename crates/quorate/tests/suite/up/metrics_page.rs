@@ -28,7 +28,8 @@ const SECTIONS: [(&str, &[&str]); 9] = [
 ];
 
 const ZOOKEEPER_NOTE: &str = "
-These are the keys of `mntr` without the prefix `zk_`. The summaries have more quantiles than ZooKeeper's.
+Apart from `jvm_memory_*`, these are the keys of `mntr` without the prefix `zk_`. The summaries have more quantiles than ZooKeeper's.
+They include all that the [alert rules](../using/zookeeper.md#alert-rules) of ZooKeeper's guide use.
 ";
 
 #[derive(Default)]

@@ -38,6 +38,8 @@ pub struct HostFacts {
     pub snapshot_bytes: u64,
     /// The durations of the `fdatasync` calls on the log.
     pub fsyncs: Histogram,
+    /// The durations of the tree's snapshots.
+    pub snapshots: Histogram,
 }
 
 impl Server {

@@ -324,6 +324,7 @@ pub struct Server {
     leader: Option<NodeId>,
     /// When this server became leader.
     leads_since: Option<Time>,
+    elections: statistics::Elections,
     /// Clients waiting for this server to catch up, ordered by the last zxid that each has seen.
     ahead: BTreeSet<(i64, ConnectionId)>,
     /// The number of connections from each address.
@@ -400,6 +401,7 @@ impl Server {
             unix_ms: 0,
             leader: None,
             leads_since: None,
+            elections: statistics::Elections::default(),
             ahead: BTreeSet::new(),
             per_address: BTreeMap::new(),
             waiting_bytes: 0,
@@ -634,6 +636,7 @@ impl Service for Server {
             }
             ServiceInput::Leader { leader, term } => {
                 *self.in_flight.get_mut() = InFlight::new(term);
+                self.elections.observe(step.now, leader.is_some(), term);
                 self.set_leader(leader, step);
             }
             ServiceInput::Received { from, message } => self.handle_message(from, message, step),

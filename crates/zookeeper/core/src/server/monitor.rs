@@ -71,6 +71,8 @@ impl Server {
         lines.distribution("readlatency", &self.statistics.reads);
         lines.distribution("updatelatency", &self.statistics.writes);
         lines.distribution("fsynctime", &self.host.fsyncs);
+        lines.distribution("snapshottime", &self.host.snapshots);
+        lines.distribution("election_time", &self.elections.durations);
         lines.text
     }
 

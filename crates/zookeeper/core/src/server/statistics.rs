@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_contracts::{Histogram, Time};
+use quorate_contracts::{Histogram, Term, Time};
 
 use crate::command::Zxid;
 use crate::wire::{RequestHeader, opcode};
@@ -40,6 +40,27 @@ impl Latencies {
 
     pub(super) fn last_ms(&self) -> u64 {
         self.last_us / 1_000
+    }
+}
+
+/// How long this server was without a leader, for each time that it has found one.
+#[derive(Debug, Default)]
+pub(super) struct Elections {
+    pub(super) durations: Histogram,
+    leaderless_since: Option<Time>,
+    /// The term of the last known leader.
+    term: Term,
+}
+
+impl Elections {
+    /// A leader can also replace another without a gap, as in a leadership transfer.
+    pub(super) fn observe(&mut self, now: Time, has_leader: bool, term: Term) {
+        if !has_leader {
+            self.leaderless_since.get_or_insert(now);
+        } else if self.leaderless_since.is_some() || term != self.term {
+            self.durations.add(now.since(self.leaderless_since.take().unwrap_or(now)));
+            self.term = term;
+        }
     }
 }
 
@@ -179,5 +200,27 @@ pub(super) fn operation_name(opcode: i32) -> &'static str {
         opcode::GET_ALL_CHILDREN_NUMBER => "GETACN",
         opcode::WHO_AM_I => "HOMI",
         _ => "NA",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn an_election_lasts_from_the_loss_of_a_leader_until_the_next() {
+        let mut elections = Elections::default();
+        for (ms, has_leader, term, expected) in [
+            (0, false, 1, (0, 0)),
+            (2, false, 2, (0, 0)),
+            (5, true, 2, (1, 5_000)),
+            (6, true, 2, (1, 5_000)),
+            (7, true, 3, (2, 5_000)),
+        ] {
+            elections.observe(Time::ZERO + Duration::from_millis(ms), has_leader, Term(term));
+            assert_eq!((elections.durations.count(), elections.durations.sum_us()), expected);
+        }
     }
 }
