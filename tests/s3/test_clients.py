@@ -66,6 +66,12 @@ def test_rclone_reads_a_tree_as_it_was_before_the_aws_cli_changed_it(user, bucke
     assert user.shell(f"aws s3api list-object-versions --bucket {bucket} --query 'length(DeleteMarkers)'") == "6\n"
 
 
+def test_mc_admin_points_to_apply(user):
+    user.shell("mc alias set q $AWS_ENDPOINT_URL $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY")
+    for command in ("user add q ann a-long-secret", "user list q", "policy list q"):
+        user.fails(f"mc admin {command}", "quorate apply")
+
+
 def test_mc_publishes_undoes_and_locks(user, s3, bucket):
     user.shell(f"""
         mc alias set q $AWS_ENDPOINT_URL $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY

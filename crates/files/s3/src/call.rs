@@ -87,6 +87,15 @@ impl<E: Exchange> Call<'_, E> {
             self.request.bucket.clear();
             return Box::pin(check.answer(&*self.exchange, &self.request)).await;
         }
+        if self.request.is_for_minio_admin() {
+            let bucket = Box::pin(self.bucket()).await;
+            ensure!(
+                !bucket.is_err_and(|error| error.code == Code::NoSuchBucket),
+                NotImplemented,
+                "MinIO's admin API is not supported. Declare users, keys, buckets and policies in a \
+                 file for `quorate apply`, and see the cluster with `quorate status`"
+            );
+        }
         if self.request.header("origin").is_some() {
             let settings =
                 Box::pin(self.bucket()).await.map(|bucket| bucket.settings).unwrap_or_default();

@@ -6,7 +6,7 @@ use crate::error::{Result, ensure, error};
 use crate::request::Request;
 use crate::response::{Response, WithHeaders, empty};
 use crate::xml::Child::{Groups, Text, Texts};
-use crate::xml::Element;
+use crate::xml::{Element, Xml};
 
 pub(crate) const SETTING: &str = "cors";
 const ROOT: &str = "CORSConfiguration";
@@ -22,6 +22,16 @@ pub(crate) fn check(document: &[u8]) -> Result<Vec<u8>> {
         "There must be 1 to 100 rules"
     );
     root.children.iter().try_for_each(check_rule).map(|()| root.to_document())
+}
+
+/// The configuration as a bucket returns it. Each rule lists the names and texts of its elements.
+pub fn cors_document(rules: &[Vec<(&str, String)>]) -> Result<String> {
+    let document = Xml::document(ROOT, |xml| {
+        for rule in rules {
+            xml.element("CORSRule", |xml| rule.iter().for_each(|(name, it)| xml.leaf(name, it)));
+        }
+    });
+    Ok(String::from_utf8_lossy(&check(&document)?).into_owned())
 }
 
 fn check_rule(rule: &Element) -> Result<()> {

@@ -16,7 +16,7 @@
 //! | `lookup`, `locks` | versions, and the formats of object lock |
 //! | `auth/` | signatures, and the policies of forms |
 //! | `payload`, `chunks`, `checksums` | decode and verify bodies |
-//! | `attributes`, `conditions` | the headers of objects |
+//! | `attributes`, `conditions`, `encoded_words`, `sandbox` | the headers of objects |
 //! | `acl`, `moving` | what is public, and what would become so if it were moved as a file |
 //! | `operations/` | the operations |
 //! | `cors`, `rules` | a bucket's CORS rules and lifecycle rules |
@@ -40,6 +40,7 @@ mod chunks;
 mod conditions;
 mod cors;
 mod dates;
+mod encoded_words;
 mod error;
 mod health;
 mod host;
@@ -54,13 +55,15 @@ mod request;
 mod response;
 mod routes;
 mod rules;
+mod sandbox;
 mod xml;
 
-pub use access::{KeyGrant, PolicyCache, Verbs};
+pub use access::{KeyGrant, PolicyCache, Verbs, check_policy};
 pub use arriving::check_arrival;
 pub use auth::{LINK_SECONDS_MAX, SigningKeys, presign, sign};
 pub use call::{Served, serve};
 pub use checksums::Digests;
+pub use cors::cors_document;
 pub use dates::parse_zoned;
 pub use error::{Code, Error, Result};
 pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings};

@@ -90,6 +90,16 @@ impl Request {
         self.parameters.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
+    /// Whether `quorate apply` only asks if the request would succeed. A missing bucket counts as new.
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.parameter("dry-run").is_some()
+    }
+
+    /// Whether the path is one of MinIO's admin API, such as `/minio/admin/v3/info`.
+    pub(crate) fn is_for_minio_admin(&self) -> bool {
+        !self.is_virtual && self.path.starts_with("/minio/admin/v")
+    }
+
     pub(crate) fn text(&self, name: &str) -> String {
         self.parameter(name).unwrap_or_default().to_owned()
     }

@@ -180,7 +180,7 @@ impl Operation {
             let is_known = selector.split(' ').chain(COMMON).any(|it| it == name)
                 || (lowercase.starts_with("x-amz-") && request.header(&lowercase).is_some())
                 || (name == "versionId" && (value == "null" || self.takes_version()))
-                || (name == "dry-run" && value == "true" && self == Self::PutBucketVersioning)
+                || (name == "dry-run" && value == "true" && self.has_dry_run())
                 || (name == "partNumber"
                     && matches!(self, Self::UploadPart | Self::UploadPartCopy));
             let may_be_empty = MAY_BE_EMPTY.contains(&name.as_str())
@@ -193,6 +193,16 @@ impl Operation {
             );
         }
         Ok(())
+    }
+
+    fn has_dry_run(self) -> bool {
+        matches!(
+            self,
+            Self::PutBucketVersioning
+                | Self::PutBucketPolicy
+                | Self::PutBucketCors
+                | Self::DeleteBucketCors
+        )
     }
 
     pub(crate) fn check_headers(self, request: &Request) -> Result<()> {

@@ -67,6 +67,11 @@ fn check_plain_setting(name: &str) -> Result<()> {
     Ok(())
 }
 
+/// Refuses settings that are too large for one bucket.
+pub fn check_settings_fit(settings: Settings) -> Result<()> {
+    with_settings(Xattrs::new(), settings).map(drop)
+}
+
 fn with_settings(mut xattrs: Xattrs, settings: Settings) -> Result<Xattrs> {
     xattrs.extend(settings.into_iter().map(|(name, value)| (format!("{SETTING}{name}"), value)));
     let fits = xattrs::bytes(&xattrs) <= SETTINGS_BYTES_MAX;

@@ -38,7 +38,7 @@ mod writing;
 
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
 pub(crate) use attributes::{keep_etag, privacy_of, without_digest};
-pub use buckets::{BLOCK_OF_NEW_BUCKET, BLOCK_SETTING, POLICY_SETTING};
+pub use buckets::{BLOCK_OF_NEW_BUCKET, BLOCK_SETTING, POLICY_SETTING, check_settings_fit};
 pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_at, key_start};
 pub(crate) use keys::{Paths, is_hidden};
 pub use locks::{DefaultRetention, Lock, LockSettings, Period, Retention, RetentionMode};

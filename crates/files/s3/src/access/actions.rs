@@ -3,6 +3,24 @@
 /// The directory of the users' homes, in which jobs stage their files.
 pub(crate) const HOMES: &str = "user";
 
+/// The actions of Amazon S3 and MinIO that no request takes here. A name that is not among these or
+/// our own is a typing mistake. Stored policies use these names, so none may be removed.
+pub(super) const FOREIGN: &str = "\
+    CreateBucketMetadataTableConfiguration DeleteBucketCors \
+    DeleteBucketMetadataTableConfiguration DeleteBucketWebsite ForceDeleteBucket \
+    GetAccelerateConfiguration GetAnalyticsConfiguration GetBucketLogging \
+    GetBucketMetadataTableConfiguration GetBucketNotification GetBucketOwnershipControls \
+    GetBucketRequestPayment GetBucketWebsite GetIntelligentTieringConfiguration \
+    GetInventoryConfiguration GetMetricsConfiguration GetObjectTorrent \
+    GetObjectVersionForReplication GetObjectVersionTorrent GetReplicationConfiguration \
+    HeadBucket InitiateReplication ListAllMyBuckets ListenBucketNotification ListenNotification \
+    ObjectOwnerOverrideToBucketOwner PauseReplication PutAccelerateConfiguration \
+    PutAnalyticsConfiguration PutBucketLogging PutBucketNotification PutBucketOwnershipControls \
+    PutBucketRequestPayment PutBucketWebsite PutEncryptionConfiguration \
+    PutIntelligentTieringConfiguration PutInventoryConfiguration PutMetricsConfiguration \
+    PutObjectFanOut PutReplicationConfiguration ReplicateDelete ReplicateObject ReplicateTags \
+    ResetBucketReplicationState RestoreObject";
+
 /// What a grant lets a key do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verbs {

@@ -30,6 +30,7 @@ pub(crate) use block::Block;
 pub use cache::PolicyCache;
 pub(crate) use exposure::Place;
 pub(crate) use policy::Policy;
+pub use policy::check_policy;
 use quorate_namespace::objects::{Lock, Object, Settings, Tags, VersionId, Versioning};
 
 use crate::acl::{self, Access, BucketAcl};

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::actions::FOREIGN;
 use super::conditions::{Condition, matches};
 use super::json::Json;
 use super::{AccessRequest, Action};
@@ -48,6 +49,7 @@ struct Statement {
     principals: Listed,
     /// The bits of the actions.
     actions: u64,
+    has_foreign_action: bool,
     /// Patterns for `BUCKET` and `BUCKET/KEY`.
     resources: Listed,
     conditions: Vec<Condition>,
@@ -124,19 +126,29 @@ fn bucket_part(pattern: &str) -> &str {
     head.split('/').next().unwrap_or_default()
 }
 
-fn actions(listed: &Listed) -> Result<u64> {
-    let names = Vec::from_iter(
-        Action::ALL.iter().map(|it| (it.bit(), format!("s3:{}", it.name()).to_ascii_lowercase())),
-    );
-    let mut all = 0;
+/// The bits of a statement's actions, and whether it also names a foreign one. That is ignored where
+/// it could only open something. Elsewhere it could stand for a request that takes another action here.
+fn actions(listed: &Listed, allows: bool) -> Result<(u64, bool)> {
+    let full_name = |name: &str| format!("s3:{name}").to_ascii_lowercase();
+    let names = Vec::from_iter(Action::ALL.iter().map(|it| (it.bit(), full_name(it.name()))));
+    let (mut all, mut has_foreign) = (0, false);
     for text in &listed.values {
         let pattern = text.to_ascii_lowercase();
         let bits: u64 =
             names.iter().filter(|(_, name)| matches(&pattern, name)).map(|(bit, _)| bit).sum();
-        ensure!(bits != 0, MalformedPolicy, "The action {text} is unknown or not supported");
+        if bits == 0 {
+            let is_foreign = FOREIGN.split(' ').any(|name| matches(&pattern, &full_name(name)));
+            ensure!(is_foreign, MalformedPolicy, "The action {text} is unknown");
+            ensure!(
+                allows != listed.is_negated,
+                MalformedPolicy,
+                "The action {text} is not supported, so it cannot be denied or left out of an Allow"
+            );
+            has_foreign = true;
+        }
         all |= bits;
     }
-    Ok(if listed.is_negated { !all } else { all })
+    Ok((if listed.is_negated { !all } else { all }, has_foreign))
 }
 
 fn check_all_taken(fields: &BTreeMap<String, Json>, parent: &str) -> Result<()> {
@@ -154,11 +166,14 @@ impl Statement {
             Some(Json::Text(effect)) if effect == "Allow" || effect == "Deny" => effect == "Allow",
             _ => return Err(error!(MalformedPolicy, "Effect must be Allow or Deny")),
         };
+        let listed = Listed::take(&mut fields, "Action", |it| it.into_texts("Action"))?;
+        let (actions, has_foreign_action) = actions(&listed, allows)?;
         let statement = Self {
             name: id.filter(|it| !it.is_empty()).unwrap_or_else(|| position.to_string()),
             allows,
             principals: Listed::take(&mut fields, "Principal", principals)?,
-            actions: actions(&Listed::take(&mut fields, "Action", |it| it.into_texts("Action"))?)?,
+            actions,
+            has_foreign_action,
             resources: Listed::take(&mut fields, "Resource", resources)?,
             conditions: fields
                 .remove("Condition")
@@ -216,6 +231,11 @@ impl Statement {
     }
 }
 
+/// Refuses a document that no bucket of this name could have as its policy.
+pub fn check_policy(bucket: &str, document: &str) -> Result<()> {
+    Policy::parse(document.as_bytes())?.check_bucket(bucket)
+}
+
 impl Policy {
     pub(crate) fn parse(document: &[u8]) -> Result<Self> {
         let bytes = document.len();
@@ -255,6 +275,7 @@ impl Policy {
                 allows: false,
                 principals: anything(),
                 actions: u64::MAX,
+                has_foreign_action: false,
                 resources: anything(),
                 conditions: Vec::new(),
             }]
@@ -288,6 +309,11 @@ impl Policy {
     /// Whether it allows something to clients that it names neither by user nor by network.
     pub(crate) fn is_public(&self) -> bool {
         self.statements.iter().any(Statement::is_public)
+    }
+
+    /// Whether it names an action that no request takes here. Older builds cannot read such a policy.
+    pub(crate) fn has_foreign_action(&self) -> bool {
+        self.statements.iter().any(|it| it.has_foreign_action)
     }
 
     /// Whether an answer can depend on the tags of an existing object.

@@ -5,7 +5,7 @@ use quorate_contracts::Feature;
 use quorate_namespace::Done;
 use quorate_namespace::objects::{
     BLOCK_OF_NEW_BUCKET, BLOCK_SETTING, Bucket, LockSettings, ObjectAnswer, ObjectChange,
-    ObjectQuery, Settings, Terms,
+    ObjectQuery, Settings, Terms, check_settings_fit,
 };
 
 use crate::acl::{self, Access, BucketAcl};
@@ -203,11 +203,20 @@ impl<E: Exchange> Call<'_, E> {
         name: &str,
         check: fn(&[u8]) -> Result<Vec<u8>>,
     ) -> Result<Response> {
-        let value = Some(check(&self.body(SMALL_BODY_BYTES).await?)?.into());
+        let value = Bytes::from(check(&self.body(SMALL_BODY_BYTES).await?)?);
+        if self.request.is_dry_run() {
+            let mut settings = self.rules.settings.clone();
+            settings.insert(name.into(), value);
+            return Ok(check_settings_fit(settings).map(|()| empty(200))?);
+        }
+        let value = Some(value);
         self.change(ObjectChange::Configure { name: name.into(), value }).await.map(|()| empty(200))
     }
 
     pub(super) async fn delete_setting(&self, name: &str) -> Result<Response> {
+        if self.request.is_dry_run() {
+            return Ok(empty(204));
+        }
         self.change(ObjectChange::Configure { name: name.into(), value: None })
             .await
             .map(|()| empty(204))

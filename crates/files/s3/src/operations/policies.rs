@@ -1,6 +1,7 @@
 //! A bucket's policy, and its block on public access.
 
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{ObjectChange, POLICY_SETTING};
 
 use crate::access::{Block, Policy};
@@ -35,12 +36,20 @@ impl<E: Exchange> Call<'_, E> {
         let policy = Policy::parse(&document)?;
         policy.check_bucket(&self.request.bucket)?;
         self.require_versions("A policy")?;
+        ensure!(
+            !policy.has_foreign_action() || self.has(Feature::SixthRelease),
+            ServiceUnavailable,
+            "A policy with an unsupported action needs all members to run this release; finish the upgrade"
+        );
         let is_blocked = Block::of(&self.rules.settings).is_some_and(|it| it.refuses_policy);
         ensure!(
             !(is_blocked && policy.is_public()),
             AccessDenied,
             "Access Denied: the bucket blocks public policies"
         );
+        if self.request.is_dry_run() {
+            return Ok(empty(204));
+        }
         self.change(ObjectChange::SetPolicy { digest: policy.digest, document })
             .await
             .map(|()| empty(204))

@@ -13,8 +13,9 @@ use crate::error::{Result, ensure};
 use crate::host::Exchange;
 use crate::request::Request;
 use crate::response::{Body, Download, Response, WithHeaders, document, empty, quoted, xml_bytes};
+use crate::sandbox::sandboxed;
 use crate::xml::Xml;
-use crate::{checksums, dates, lifecycle, locks};
+use crate::{checksums, dates, encoded_words, lifecycle, locks};
 
 /// The headers that status 304 repeats (RFC 9110, 15.4.5).
 const CACHING: [&str; 5] = ["cache-control", "etag", "expires", "last-modified", "vary"];
@@ -22,15 +23,6 @@ const CACHING: [&str; 5] = ["cache-control", "etag", "expires", "last-modified",
 fn not_modified(whole: &Response) -> Response {
     let kept = whole.headers().iter().filter(|(name, _)| CACHING.contains(&name.as_str()));
     kept.fold(empty(304), |it, (name, value)| it.with_bytes(name.as_str(), value.as_bytes()))
-}
-
-/// Browsers share cookies between the ports of a host, so a page gets an origin of its own, and runs
-/// no scripts. They show no PDF under that policy.
-fn sandboxed(response: Response) -> Response {
-    let is_pdf = response.headers().get("content-type").is_some_and(|it| it == "application/pdf");
-    response
-        .with("x-content-type-options", "nosniff")
-        .with_some("content-security-policy", (!is_pdf).then_some("sandbox"))
 }
 
 fn count(parts: &Parts) -> usize {
@@ -196,10 +188,9 @@ impl<E: Exchange> Call<'_, E> {
             .headers
             .iter()
             .fold(response, |it, (name, value)| it.with_bytes(name, value));
-        response = attributes
-            .metadata
-            .iter()
-            .fold(response, |it, (name, value)| it.with_bytes(&format!("{METADATA}{name}"), value));
+        response = attributes.metadata.iter().fold(response, |it, (name, value)| {
+            it.with(&format!("{METADATA}{name}"), encoded_words::header_value(value))
+        });
         self.with_overrides(response).map(sandboxed)
     }
 

@@ -51,7 +51,7 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_versioning(&mut self) -> Result<Response> {
         let is_enabled = parse(&self.body(SMALL_BODY_BYTES).await?)?;
         self.require_versions("Versioning")?;
-        if self.request.parameter("dry-run").is_some() {
+        if self.request.is_dry_run() {
             return self.try_versioning(is_enabled).await.map(|()| empty(200));
         }
         let old = Versioning::of(&self.bucket().await?.settings)?;
@@ -62,7 +62,6 @@ impl<E: Exchange> Call<'_, E> {
         self.change(ObjectChange::SetVersioning { is_enabled }).await.map(|()| empty(200))
     }
 
-    /// The dry run of `quorate apply`. A bucket that does not exist counts as a new one.
     async fn try_versioning(&self, is_enabled: bool) -> Result<()> {
         let settings = match self.bucket().await {
             Err(error) if error.code == Code::NoSuchBucket => Default::default(),

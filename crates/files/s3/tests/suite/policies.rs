@@ -381,3 +381,32 @@ fn a_denial_covers_each_request_with_that_effect() {
         ("all DELETE /one/in/a", 204, "marker"),
     ]);
 }
+
+#[test]
+fn an_action_that_does_not_exist_here_is_accepted_only_where_it_would_open() {
+    let with = |effect: &str, field: &str, action: &str| {
+        let actions = format!(r#""{field}":["s3:GetObject","s3:{action}"]"#);
+        policy(&[&format!("{effect} * GetObject one*")])
+            .replace(r#""Action":"s3:GetObject""#, &actions)
+    };
+    let mut server = with_objects();
+    server.set_level(14);
+    server.expect(&[(&with("Allow", "Action", "ListAllMyBuckets"), 503, "finish the upgrade")]);
+    server.set_level(15);
+    server.expect(&[
+        (&with("Allow", "Action", "GetObjcet"), 400, "s3:GetObjcet is unknown"),
+        (&with("Deny", "Action", "DeleteObjcet"), 400, "is unknown"),
+        (&with("Deny", "NotAction", "PutObjcet"), 400, "is unknown"),
+        (&with("Allow", "NotAction", "DeleteObjcet"), 400, "is unknown"),
+        (&with("Deny", "Action", "DeleteBucketCors"), 400, "is not supported"),
+        (&with("Allow", "NotAction", "DeleteBucketCors"), 400, "is not supported"),
+        ("- GET /one/in/a", 403, ""),
+        (&with("Allow", "Action", "*Notification"), 204, ""),
+        ("- GET /one/in/a", 200, ""),
+        ("- GET /one", 403, ""),
+        ("- PUT /one/k||x", 403, ""),
+        (&with("Deny", "NotAction", "ListAllMyBuckets"), 204, ""),
+        ("all GET /one/in/a", 200, ""),
+        ("all PUT /one/k||x", 403, ""),
+    ]);
+}

@@ -333,3 +333,42 @@ fn mutated_requests_get_an_answer() {
         });
     }
 }
+
+#[test]
+fn only_types_that_cannot_run_scripts_leave_the_sandbox() {
+    let mut server = Server::new();
+    let mut is_sandboxed = |kind: &str| {
+        server.expect(&[(&format!("all PUT /one/k|content-type: {kind}||x"), 200, "")]);
+        server.send("all GET /one/k").unwrap().contains("content-security-policy: sandbox")
+    };
+    for kind in ["audio/wav", "video/webm;codecs=vp8,opus", "Application/PDF ; a=b", "image/png"] {
+        assert!(!is_sandboxed(kind), "{kind}");
+    }
+    for kind in [
+        "text/html",
+        "image/svg+xml",
+        "application/xml",
+        "video/mp4+xml",
+        "video/unheard-of",
+        "video/",
+        "audio/wav,text/html",
+        "audio/wav;a=b, text/html",
+    ] {
+        assert!(is_sandboxed(kind), "{kind}");
+    }
+    server.expect(&[
+        ("all PUT /one/k|content-type: audio/wav||x", 200, ""),
+        ("all GET /one/k?response-content-type=text%2Fhtml", 200, "policy: sandbox"),
+    ]);
+}
+
+#[test]
+fn minios_admin_calls_are_unsupported_unless_they_name_an_object() {
+    expect(&[
+        ("all GET /minio/admin/v3/info", 501, "quorate apply"),
+        ("nobody PUT /minio/admin/v3/add-user?accessKey=a||x", 501, "quorate apply"),
+        ("all PUT /minio", 200, ""),
+        ("all PUT /minio/admin/v3/info||x", 200, ""),
+        ("- GET /minio/admin/v3/info", 403, ""),
+    ]);
+}
