@@ -253,7 +253,8 @@ fn url(cluster: &Cluster, InstanceReply { instance, password }: &InstanceReply) 
     let best = primary.and_then(|node| node.ports.get("redis")).filter(|port| ports.contains(port));
     let port = best.or(ports.first().copied())?;
     let scheme = if port.tls { "rediss" } else { "redis" };
-    Some(format!("{scheme}://{}:{}@{}", instance.name, password.as_ref()?, port.address))
+    let password = quorate_s3::encode(password.as_ref()?);
+    Some(format!("{scheme}://{}:{password}@{}", instance.name, port.address))
 }
 
 fn describe(instance: &RedisInstance) -> String {

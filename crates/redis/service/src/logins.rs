@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | with users | `USER.INSTANCE` and the token | that one |
 //! | | the token, with or without `USER` | `default`, or else the only one that the user may use |
-//! | without users | `INSTANCE` or `default`, and the instance's password | that one |
+//! | without users | `INSTANCE` or `default`, and the instance's password | that one; `default` is refused if several have the password |
 //! | | `ACL_USER.INSTANCE` | that one |
 //! | | any other, or none | `default`, which refuses a password that is not its own |
 
@@ -106,7 +106,7 @@ fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
         return Choice::Refuse(format!("ERR {malformed}"));
     }
     let sent = digest(password);
-    let chosen = instances.live.iter().find(|(instance_name, instance)| {
+    let mut chosen = instances.live.iter().filter(|(instance_name, instance)| {
         let has_password = || {
             let stored = Stored::of(instance_name, instance).ok();
             stored.and_then(|it| it.password).is_some_and(|it| digest(it.as_bytes()) == sent)
@@ -116,7 +116,13 @@ fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
             None => [instance_name.as_bytes(), b"default"].contains(&name) && has_password(),
         }
     });
-    chosen.map_or_else(Choice::default_instance, |(name, _)| Choice::Instance(name.clone()))
+    match (chosen.next(), chosen.next()) {
+        (Some((name, _)), None) => Choice::Instance(name.clone()),
+        (Some(_), Some(_)) => Choice::Refuse(
+            "ERR several instances have this password; give the instance's name as the user".into(),
+        ),
+        (None, _) => Choice::default_instance(),
+    }
 }
 
 #[cfg(test)]

@@ -241,6 +241,7 @@ fn host_instances(
         chains: chains.clone(),
         level: node.level.clone(),
         has_users: default.has_users,
+        is_secured: default.password.is_some() || default.needs_tls,
         master_name: default.master_name.clone().unwrap_or(SentinelConfig::default().master_name),
     }));
     node.exports.insert(manager.clone());

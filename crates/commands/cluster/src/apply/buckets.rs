@@ -2,22 +2,17 @@
 
 use std::io;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::s3::{Connection, Credentials, Reply};
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
 
-use super::file::Entry;
+use super::file::{Bucket, Entry};
+use super::retrying::retry;
 use super::{Change, Declaration};
 use crate::backup::Cluster;
 use crate::up::s3::environment_file;
-
-/// How long one attempt may take, and how long a request is repeated.
-const TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_FOR: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone)]
 struct Client {
@@ -48,26 +43,75 @@ impl Client {
             let help = "check `quorate status`, and repeat the command";
             Failure::new(kind, format!("{method} {path} in S3"), error, help)
         };
-        let runtime = quorate_cli::process::runtime().map_err(|it| failed(Kind::Data, it))?;
-        let deadline = Instant::now() + RETRY_FOR;
-        let mut server = 0;
-        loop {
+        let reply = retry(async |server| {
             let mut connection = Connection::new(&self.servers, server, self.credentials.clone());
-            let sent = connection.call(method, path, None, body.as_bytes());
-            match runtime.block_on(async { tokio::time::timeout(TIMEOUT, sent).await? }) {
-                Ok(reply) if reply.status == allowed => return Ok(reply),
-                Ok(reply) if reply.status < 500 => {
-                    return reply.success().map_err(|error| failed(Kind::Refused, error));
-                }
-                late if Instant::now() > deadline => {
-                    return late
-                        .and_then(Reply::success)
-                        .map_err(|it| failed(Kind::Unreachable, it));
-                }
-                _ => std::thread::sleep(PAUSE),
-            }
-            server += 1;
+            let reply = connection.call(method, path, None, body.as_bytes()).await?;
+            if reply.status == allowed || reply.status < 500 { Ok(reply) } else { reply.success() }
+        });
+        match reply.map_err(|error| failed(Kind::Unreachable, error))? {
+            reply if reply.status == allowed => Ok(reply),
+            reply => reply.success().map_err(|error| failed(Kind::Refused, error)),
         }
+    }
+
+    /// Reads a bucket's setting. It is empty if the bucket lacks it, or does not exist.
+    fn setting(&self, bucket: &str, setting: &str) -> Result<String, Failure> {
+        let reply = self.call("GET", &format!("/{bucket}?{setting}"), "", 404)?;
+        Ok(if reply.status == 404 { String::new() } else { reply.text })
+    }
+
+    /// The changes for one bucket. The policy comes last, because it may deny the others.
+    fn compare<'a>(&self, name: &'a str, wanted: &Bucket) -> Result<Vec<Change<'a>>, Failure> {
+        let mut changes = Vec::new();
+        let mut change = |text: &str, setting: &str, body: &str| -> Result<(), Failure> {
+            let method = if body.is_empty() && !setting.is_empty() { "DELETE" } else { "PUT" };
+            let path = format!("/{name}{setting}");
+            // An administrator can always create a bucket and remove its policy.
+            if !setting.is_empty() && (method, setting) != ("DELETE", "?policy") {
+                // A node of an older build refuses the parameter with 501.
+                self.call(method, &format!("{path}&dry-run=true"), body, 501)?;
+            }
+            let (client, body) = (self.clone(), body.to_owned());
+            let make = move || client.call(method, &path, &body, 200).map(drop);
+            changes.push(Change::new(format!("bucket {name}: {text}"), make));
+            Ok(())
+        };
+        // No policy can keep an administrator from reading the policy.
+        let found = self.call("GET", &format!("/{name}?policy"), "", 404)?;
+        if found.status == 404 && !found.text.contains("NoSuchBucketPolicy") {
+            // This also succeeds if an earlier attempt has created it.
+            change("create", "", "")?;
+        }
+        if let Some(is_wanted) = wanted.versioning
+            && is_wanted != self.setting(name, "versioning")?.contains("<Status>Enabled<")
+        {
+            let [verb, status] =
+                if is_wanted { ["enable", "Enabled"] } else { ["suspend", "Suspended"] };
+            let body = format!(
+                "<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
+            );
+            change(&format!("{verb} versioning"), "?versioning", &body)?;
+        }
+        if let Some(cors) = &wanted.cors
+            && let old = self.setting(name, "cors")?
+            && old != *cors
+        {
+            change(&format!("{} the CORS rules", verb(&old, cors)), "?cors", cors)?;
+        }
+        let old = if found.status == 404 { "" } else { &found.text };
+        let meaning = |text| serde_json::from_str::<serde_json::Value>(text).ok();
+        if let Some(policy) = wanted.policy.as_deref().filter(|it| meaning(it) != meaning(old)) {
+            change(&format!("{} the policy", verb(old, policy)), "?policy", policy)?;
+        }
+        Ok(changes)
+    }
+}
+
+fn verb(old: &str, new: &str) -> &'static str {
+    match (old, new) {
+        ("", _) => "set",
+        (_, "") => "remove",
+        _ => "replace",
     }
 }
 
@@ -83,32 +127,10 @@ pub(super) fn compare<'a>(
     let servers = cluster.survey.endpoints(Api::S3)?;
     let client = Client { servers, credentials: credentials(directory)? };
     for Entry { name, line, value } in &file.buckets {
-        let versioning = format!("/{name}?versioning");
-        let found = client.call("GET", &versioning, "", 404)?;
-        if found.status == 404 {
-            let client = client.clone();
-            // This also succeeds if an earlier attempt has created it.
-            let create = move || client.call("PUT", &format!("/{name}"), "", 200).map(drop);
-            changes.push(Change::new(format!("bucket {name}: create"), create));
-        }
-        let is_enabled = found.text.contains("<Status>Enabled<");
-        if let Some(is_wanted) = value.versioning.filter(|it| *it != is_enabled) {
-            let [verb, status] =
-                if is_wanted { ["enable", "Enabled"] } else { ["suspend", "Suspended"] };
-            let body = format!(
-                "<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
-            );
-            // A node of an older build refuses the parameter with 501.
-            match client.call("PUT", &format!("{versioning}&dry-run=true"), &body, 501) {
-                Err(failure) if failure.kind() == Kind::Refused => {
-                    return Err(file.mistake(*line, failure.cause()));
-                }
-                tried => tried?,
-            };
-            let client = client.clone();
-            let set = move || client.call("PUT", &versioning, &body, 200).map(drop);
-            changes.push(Change::new(format!("bucket {name}: {verb} versioning"), set));
-        }
+        changes.extend(client.compare(name, value).map_err(|failure| match failure.kind() {
+            Kind::Refused => file.mistake(*line, failure.cause()),
+            _ => failure,
+        })?);
     }
     Ok(changes)
 }

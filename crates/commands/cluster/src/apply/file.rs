@@ -25,15 +25,39 @@ type Table<T> = BTreeMap<Spanned<String>, T>;
 #[serde(default, deny_unknown_fields)]
 struct Text {
     credentials: Option<PathBuf>,
-    buckets: Table<Bucket>,
+    buckets: Table<BucketText>,
     redis: Table<InstanceText>,
     users: Table<UserText>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Bucket {
-    pub(super) versioning: Option<bool>,
+struct BucketText {
+    versioning: Option<bool>,
+    policy: Option<Spanned<PolicyText>>,
+    cors: Option<Vec<CorsText>>,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    expecting = "a policy is \"public-read\", \"none\", JSON text or { file = \"PATH\" }"
+)]
+enum PolicyText {
+    Given(String),
+    Elsewhere(Secret),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CorsText {
+    origins: Vec<String>,
+    methods: Vec<String>,
+    #[serde(default)]
+    headers: Vec<String>,
+    #[serde(default)]
+    expose_headers: Vec<String>,
+    max_age_seconds: Option<u32>,
 }
 
 #[derive(Default, Deserialize)]
@@ -68,6 +92,13 @@ pub(super) struct Entry<T> {
     pub(super) value: T,
 }
 
+/// A bucket's settings. One that is `None` stays as it is, and an empty document removes it.
+pub(super) struct Bucket {
+    pub(super) versioning: Option<bool>,
+    pub(super) policy: Option<String>,
+    pub(super) cors: Option<String>,
+}
+
 pub(super) struct User {
     pub(super) grants: Vec<Grant>,
     /// Each key's secret, by its id.
@@ -80,6 +111,8 @@ pub(crate) struct Declaration {
     pub(super) credentials: Option<PathBuf>,
     pub(super) buckets: Vec<Entry<Bucket>>,
     pub(super) instances: Vec<Entry<RedisOptions>>,
+    /// The eviction policy of the instance `default`.
+    pub(super) default_policy: Option<String>,
     pub(super) users: Vec<Entry<User>>,
 }
 
@@ -110,6 +143,59 @@ impl Secret {
     }
 }
 
+impl BucketText {
+    fn bucket(&self, name: &Spanned<String>, directory: &Path) -> Result<Bucket, Mistake> {
+        let policy = self
+            .policy
+            .as_ref()
+            .map(|policy| policy.get_ref().document(name.get_ref(), directory).map_err(at(policy)));
+        let cors = self.cors.as_deref().map(|rules| match rules {
+            [] => Ok(String::new()),
+            _ => quorate_s3::cors_document(&Vec::from_iter(rules.iter().map(CorsText::elements)))
+                .map_err(|error| at(name)(format!("in `cors`: {}", error.message))),
+        });
+        Ok(Bucket {
+            versioning: self.versioning,
+            policy: policy.transpose()?,
+            cors: cors.transpose()?,
+        })
+    }
+}
+
+impl PolicyText {
+    fn document(&self, bucket: &str, directory: &Path) -> Result<String, String> {
+        let document = match self {
+            Self::Given(text) if text == "none" => return Ok(String::new()),
+            Self::Given(text) if text == "public-read" => {
+                let statement = json!({
+                    "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+                    "Resource": format!("arn:aws:s3:::{bucket}/*"),
+                });
+                json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
+            }
+            Self::Given(text) if text.trim_start().starts_with('{') => text.clone(),
+            Self::Given(_) => return Err("a policy's text is public-read, none or JSON".into()),
+            Self::Elsewhere(place) => place.read(directory)?,
+        };
+        quorate_s3::check_policy(bucket, &document).map_err(|error| error.message)?;
+        Ok(document)
+    }
+}
+
+impl CorsText {
+    fn elements(&self) -> Vec<(&str, String)> {
+        let lists = [
+            ("AllowedOrigin", &self.origins),
+            ("AllowedMethod", &self.methods),
+            ("AllowedHeader", &self.headers),
+            ("ExposeHeader", &self.expose_headers),
+        ];
+        let texts =
+            lists.into_iter().flat_map(|(name, all)| all.iter().map(move |it| (name, it.clone())));
+        texts.chain(self.max_age_seconds.map(|it| ("MaxAgeSeconds", it.to_string()))).collect()
+    }
+}
+
 impl InstanceText {
     fn options(&self, name: &Spanned<String>, directory: &Path) -> Result<RedisOptions, Mistake> {
         let Self { replicas, shards, .. } = *self;
@@ -124,13 +210,17 @@ impl InstanceText {
         }
         let password = self.password.as_ref().map(|secret| secret.read(directory));
         options.password = password.transpose().map_err(at(name))?;
-        if name.get_ref() == DEFAULT {
-            return Err(at(name)("`default` always exists; `quorate config set` changes it"));
+        if name.get_ref() != DEFAULT {
+            options.check(name.get_ref()).map_err(at(name))?;
+        } else if options != RedisOptions::default() {
+            return Err(at(name)(
+                "`default` takes only `policy`; `quorate config set` changes its limits, and an \
+                 instance with another name can have a password",
+            ));
         }
-        options.check(name.get_ref()).map_err(at(name))?;
         if let Some(policy) = &self.policy {
             options.policy = Some(policy.get_ref().to_lowercase());
-            options.check(name.get_ref()).map_err(at(policy))?;
+            options.check_values().map_err(at(policy))?;
         }
         Ok(options)
     }
@@ -195,10 +285,11 @@ impl Declaration {
             Mistake(error.span().map_or(0, |span| span.start), cause)
         })?;
         self.credentials = text.credentials.map(|path| directory.join(path));
-        for (name, value) in text.buckets {
+        for (name, bucket) in text.buckets {
             if !is_bucket_name(name.get_ref()) {
                 return Err(at(&name)("a bucket's name has 3 to 63 of a-z, 0-9, `-` and `.`"));
             }
+            let value = bucket.bucket(&name, directory)?;
             self.buckets.push(Entry {
                 line: line_at(name.span().start),
                 name: name.into_inner(),
@@ -207,6 +298,10 @@ impl Declaration {
         }
         for (name, instance) in text.redis {
             let value = instance.options(&name, directory)?;
+            if name.get_ref() == DEFAULT {
+                self.default_policy = value.policy;
+                continue;
+            }
             self.instances.push(Entry {
                 line: line_at(name.span().start),
                 name: name.into_inner(),
@@ -243,7 +338,13 @@ mod tests {
             ("[bucket.a]", "line 2: unknown field `bucket`"),
             ("[buckets.A]", "line 2: a bucket's name"),
             ("[buckets.abc]\nversioning = 1", "line 3: expected a boolean"),
-            ("[redis.default]", "line 2: `default` always exists"),
+            ("[buckets.abc]\npolicy = true", "line 3: a policy is"),
+            ("[buckets.abc]\npolicy = 'public'", "line 3: a policy's text"),
+            ("[buckets.abc]\npolicy = '{}'", "line 3: The policy lacks Statement"),
+            ("[[buckets.abc.cors]]\norigins = ['*']", "line 2: missing field `methods`"),
+            ("[buckets.abc]\ncors = [{ origins = ['*'], methods = ['GOT'] }]", "line 2: in `cors`"),
+            ("[redis.default]\nreplicas = 1", "line 2: `default` takes only"),
+            ("[redis.default]\npolicy = 'lru'", "line 3: there is no policy"),
             ("[redis.a]\nreplicas = 3\npolicy = 'lru'", "line 4: there is no policy"),
             ("[redis.a]\nmaxmemory = 'much'", "line 3: "),
             ("[redis.a]\npassword = 'hunter2'", "line 3: expected { file"),

@@ -19,6 +19,7 @@ const SHARD_BYTES_MAX: u64 = 1 << 44;
 const SHARD_BYTES_DEFAULT: u64 = 256 * MIB;
 /// On a small cluster, that default is halved down to this, until it takes a quarter of the free memory.
 const SHARD_BYTES_DEFAULT_MIN: u64 = 16 * MIB;
+const PASSWORD_BYTES_MAX: usize = 512;
 /// The number of nodes that a refusal lists.
 const NODES_SHOWN: usize = 6;
 
@@ -124,9 +125,11 @@ impl Options {
 
     /// Refuses what no cluster could do.
     pub fn check(&self, name: &str) -> Result<(), String> {
-        check_name(name)?;
-        let is_plain =
-            |text: &str| text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it));
+        check_name(name).and_then(|()| self.check_values())
+    }
+
+    /// The same, for an instance of any name.
+    pub fn check_values(&self) -> Result<(), String> {
         Err(match self {
             Self { policy: Some(policy), .. } if !POLICIES.contains(&policy.as_str()) => {
                 format!("there is no policy {policy:?}; use {}", POLICIES.join(", "))
@@ -138,9 +141,10 @@ impl Options {
                 format!("an instance has 1 to {SHARDS_MAX} shards")
             }
             Self { password: Some(text), .. }
-                if !(16..=128).contains(&text.len()) || !is_plain(text) =>
+                if !(1..=PASSWORD_BYTES_MAX).contains(&text.len())
+                    || text.contains(char::is_control) =>
             {
-                "a password has 16 to 128 letters, digits, `-`, `_`, `.` or `~`".into()
+                format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes, and no control characters")
             }
             _ => return Ok(()),
         })

@@ -29,6 +29,7 @@ use crate::process::secret_bytes;
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const START_POLL: Duration = Duration::from_millis(50);
 const PASSWORD_BYTES: usize = 20;
+const SECURE_PASSWORD_CHARS_MIN: usize = 16;
 
 type Admin = State<AdminHandle>;
 
@@ -37,6 +38,8 @@ pub(crate) struct Manager {
     pub(crate) chains: InstanceChains,
     pub(crate) level: ClusterLevel,
     pub(crate) has_users: bool,
+    /// Whether the port has a password file or TLS, so that it is not one for development.
+    pub(crate) is_secured: bool,
     /// The name by which Sentinel clients know the default instance.
     pub(crate) master_name: String,
 }
@@ -209,7 +212,7 @@ impl Manager {
                     if copy.live.contains_key(name) {
                         return options.change(name, &mut copy, cluster);
                     }
-                    self.check_new_name(name)?;
+                    self.check_new(name, options)?;
                     options.create(name, 0, &mut copy, cluster)
                 });
                 outcome.err().map(|cause| Refused { name: name.clone(), cause })
@@ -218,9 +221,16 @@ impl Manager {
         Ok(tried.await?)
     }
 
-    fn check_new_name(&self, name: &str) -> Result<(), String> {
+    fn check_new(&self, name: &str, options: &Options) -> Result<(), String> {
         if name == self.master_name {
             return Err(format!("Sentinel clients know the instance `default` as {name}"));
+        }
+        let is_short = |password: &String| password.chars().count() < SECURE_PASSWORD_CHARS_MIN;
+        if self.is_secured && !self.has_users && options.password.as_ref().is_some_and(is_short) {
+            return Err(format!(
+                "Redis has a password file or TLS here, so a password needs at least \
+                 {SECURE_PASSWORD_CHARS_MIN} characters"
+            ));
         }
         Ok(())
     }
@@ -244,7 +254,7 @@ impl Manager {
     }
 
     async fn create(&self, name: &str, mut options: Options) -> Answer<InstanceReply> {
-        self.check_new_name(name).map_err(ApiError::conflict)?;
+        self.check_new(name, &options).map_err(ApiError::conflict)?;
         self.wait_for_start().await?;
         let random = || secret_bytes(PASSWORD_BYTES).map(|bytes| hex(&bytes));
         options.password = match self.has_users {
