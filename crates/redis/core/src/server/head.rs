@@ -217,7 +217,8 @@ impl Server {
         let limits = self.script_limits();
         let room = limits.effects_bytes.saturating_sub(work.logged.len());
         let effects_bytes = room.min(OPERATIONS_BYTES_MAX.saturating_sub(used));
-        let limits = ScriptLimits { effects_bytes, ..limits };
+        let reply_bytes = limits.reply_bytes.min(work.execution.room_in_transaction());
+        let limits = ScriptLimits { effects_bytes, reply_bytes, ..limits };
         let caller = work.execution.caller();
         let protocol = work.execution.protocol();
         let engine = &mut self.scripts.engine;

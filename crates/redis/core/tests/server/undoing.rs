@@ -87,6 +87,21 @@ fn a_transaction_is_undone_as_far_as_its_last_script() {
 }
 
 #[test]
+fn a_script_cannot_make_the_reply_of_its_transaction_too_large() {
+    let pop = "redis.call([[lpop]],[[q]])";
+    run(&format!(
+        "2a> EVAL return({pop}..{pop}) 0
+         2a< -ERR Script stopped and undone...
+         2a> MULTI; LPOP q 2; EVAL return(1) 0; EXEC
+         2a< +OK +QUEUED +QUEUED *2 UNDONE UNDONE
+         2a> MULTI; LPOP q; EVAL return({pop}) 0; DEL q; EXEC
+         2a< +OK +QUEUED +QUEUED +QUEUED *3 $60000 HALF -ERR Script stopped and undone...
+         2a> MULTI; LLEN q; EVAL return({pop}) 0; EXEC
+         2a< +OK +QUEUED +QUEUED *2 :1 $60000 HALF"
+    ));
+}
+
+#[test]
 fn a_transaction_keeps_the_source_of_a_copy_that_does_not_fit() {
     run_with(
         |config| config.limits.memory_bytes = 1_000_000,

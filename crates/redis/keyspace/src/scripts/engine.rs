@@ -29,7 +29,7 @@ pub struct ScriptLimits {
     /// The size of the effects and the reply together. Undoing the effects may take twice as much
     /// memory, or `heap_bytes` if that is more.
     pub effects_bytes: usize,
-    /// The size of the reply to one `redis.call`.
+    /// The size of the reply to one `redis.call`, and of the script's own on the head.
     pub reply_bytes: usize,
 }
 

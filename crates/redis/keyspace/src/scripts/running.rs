@@ -198,6 +198,12 @@ impl RunningScript {
         if let Err(error) = self.session.check_output(reply.len()) {
             return self.abort(Some((keyspace, events)), &error);
         }
+        let limit = self.session.limits.reply_bytes;
+        if reply.len() > limit {
+            let cause =
+                format!("its reply exceeded the {limit} bytes left of max_reply_bytes in [redis]");
+            return self.abort(Some((keyspace, events)), &stopped(&cause));
+        }
         if self.session.before.take().is_some() {
             keyspace.keep_changes();
         }

@@ -9,7 +9,7 @@
 
 use quorate_keyspace::Event;
 
-use super::{Call, Execution, STAGES_FULL, Step};
+use super::{Call, Execution, SMALL_REPLY_BYTES, STAGES_FULL, Step};
 use crate::Store;
 
 /// The journal's size is checked after this many commands of a transaction.
@@ -103,6 +103,13 @@ impl Execution {
         transaction.gaps.retain(|gap| gap.position < savepoint.position);
         self.refuse_rest(&error);
         Some(Step::Rewind(savepoint.offset))
+    }
+
+    /// The most that the next reply may take if it is part of a transaction. A client with more unread
+    /// output is disconnected, and would lose what the earlier commands have deleted.
+    pub(crate) fn room_in_transaction(&self) -> usize {
+        let room = self.reply.limit.saturating_sub(self.reply.bytes.len());
+        self.transaction.as_ref().map_or(usize::MAX, |_| room.max(SMALL_REPLY_BYTES))
     }
 
     /// Refuses the commands that are left of the current transaction, if there is one.
