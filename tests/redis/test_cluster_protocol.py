@@ -5,7 +5,7 @@ import re
 import pytest
 import redis
 
-from tests.harness import wait_until
+from tests.harness import tools, wait_until
 
 from .chains import create_instance, endpoint, has_distinct_primaries, refusal, settled, tag_of
 
@@ -97,6 +97,27 @@ def test_each_primary_lists_and_flushes_its_own_keys_for_a_cluster_client(four_n
         assert client.keys() == run(client, f"CLUSTER GETKEYSINSLOT {slot} 10") == [key]
         assert client.dbsize() == run(client, f"CLUSTER COUNTKEYSINSLOT {slot}") == 1
     assert clients[1].flushall() and [clients[0].exists(key) for key in keys] == [1, 0, 1]
+
+
+def test_info_adds_up_all_shards_for_a_plain_client(four_nodes, shards, tags):
+    user = four_nodes.add_user("counter", "redis@wide")
+    for protocol in (2, 3):
+        client = user.redis(shards[0]["primary"], "wide", protocol=protocol)
+        assert client.flushall() and all(client.set(f"{tag}counted", 1, ex=600) for tag in tags[1:])
+        info = client.info()
+        assert (info["db0"]["keys"], info["db0"]["expires"], info["maxmemory"], info["maxmemory_human"]) == (2, 2, 48 << 20, "48.00M")
+
+
+@pytest.mark.needs(tools.REDIS)
+def test_redis_cli_gets_no_part_for_the_whole_after_it_has_shown_the_map(four_nodes, shards, tags):
+    user = four_nodes.add_user("person", "redis@wide")
+    assert user.redis(1, "wide").flushall() and all(user.redis(1, "wide").set(tag, 1) for tag in tags)
+    first, second = (f"redis-cli -e --tls --cacert {user.ca} --user person.wide -h {host} -p {port}" for host, port in (endpoint(four_nodes[it["primary"]]) for it in shards[:2]))
+    assert user.shell(f"{first} dbsize") == "3\n" and user.shell(f"{first} cluster nodes")
+    for command in ("dbsize", "flushall", "--scan"):
+        user.fails(f"{second} {command}", "QUORATE LIBRARY PLAIN")
+    assert "3 keys in 3 masters" in user.shell(f"{first} --cluster info {four_nodes[1].address('redis')}")
+    assert user.shell(f"{first} quorate library plain; {first} cluster slots >/dev/null; {second} dbsize; {second} --scan | wc -l").split() == ["OK", "3", "3"]
 
 
 def test_scripts_and_settings_reach_all_shards(four_nodes, user, tags):

@@ -43,7 +43,7 @@ pub use frames::Guards;
 pub use gateway::{Gateway, GatewayAction, GatewayConfig};
 pub use greeting::{FirstRequest, Greeting};
 pub use quorate_keyspace::{Defragmentation, Dialect, Granted, POLICIES, Slots, slot_of};
-pub use router::{PROGRAMS_MAX, Program, Router, ShardNodes, SlotMap};
+pub use router::{ClientKind, Program, ProgramRecord, Router, ShardNodes, SlotMap};
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,
     LOADER, LOW_PERCENT, Limits, Master, Message, Peer, Port, Position, ProcessUsage, Request,

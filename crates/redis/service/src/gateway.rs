@@ -184,7 +184,7 @@ impl NodeFacts {
             epoch,
             shards: shards.collect(),
             addresses: client_addresses(&self.placement.borrow()),
-            cluster_programs: programs::known(stored, &self.level),
+            client_kinds: programs::known(stored, &self.level),
         }
     }
 }

@@ -2,7 +2,9 @@
 //! protocol.
 
 use quorate_contracts::{NodeId, Time};
-use quorate_redis::{Gateway, GatewayAction, GatewayConfig, Program, Request, Router, SlotMap};
+use quorate_redis::{
+    Gateway, GatewayAction, GatewayConfig, ProgramRecord, Request, Router, SlotMap,
+};
 use quorate_runtime::chains::ChainRoute;
 
 pub(super) enum Relay {
@@ -32,7 +34,7 @@ impl Relay {
         }
     }
 
-    pub(super) fn take_new_programs(&mut self) -> Vec<Program> {
+    pub(super) fn take_new_programs(&mut self) -> Vec<ProgramRecord> {
         match self {
             Self::Plain(_) => Vec::new(),
             Self::Cluster(router) => router.take_new_programs(),

@@ -7,6 +7,7 @@ use quorate_keyspace::Reply;
 
 use super::Actions;
 use super::dispatch::{Stop, Transaction};
+use super::kinds::Evidence;
 use super::replies::{self, Merge};
 use super::setup::{Setup, SetupVersion};
 use super::shards::{SessionOf, ShardSet, Shards};
@@ -38,6 +39,7 @@ pub(super) struct Client {
     pub(super) mapped: ShardSet,
     /// Whether the client sends keys that no map has placed here. It is then never redirected.
     pub(super) ignores_map: bool,
+    pub(super) evidence: Evidence,
     pub(super) output: Vec<u8>,
     /// The size of the router's own replies since the client was last known to read.
     own_bytes: usize,
@@ -88,6 +90,7 @@ impl Client {
             watched: None,
             mapped: ShardSet::default(),
             ignores_map: false,
+            evidence: Evidence::default(),
             output: Vec::new(),
             own_bytes: 0,
             awaits_writable: false,

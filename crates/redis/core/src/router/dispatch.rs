@@ -3,6 +3,8 @@
 use quorate_keyspace::{Args, Command, Reply, SLOTS, Slots, lookup};
 
 use super::client::Client;
+use super::info;
+use super::kinds::Evidence;
 use super::replies::{Merge, ScanCursor};
 use super::setup::Setup;
 use super::shards::{ShardSet, Shards, Unlinked};
@@ -57,7 +59,7 @@ pub(super) struct Transaction {
     is_aborted: bool,
 }
 
-fn is(arg: &[u8], word: &str) -> bool {
+pub(super) fn is(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
@@ -91,6 +93,9 @@ impl Client {
             };
         }
         let command = lookup(args)?;
+        if command.name == "command|docs" {
+            self.notice_prompt();
+        }
         if !command.allows_no_auth() && self.peer.port == Port::Data {
             self.require_login()?;
         }
@@ -108,6 +113,9 @@ impl Client {
             }
             "watch" | "unwatch" => self.route_watch(command, args, shards)?,
             "scan" => self.route_scan(args, shards)?,
+            "info" if self.all_shards(shards) != ShardSet::of(0) && info::has_sums(args) => {
+                self.route_info(args, shards)?
+            }
             "readonly" | "readwrite" | "asking" => {
                 self.ignores_map |= command.name == "readonly";
                 self.reply(Reply::ok);
@@ -134,14 +142,14 @@ impl Client {
         if self.peer.port == Port::Sentinel { ShardSet::of(0) } else { shards.all() }
     }
 
-    fn resolve(&self, target: Target, shards: &mut Shards) -> Result<ShardSet, NotSent> {
+    pub(super) fn resolve(&self, target: Target, shards: &mut Shards) -> Result<ShardSet, NotSent> {
         let all = self.all_shards(shards);
         let resolved = match target {
             _ if self.peer.port == Port::Sentinel => shards.require_all(all),
             Target::Slot(slot) => {
                 shards.require_all(ShardSet::of(Slots::shard_of(slot, shards.count())))
             }
-            Target::Own => shards.require_all(self.own_shards(shards)),
+            Target::Own => shards.require_all(self.own_shards(shards)?),
             Target::All => shards.require_all(all),
             Target::Running => shards.require_running(all),
             // A subscriber's `PING` has another reply.
@@ -169,12 +177,17 @@ impl Client {
         shards: &mut Shards,
     ) -> Sent {
         let (target, merge) = targets::of(command, args);
-        if let Target::Slot(slot) = target
-            && command.name != "publish"
-        {
+        let key_slot = match target {
+            Target::Slot(slot) if command.name != "publish" => Some(slot),
+            _ => None,
+        };
+        if let Some(slot) = key_slot {
             self.redirect(slot, shards)?;
         }
         let to = self.resolve(target, shards)?;
+        if let Some(shard) = key_slot.and(to.first()) {
+            self.evidence.count_key(shard, shards);
+        }
         self.is_fenced = matches!(merge, Merge::Blocking);
         self.send(to, request, merge, shards);
         Ok(())
@@ -214,6 +227,9 @@ impl Client {
                 }
                 self.route_plain(command, inner, args, shards)
             }
+            [_, verb, ..] if is(verb, "client") || is(verb, "library") => {
+                self.declare_kind(&args[1..], shards)
+            }
             _ => self.route_setup(args, shards),
         }
     }
@@ -237,7 +253,7 @@ impl Client {
     }
 
     fn route_scan(&mut self, args: Args<'_>, shards: &mut Shards) -> Sent {
-        let own = self.own_shards(shards);
+        let own = self.own_shards(shards)?;
         let ScanCursor { shard, position } = ScanCursor::parse(args[1], own, shards.count())?;
         let to = shards.require_all(ShardSet::of(shard)).map_err(Unlinked::reason)?;
         let position = position.to_string();
@@ -260,7 +276,9 @@ impl Client {
 
     fn route_queued(&mut self, command: &Command, args: Args<'_>, shards: &mut Shards) -> Sent {
         let (target, _) = targets::of(command, args);
-        let needs_many = !matches!(target, Target::Slot(_) | Target::Any) || command.name == "scan";
+        let needs_many = !matches!(target, Target::Slot(_) | Target::Any)
+            || command.name == "scan"
+            || (command.name == "info" && info::has_sums(args));
         let changes_state = subscriptions::is_command(command) || Setup::is_changed_by(command);
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         match command.name {
@@ -329,6 +347,7 @@ impl Client {
         self.require_answered()?;
         self.close_sessions(shards.all(), shards);
         self.setup = Setup::default();
+        self.evidence = Evidence::default();
         self.subscriptions = Subscriptions::default();
         self.transaction = None;
         self.watched = None;

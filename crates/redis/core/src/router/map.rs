@@ -3,13 +3,13 @@
 //! In `CLUSTER NODES`, an address has one role. So a node that is the primary of any shard appears as a
 //! primary, and any other node with a replica appears as the replica of one primary.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Reply, SLOTS, Slots, slot_of};
 
-use super::Program;
 use super::shards::ShardSet;
+use super::{ClientKind, Program};
 use crate::server::host_and_port;
 
 const FIXED: &str = "Quorate places and moves whole shards itself, and slots never move. To change \
@@ -30,8 +30,8 @@ pub struct SlotMap {
     pub shards: Vec<ShardNodes>,
     /// The nodes' addresses for clients.
     pub addresses: BTreeMap<NodeId, String>,
-    /// The programs that have asked any node for the map. If they cannot be recorded, any may have.
-    pub cluster_programs: Option<BTreeSet<Program>>,
+    /// The programs that have asked for the map or declared their kind, if the cluster can record them.
+    pub client_kinds: Option<BTreeMap<Program, ClientKind>>,
 }
 
 /// The nodes of one shard.

@@ -26,10 +26,12 @@
 //! | `setup` | the login and the other state that each new session must get |
 //! | `subscriptions` | Pub/Sub across shards |
 //! | `replies` | splits and merges replies |
+//! | `info` | adds up the shards' figures in `INFO` |
 //! | `map` | the slot map, and the `CLUSTER` commands that show it |
 
 mod client;
 mod dispatch;
+mod info;
 mod kinds;
 mod map;
 mod replies;
@@ -47,7 +49,7 @@ use quorate_contracts::{NodeId, Time};
 use crate::allowance::allowance;
 use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Request, Response};
 use client::Client;
-pub use kinds::{PROGRAMS_MAX, Program};
+pub use kinds::{ClientKind, Program, ProgramRecord};
 pub use map::{ShardNodes, SlotMap};
 use shards::Shards;
 use turns::Turns;
@@ -91,10 +93,10 @@ impl Router {
         self.shards.set_map(now, map);
     }
 
-    /// The programs that must be added to [`SlotMap::cluster_programs`] on all nodes. Each is returned
+    /// The records that must be added to [`SlotMap::client_kinds`] on all nodes. Each is returned
     /// again from time to time, until the map has it.
-    pub fn take_new_programs(&mut self) -> Vec<Program> {
-        match self.shards.map.cluster_programs {
+    pub fn take_new_programs(&mut self) -> Vec<ProgramRecord> {
+        match self.shards.map.client_kinds {
             Some(_) => self.shards.new_programs.take_due(self.shards.now),
             None => Vec::new(),
         }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_keyspace::Reply;
 
 use super::client::Client;
+use super::info;
 use super::shards::ShardSet;
 use super::subscriptions::Change;
 use crate::request::integer;
@@ -30,6 +31,11 @@ pub(super) enum Merge {
     /// A page of one shard. The scan continues with the next one of `own`.
     Scan {
         own: ShardSet,
+    },
+    /// `INFO` of one shard, with the sums of others.
+    Info {
+        base: ShardSet,
+        covered: ShardSet,
     },
     /// This command changes the connection's state, if it succeeds.
     Setup(Vec<Vec<u8>>),
@@ -145,6 +151,10 @@ impl Client {
                 merged.bytes.extend((0..parts[0].len()).filter_map(least));
             }
             (Merge::Scan { own }, None) => _ = write_page(&parts[0], from, own, &mut merged),
+            (Merge::Info { base, covered }, None) => {
+                merged.protocol = self.setup.protocol();
+                merged.verbatim(&info::merge(parts, base, covered));
+            }
             (Merge::Setup(words), None) => {
                 self.finish_setup(from, words);
                 self.output.extend_from_slice(&parts[0]);

@@ -105,6 +105,8 @@ pub(super) struct Shards {
     linked: ShardSet,
     /// The shards that this node answers for in a cluster client's commands on all keys.
     own: ShardSet,
+    /// When a primary has last changed.
+    changed_at: Option<Time>,
     /// The clients of the sessions, by the ids that the gateways know.
     sessions: FxHashMap<ConnectionId, ConnectionId>,
     last_session: u64,
@@ -134,6 +136,7 @@ impl Shards {
             shards: (0..map.shards.len()).map(shard).collect(),
             linked: ShardSet::default(),
             own: map.own_shards(),
+            changed_at: None,
             map,
             new_programs: NewPrograms::default(),
             sessions: FxHashMap::default(),
@@ -145,6 +148,7 @@ impl Shards {
         for (number, shard) in self.shards.iter_mut().enumerate() {
             if map.shards[number].primary != self.map.shards[number].primary {
                 shard.settled_at = now + SETTLED_AFTER;
+                self.changed_at = Some(now);
             }
         }
         self.new_programs.follow(now, &map);
@@ -172,6 +176,11 @@ impl Shards {
         self.shards[shard].settled_at <= self.now
     }
 
+    /// When clients know the latest change of a primary, if they need this long to learn of one.
+    pub(super) fn known_at(&self, delay: Duration) -> Time {
+        self.changed_at.map_or(Time::ZERO, |at| at + delay)
+    }
+
     pub(super) fn gateway(&mut self, shard: usize) -> &mut Gateway {
         &mut self.shards[shard].gateway
     }
@@ -197,8 +206,20 @@ impl Shards {
 
     /// Succeeds once all these shards have a link.
     pub(super) fn require_all(&mut self, set: ShardSet) -> Result<ShardSet, Unlinked> {
-        self.require_running(set)
-            .and_then(|up| if up == set { Ok(up) } else { Err(Unlinked::Down) })
+        self.require_within(set, DOWN_AFTER)
+    }
+
+    /// Like [`Self::require_all`], but a shard counts as down after this time.
+    pub(super) fn require_within(
+        &mut self,
+        set: ShardSet,
+        limit: Duration,
+    ) -> Result<ShardSet, Unlinked> {
+        match self.want(set) {
+            None => Ok(set),
+            Some(waited) if waited < limit => Err(Unlinked::Connecting),
+            Some(_) => Err(Unlinked::Down),
+        }
     }
 
     /// Waits until each of these shards has a link or is down, and returns the former.

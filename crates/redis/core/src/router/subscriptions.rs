@@ -96,7 +96,7 @@ impl Client {
         };
         let mut changes = Vec::new();
         for name in names {
-            let new = is_added.then(|| self.shards_of(kind, &name, shards));
+            let new = is_added.then(|| self.shards_of(kind, &name, shards)).transpose()?;
             let wanted = self.expected_shards(kind, &name).or(new).unwrap_or_default();
             let to = match is_added {
                 true => shards.require_running(wanted).map_err(Unlinked::reason)?,
@@ -132,14 +132,19 @@ impl Client {
         latest.unwrap_or_else(|| self.subscriptions.names[kind as usize].get(name).copied())
     }
 
-    fn shards_of(&self, kind: Subscription, name: &[u8], shards: &Shards) -> ShardSet {
+    fn shards_of(
+        &self,
+        kind: Subscription,
+        name: &[u8],
+        shards: &Shards,
+    ) -> Result<ShardSet, &'static str> {
         let all = self.all_shards(shards);
-        match kind {
+        Ok(match kind {
             _ if all != shards.all() => all,
             Subscription::Shard => ShardSet::of(Slots::shard_of(slot_of(name), shards.count())),
-            _ if name.starts_with(NOTIFICATIONS) => self.own_shards(shards),
+            _ if name.starts_with(NOTIFICATIONS) => self.own_shards(shards)?,
             _ => all,
-        }
+        })
     }
 
     /// Completes a change that all its shards have confirmed.
@@ -173,7 +178,7 @@ impl Client {
                 .for_each(|(shard, it)| it.is_subscribed = needed.contains(*shard));
         }
         if self.setup.is_broadcasting() {
-            needed = needed | self.own_shards(shards);
+            needed = needed | self.own_shards(shards).unwrap_or(shards.all());
         }
         if self.pending.is_empty() && self.transaction.is_none() {
             let missing = needed - self.open_shards();

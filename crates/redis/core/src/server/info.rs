@@ -23,14 +23,15 @@ impl Fields {
     /// Adds a size twice: in bytes, and with a unit.
     fn add_size(&mut self, name: &str, bytes: u64) {
         self.add(name, bytes);
-        let unit = (bytes.max(1).ilog2() / 10).min(4);
-        let size = bytes as f64 / f64::from(1 << 10).powi(unit as i32);
-        let letter = ["B", "K", "M", "G", "T"][unit as usize];
-        self.add(
-            format_args!("{name}_human"),
-            format_args!("{size:.*}{letter}", 2 * usize::from(unit > 0)),
-        );
+        self.add(format_args!("{name}_human"), human_size(bytes));
     }
+}
+
+pub(crate) fn human_size(bytes: u64) -> String {
+    let unit = (bytes.max(1).ilog2() / 10).min(4);
+    let size = bytes as f64 / f64::from(1 << 10).powi(unit as i32);
+    let letter = ["B", "K", "M", "G", "T"][unit as usize];
+    format!("{size:.*}{letter}", 2 * usize::from(unit > 0))
 }
 
 type Section = (&'static str, fn(&Turn<'_>, &mut Fields));

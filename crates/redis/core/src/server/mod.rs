@@ -81,6 +81,7 @@ use crate::{Applied, Store};
 pub use accounts::Accounts;
 use connection::{Connection, Wait};
 use executor::Turn;
+pub(crate) use info::human_size;
 pub use instance::{DEFAULT_INSTANCE, InstanceConfig, LOADER, Master, split_login};
 pub use interface::{
     Config, ConnectionId, Limits, Peer, Port, Position, ProcessUsage, Request, Response,

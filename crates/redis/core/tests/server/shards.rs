@@ -35,7 +35,7 @@ fn map(primaries: impl Iterator<Item = u64>) -> SlotMap {
         epoch: 1,
         shards: primaries.map(shard).collect(),
         addresses,
-        cluster_programs: Some(Default::default()),
+        client_kinds: Some(Default::default()),
     }
 }
 
@@ -79,10 +79,13 @@ impl Instance {
             "primaries" | "record" | "old" => {
                 match word {
                     "primaries" => self.map.shards = map(numbers).shards,
-                    "old" => self.map.cluster_programs = None,
+                    "old" => self.map.client_kinds = None,
                     _ => {
-                        let recorded = self.map.cluster_programs.get_or_insert_default();
-                        recorded.extend(self.router.take_new_programs());
+                        let recorded = self.map.client_kinds.get_or_insert_default();
+                        self.router
+                            .take_new_programs()
+                            .into_iter()
+                            .for_each(|it| it.add_to(recorded));
                     }
                 }
                 self.router.set_map(self.front.now(), self.map.clone());
@@ -247,6 +250,168 @@ fn every_node_knows_a_program_that_has_asked_for_the_map() {
          3c< $1 1 :1
          3d> AUTH default any; CLIENT SETINFO lib-name plain; DBSIZE
          3d< +OK +OK :2");
+}
+
+/// Shard 1 is this node's. It has the key `a`, and shard 0 has `b` and `c`.
+fn run_with_keys(script: &str) {
+    run(&format!(
+        "primaries 1 3
+         wait 10000
+         3a> SET a 1; SET b 1; SET c 1
+         3a< +OK +OK +OK
+         {script}"
+    ));
+}
+
+#[test]
+fn a_map_for_a_client_without_a_library_makes_no_other_command_partial() {
+    run_with_keys(
+        "3b> CLUSTER NODES
+         record
+         wait 300
+         3b< $...
+         3b> DBSIZE
+         3b< :1
+         restart
+         3c> AUTH default any
+         3c< +OK
+         3c> DBSIZE
+         3c< -ERR cannot tell whether you mean all shards...
+         3c> SCAN 0
+         3c< -ERR cannot tell...
+         3c> FLUSHALL
+         3c< -ERR cannot tell...
+         3c> SUBSCRIBE __keyevent@0__:set
+         3c< -ERR cannot tell...
+         3c> INFO keyspace
+         3c< -ERR cannot tell...
+         3c> QUORATE LIBRARY PLAIN
+         3c<
+         record
+         wait 300
+         3c> CLUSTER NODES
+         3c< +OK $...
+         record
+         restart
+         3d> AUTH default any; DBSIZE; QUORATE LIBRARY CLUSTER
+         record
+         wait 300
+         3d> DBSIZE
+         3d< +OK :3 +OK :1",
+    );
+}
+
+#[test]
+fn the_prompt_of_redis_cli_is_plain_and_leaves_no_record() {
+    run_with_keys(
+        "3b> COMMAND DOCS get; CLUSTER SLOTS
+         3b< *...
+         record
+         3b> DBSIZE
+         3b< :3
+         3a> DBSIZE
+         3a< :3",
+    );
+}
+
+#[test]
+fn a_library_is_declared_by_name_and_only_once_the_cluster_has_the_record() {
+    run_with_keys(
+        "3b> CLIENT SETINFO lib-name x
+         3a> QUORATE LIBRARY CLUSTER x
+         wait 5100
+         3a< -TRYAGAIN...
+         3b> DBSIZE
+         3a> QUORATE LIBRARY CLUSTER x
+         record
+         wait 300
+         3a> DBSIZE
+         3a< +OK :3
+         3b> DBSIZE
+         3b< +OK :3 :1
+         3a> QUORATE LIBRARY OTHER
+         3a< -ERR use QUORATE CLIENT...
+         old
+         3a> QUORATE LIBRARY PLAIN
+         3a< -ERR QUORATE LIBRARY needs cluster level 15...",
+    );
+}
+
+#[test]
+fn a_program_that_the_instance_has_no_room_for_must_declare_its_kind() {
+    let fill =
+        (0..256).map(|it| format!("3a> QUORATE LIBRARY PLAIN {it}\nrecord\nwait 300\n3a< +OK\n"));
+    run_with_keys(&format!(
+        "{}3a> DBSIZE
+         3a< -ERR cannot tell...
+         3a> QUORATE LIBRARY PLAIN
+         3a< -ERR an instance remembers 256 libraries...
+         3a> QUORATE CLIENT PLAIN; DBSIZE
+         3a< +OK :3",
+        String::from_iter(fill)
+    ));
+}
+
+/// `3b` has the login and the library of a cluster client. `STRAY` sends 8 keys of the other node.
+fn run_beside_cluster_client(script: &str) {
+    let script = script.replace("STRAY", "3b> EXISTS b\n3b< :1\n".repeat(8).trim_end());
+    run_with_keys(&format!(
+        "3a> CLIENT SETINFO lib-name x; CLUSTER SLOTS
+         record
+         3b> CLIENT SETINFO lib-name x
+         3b< +OK
+         {script}"
+    ));
+}
+
+#[test]
+fn a_connection_that_ignores_the_map_gets_no_part_for_the_whole() {
+    run_beside_cluster_client(
+        "STRAY
+         3b> FLUSHALL
+         3b< -ERR this connection sends keys like a plain client...
+         3b> QUORATE CLIENT PLAIN; DBSIZE; QUORATE CLIENT CLUSTER; DBSIZE
+         3b< +OK :3 +OK :1",
+    );
+}
+
+#[test]
+fn stray_keys_around_a_failover_or_among_many_others_do_not_count() {
+    run_beside_cluster_client(&format!(
+        "STRAY
+         primaries 2 3
+         3b> DBSIZE
+         3b< :1
+         STRAY
+         wait 10000
+         3b> DBSIZE
+         3b< :1
+         {}STRAY
+         3b> DBSIZE
+         3b< :1",
+        "3b> EXISTS a\n3b< :1\n".repeat(30)
+    ));
+}
+
+#[test]
+fn info_adds_up_the_shards_that_dbsize_covers() {
+    run_with_keys(
+        "3a> INFO keyspace
+         3a< $56 # Keyspace db0:keys=3,expires=0,avg_ttl=0,subexpiry=0...
+         3b> QUORATE CLIENT CLUSTER; INFO keyspace
+         3b< +OK $56 # Keyspace db0:keys=1,...
+         3a> MULTI; INFO; DISCARD
+         3a< +OK -ERR Command not allowed inside a transaction +OK
+         down 0
+         3c> AUTH default any
+         3c< +OK
+         3c> INFO
+         wait 600
+         3c< $...
+         3c> INFO keyspace
+         wait 5000
+         3c< -CLUSTERDOWN...",
+    );
 }
 
 #[test]

@@ -16,11 +16,11 @@ pub(crate) mod programs;
 mod routes;
 mod status;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_chain::{Instance, Instances};
 use quorate_contracts::NodeId;
-use quorate_redis::{Program, Slots};
+use quorate_redis::{ClientKind, Program, Slots};
 use quorate_roster::{MalformedRecord, Placement, Section};
 use quorate_runtime::chains::{ChainObserver, InstanceService, ReplicaSettings};
 use quorate_runtime::cluster::users::Refusals;
@@ -51,9 +51,9 @@ pub(crate) struct Stored {
     pub(crate) password: Option<String>,
     /// Whether an import or a restore is under way, or was interrupted.
     pub(crate) is_loading: bool,
-    /// The programs that have asked for the slot map. They are recorded from level 15 on.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) cluster_programs: BTreeSet<Program>,
+    /// The programs that have asked for the slot map or declared their kind, from level 15 on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) client_kinds: BTreeMap<Program, ClientKind>,
 }
 
 impl Stored {
@@ -147,8 +147,8 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_with_cluster_programs_open() {
-        let settings = r#"{"maxmemory":8,"policy":null,"policy_version":0,"is_cluster":true,"password":null,"is_loading":false,"cluster_programs":[7,4000000000]}"#;
+    fn the_settings_with_client_kinds_open() {
+        let settings = r#"{"maxmemory":8,"policy":null,"policy_version":0,"is_cluster":true,"password":null,"is_loading":false,"client_kinds":{"7":"plain","8":"undecided","4000000000":"cluster"}}"#;
         let instance = Instance { settings: settings.into(), ..Instance::default() };
         let stored = Stored::of("shop", &instance).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), settings);
