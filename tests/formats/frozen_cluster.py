@@ -64,7 +64,7 @@ def freeze(binary: Path, to: Path) -> None:
             pack(writer.place / name, to / name)
 
 
-def thaw(cluster: Cluster, frozen: Path) -> Any:
+def thaw(cluster: Cluster, frozen: Path, holds_level: bool = False) -> Any:
     """Starts the frozen nodes in a cluster that has none. Returns `reads.json`; the other files are in the administrator's home."""
     home = cluster.admin.home
     unpack(frozen, home)
@@ -77,6 +77,8 @@ def thaw(cluster: Cluster, frozen: Path) -> Any:
         node.configure(cluster.config)
         # The node issues this folder again, so that its certificate is valid on any date.
         shutil.rmtree(node.dir / "local")
+        if holds_level:
+            (node.data_dir / "hold-level").touch()
         cluster.nodes.append(node)
         node.spawn()
     cluster.admin = host_administrator(cluster[1])

@@ -91,6 +91,14 @@ def test_a_broken_pipeline_needs_a_flag_and_an_unknown_setting_gives_a_warning(a
     assert "WARN streaming.StreamJob: the setting mapreduce.job.reduce has no effect" in said
 
 
+def test_a_flaw_of_the_input_needs_a_flag(ann):
+    ann.shell(r"printf 'a\t900\nb\t1,200\n' > prices")
+    command = "quorate mr run sort --sort-by 2,2n --input ./prices"
+    for flag in ("", "--local"):
+        ann.fails(f"{command} --output ./never {flag} >/dev/null", "line 2 of", "prices", "--accept odd-number", code=1)
+    check_both_ways(ann, f"{command} --accept odd-number,total-row", "b\t1,200\na\t900\n")
+
+
 def test_a_task_writes_a_side_file(ann):
     mapper = "$HADOOP fs -put - $mapreduce_task_output_dir/copy"
     ann.quorate(f"mr run --mapper '{mapper}' --env HADOOP=$HADOOP_HOME/bin/hadoop --reduces 0 --input ./text --output side")

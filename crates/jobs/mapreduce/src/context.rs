@@ -30,6 +30,8 @@ pub(crate) struct Context<'a> {
     pub(crate) order: &'a TaskOrder,
     pub(crate) host: Host<'a>,
     pub(crate) progress: Arc<Progress>,
+    /// The line of the map's current record, counted from the start of its split.
+    line: AtomicU64,
     counters: Mutex<Counters>,
     spills: Arc<AtomicU64>,
 }
@@ -41,15 +43,26 @@ impl<'a> Context<'a> {
         host: Host<'a>,
         progress: Arc<Progress>,
     ) -> Self {
-        let (counters, spills) = Default::default();
-        Self { job, options, order, host, progress, counters, spills }
+        let (line, counters, spills) = Default::default();
+        Self { job, options, order, host, progress, line, counters, spills }
     }
 
     /// A context for repeating the attempt's work, whose log and counters are discarded.
     pub(crate) fn quiet(&self) -> Self {
         let host = Host { log: &|_| {}, ..self.host };
         let progress = self.progress.clone();
-        Self { host, progress, counters: Mutex::default(), spills: self.spills.clone(), ..*self }
+        let (line, counters) = Default::default();
+        Self { host, progress, line, counters, spills: self.spills.clone(), ..*self }
+    }
+
+    #[inline]
+    pub(crate) fn line(&self) -> u64 {
+        self.line.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn set_line(&self, line: u64) {
+        self.line.store(line, Relaxed);
     }
 
     /// Reports a warning, unless the attempt has already reported it.

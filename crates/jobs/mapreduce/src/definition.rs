@@ -3,7 +3,7 @@
 //! A job without options is stored as version 1, which every worker can run. An older worker
 //! refuses version 2, so it never ignores an option.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -40,6 +40,10 @@ pub struct Options {
     /// Whether an attempt fails if any command of a pipeline fails. Otherwise that is a warning.
     /// `quorate mr run` sets it, unless it gets `--no-pipefail`.
     pub pipefail: bool,
+    /// The flaws of the input that fail the job. Any other is a warning. Workers before level 15 refuse
+    /// a job that sets this. `quorate mr run` lists those that `--accept` does not name.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused_flaws: BTreeSet<Flaw>,
     /// The memory that a map task asks its node for.
     pub map_memory_bytes: Option<u64>,
     /// The memory that a reduce task asks its node for.
@@ -94,6 +98,21 @@ pub enum Quoting {
     Csv,
     /// It is text.
     None,
+}
+
+/// Input that a task can process, but with a result that is probably wrong.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Flaw {
+    /// The last row of a table is a total.
+    TotalRow,
+    /// No record at the start of a file has a field that the job needs.
+    MissingField,
+    /// A field that is sorted as a number is text such as `1,200`.
+    OddNumber,
+    /// Text that the job must understand is not UTF-8.
+    NotUtf8,
 }
 
 /// The parts of a record that a command reads.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::compression::Compression;
 use crate::definition::unreadable;
-pub use crate::definition::{Csv, Options, Parts, Quoting, Subfolders};
+pub use crate::definition::{Csv, Flaw, Options, Parts, Quoting, Subfolders};
 use crate::error::{Error, Result};
 use crate::fields::KeyFields;
 

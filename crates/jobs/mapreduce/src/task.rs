@@ -67,10 +67,10 @@ fn map(context: &Context<'_>) -> Result<Vec<u64>> {
     let mut records = 0;
     work.run(&mut |key: &[u8], value: &[u8]| {
         records += 1;
-        keys.see(key);
+        keys.see(key)?;
         output.put(key, value)
     })?;
-    keys.finish();
+    keys.finish()?;
     let partitions = output.finish()?;
     context.count("Map output records", records);
     context.count("Map output materialized bytes", partitions.iter().sum());

@@ -27,7 +27,7 @@ impl<'a> Prepared<'a> {
         places: &'a Places,
         coordinator: &Coordinator,
         mut request: Request,
-        options: Options,
+        mut options: Options,
         is_detached: bool,
     ) -> Result<Self, Error> {
         interrupt::catch();
@@ -42,12 +42,7 @@ impl<'a> Prepared<'a> {
             plan::check_absent(places, &output)?;
             request.job.output.path = files::resolve(&format!(".output-{}", plan::token()), user);
         }
-        let has_quoting = options.csv.as_ref().is_some_and(|csv| csv.quoting.is_some());
-        if has_quoting && !coordinator.has(Feature::SixthRelease) {
-            return Err(Error::Invalid(
-                "--quoting needs cluster level 15, which starts when all nodes are upgraded".into(),
-            ));
-        }
+        fit_level(&mut options, || coordinator.has(Feature::SixthRelease))?;
         let spec = plan::prepare_with(request, options, user, places.host(), &|| {
             coordinator.has(Feature::Workers)
         })?;
@@ -87,6 +82,21 @@ impl<'a> Prepared<'a> {
     }
 }
 
+/// Keeps the options of level 15 from older workers. Until then, a flaw of the input is a warning.
+fn fit_level(options: &mut Options, has_level_15: impl Fn() -> bool) -> Result<(), Error> {
+    let has_quoting = options.csv.as_ref().is_some_and(|csv| csv.quoting.is_some());
+    if (!has_quoting && options.refused_flaws.is_empty()) || has_level_15() {
+        return Ok(());
+    }
+    if has_quoting {
+        return Err(Error::Invalid(
+            "--quoting needs cluster level 15, which starts when all nodes are upgraded".into(),
+        ));
+    }
+    options.refused_flaws.clear();
+    Ok(())
+}
+
 /// Converts an error that occurred while preparing a job to a failure with an exit code and advice
 /// for the user.
 pub(crate) fn failure(error: Error) -> Failure {
@@ -108,4 +118,27 @@ pub(crate) fn failure(error: Error) -> Failure {
         Error::Damaged(_) => (Kind::Data, "check the disk that holds TMPDIR"),
     };
     Failure::new(kind, "run the job", error, help)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_mapreduce::job::{Csv, Flaw, Quoting};
+
+    use super::*;
+
+    #[test]
+    fn below_level_15_quoting_is_refused_and_flaws_are_warnings() {
+        let mut options = Options::default();
+        options.refused_flaws.insert(Flaw::TotalRow);
+        let mut quoted = options.clone();
+        quoted.csv.insert(Csv::default()).quoting = Some(Quoting::None);
+
+        let mut upgraded = quoted.clone();
+        fit_level(&mut upgraded, || true).unwrap();
+        assert_eq!(upgraded, quoted);
+        let refusal = fit_level(&mut quoted, || false).unwrap_err().to_string();
+        assert!(refusal.contains("--quoting needs cluster level 15"), "{refusal}");
+        fit_level(&mut options, || false).unwrap();
+        assert_eq!(options, Options::default());
+    }
 }

@@ -11,7 +11,7 @@ use crate::error::{Error, Result, excerpt};
 use crate::job::{Builtin, Step};
 use crate::record::Source;
 use crate::storage::Reader;
-use crate::warnings::{Utf8Check, Warning};
+use crate::warnings::{Utf8Check, Warning, report};
 
 const TOTALS: [&str; 5] = ["total", "total:", "totals", "grand total", "sum"];
 
@@ -64,7 +64,7 @@ impl<'a> Table<'a> {
             has_header,
             is_total: false,
             columns,
-            utf8: Utf8Check::new(context),
+            utf8: Utf8Check::new(context, false),
             line: Vec::new(),
         })
     }
@@ -140,12 +140,18 @@ impl Source for Table<'_> {
                 let label = self.rows.cell(0).trim_ascii();
                 self.is_total =
                     TOTALS.iter().any(|word| label.eq_ignore_ascii_case(word.as_bytes()));
-                self.utf8.see(&self.line);
+                self.context.set_line(self.rows.first_line);
+                self.utf8.see(&self.line)?;
                 return Ok(true);
             }
         }
         if self.is_total {
-            self.context.warn(Warning::TotalRow, &self.rows.path);
+            report(
+                self.context,
+                Warning::TotalRow,
+                Some(self.context.line()),
+                &excerpt(&self.line),
+            )?;
         }
         Ok(false)
     }

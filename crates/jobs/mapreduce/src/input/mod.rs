@@ -25,13 +25,14 @@ use crate::definition::{Csv, Options};
 use crate::error::{Error, IoContext, Result};
 use crate::fields::cut;
 use crate::job::{Format, Job};
-use crate::record::Source;
+use crate::record::{Source, each};
 use crate::storage::{Entry, Reader, Records, Storage};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 pub(crate) fn open<'a>(context: &'a Context<'a>, split: &Split) -> Result<Box<dyn Source + 'a>> {
     context.progress.begin(split.length());
+    context.set_line(0);
     let job = context.job;
     let path = split.path.clone();
     let is_first = split.range.start == 0;
@@ -46,6 +47,16 @@ pub(crate) fn open<'a>(context: &'a Context<'a>, split: &Split) -> Result<Box<dy
         Some(settings) => Box::new(csv::Table::new(context, settings, path, file)?),
         None => Box::new(text::Text::new(context, path, file, range, !is_first)?),
     })
+}
+
+/// Counts the records of a file that precede a split.
+pub(crate) fn records_before(context: &Context<'_>, split: &Split) -> Result<u64> {
+    let quiet = context.quiet();
+    if split.range.start > 0 {
+        let before = Split { path: split.path.clone(), range: 0..split.range.start };
+        each(&mut *open(&quiet, &before)?, |_, _| Ok(()))?;
+    }
+    Ok(quiet.line())
 }
 
 /// The names of the columns that a job reads from a table. A file without rows has none.
@@ -121,14 +132,19 @@ impl Read for Metered {
 }
 
 struct Framed<'a> {
-    job: &'a Job,
+    context: &'a Context<'a>,
     path: String,
     records: Records,
     current: Vec<u8>,
 }
 
 impl<'a> Framed<'a> {
-    fn new(context: &Context<'a>, path: String, file: Reader, range: Range<u64>) -> Result<Self> {
+    fn new(
+        context: &'a Context<'a>,
+        path: String,
+        file: Reader,
+        range: Range<u64>,
+    ) -> Result<Self> {
         let (head, file) = peek(file, formats::HEAD_BYTES).doing("read", &path)?;
         // The reader skips whatever is not a frame, so a text file would give no records.
         let has_frame = memchr::memmem::find(&head, b"\xf5\x01").is_some();
@@ -138,19 +154,20 @@ impl<'a> Framed<'a> {
             )));
         }
         let records = context.host.storage.records(file, range).doing("read", &path)?;
-        Ok(Self { job: context.job, path, records, current: Vec::new() })
+        Ok(Self { context, path, records, current: Vec::new() })
     }
 }
 
 impl Source for Framed<'_> {
     fn advance(&mut self) -> Result<bool> {
         let Some(record) = self.records.next() else { return Ok(false) };
+        self.context.set_line(self.context.line() + 1);
         self.current = record.doing("read", &self.path)?;
         Ok(true)
     }
 
     fn record(&self) -> (&[u8], &[u8]) {
-        keyed(self.job, &self.current).unwrap_or((&[], &self.current))
+        keyed(self.context.job, &self.current).unwrap_or((&[], &self.current))
     }
 }
 

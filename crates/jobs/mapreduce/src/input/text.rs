@@ -62,6 +62,7 @@ impl Source for Text<'_> {
             && let Some(line) = self.next().doing("read", &self.path)?
         {
             self.line = line;
+            self.context.set_line(self.context.line() + 1);
             let mut start = offset;
             if offset == 0 && self.scanner.bytes()[self.line.clone()].starts_with(BYTE_ORDER_MARK) {
                 self.line.start += BYTE_ORDER_MARK.len();

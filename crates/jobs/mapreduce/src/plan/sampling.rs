@@ -5,6 +5,7 @@
 //! input is already sorted. A poor sample makes the partitions uneven, but does not affect
 //! correctness.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_jobs::Kind;
@@ -33,13 +34,15 @@ pub(super) fn boundaries(
 ) -> Result<Vec<Vec<u8>>> {
     let windows =
         windows(&definition.options, files, (8 * u64::from(spec.reduces)).clamp(32, 2048));
+    // A window is too small to judge the input, so the tasks report its flaws and warnings.
+    let options = Options { refused_flaws: BTreeSet::new(), ..definition.options.clone() };
+    let definition = &Definition { job: definition.job.clone(), options };
     let scratch = Scratch::new(spec)?;
     let first = scratch.order(Kind::Map, 0, 0)?;
     side_files::fetch_all(&Context::new(definition, &first, host, Arc::default()))?;
     let samples = parallel::map(parallel::REQUESTS, windows.len(), |at| {
         let mut order = scratch.order(Kind::Map, at as u32, 0)?;
         order.assignment.input = windows[at].to_string();
-        // A window is too small to judge the input, so the tasks report the warnings.
         let log = |line: &[u8]| {
             if !line.starts_with(b"warning: ") {
                 (host.log)(line);

@@ -9,7 +9,7 @@ use crate::input::Split;
 use crate::record::{Sink, Source, each};
 use crate::storage::LOCAL;
 use crate::table::Table;
-use crate::warnings::{Utf8Check, Warning};
+use crate::warnings::{Utf8Check, Warning, report};
 
 /// Emits the matching records. If the input has no keys, each record is emitted as a key.
 pub(super) fn lines(
@@ -22,30 +22,38 @@ pub(super) fn lines(
     let mut put =
         |key: &[u8], value: &[u8]| if has_keys { out.put(key, value) } else { out.put(value, &[]) };
     let Some(pattern) = pattern else { return each(input, put) };
+    let mut utf8 = Utf8Check::new(context, Pattern::needs_utf8(pattern));
     let mut pattern = Pattern::new(pattern, context.options.is_unicode)?;
-    let mut utf8 = Utf8Check::new(context);
     each_text(context, input, |key, text| {
-        if pattern.matches(text, &mut utf8) { put(key, text) } else { Ok(()) }
+        if pattern.matches(text, &mut utf8)? { put(key, text) } else { Ok(()) }
     })
 }
 
-/// Visits each record, and warns if all their text was taken for keys.
+/// Visits each record, and reports if all their text was taken for keys.
 fn each_text(
     context: &Context<'_>,
     input: &mut dyn Source,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let mut has_keys = false;
+    let mut first_key = None;
     let mut has_values = false;
     each(input, |key, value| {
-        has_keys |= !key.is_empty();
+        remember_first(&mut first_key, context, key);
         has_values |= !value.is_empty();
         visit(key, value)
     })?;
-    if has_keys && !has_values {
-        context.warn(Warning::NoValues, &context.order.assignment.input);
+    if let Some((line, key)) = first_key.filter(|_| !has_values) {
+        report(context, Warning::NoValues, Some(line), &key)?;
     }
     Ok(())
+}
+
+/// Keeps the first text that is not empty, with its line.
+#[inline]
+fn remember_first(first: &mut Option<(u64, String)>, context: &Context<'_>, text: &[u8]) {
+    if first.is_none() && !text.is_empty() {
+        *first = Some((context.line(), excerpt(text)));
+    }
 }
 
 /// Counts all words, or one field of each record. In a table, a field is a whole cell.
@@ -57,25 +65,29 @@ pub(super) fn words(
 ) -> Result<()> {
     let mut counts = Counts::new(context, out);
     let is_table = context.options.csv.is_some();
-    let mut has_text = false;
+    let mut utf8 = Utf8Check::new(context, true);
+    let mut first_text = None;
     let mut has_field = false;
     counts.are_words = !is_table || field.is_none();
     each_text(context, input, |_, text| {
         let mut words =
             text.split(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).filter(|word| !word.is_empty());
         let found = match field.map(|field| field.saturating_sub(1)) {
-            None => return words.try_for_each(|word| counts.add(word)),
+            None => {
+                return utf8.see(text).and_then(|_| words.try_for_each(|word| counts.add(word)));
+            }
             Some(at) if is_table => {
                 text.split(|byte| *byte == b'\t').nth(at).map(<[u8]>::trim_ascii)
             }
             Some(at) => words.nth(at),
         };
-        has_text |= !text.is_empty();
+        remember_first(&mut first_text, context, text);
         has_field |= found.is_some();
+        utf8.see(found.unwrap_or_default())?;
         found.filter(|word| !word.is_empty()).map_or(Ok(()), |word| counts.add(word))
     })?;
-    if has_text && !has_field {
-        context.warn(Warning::NoSuchField, &context.order.assignment.input);
+    if let Some((line, text)) = first_text.filter(|_| !has_field) {
+        report(context, Warning::NoSuchField, Some(line), &text)?;
     }
     counts.flush()
 }
@@ -92,10 +104,11 @@ pub(super) fn postings(
     let mut counts = Counts::new(context, out);
     let mut posting = Vec::new();
     let words = Words { is_unicode: context.options.is_unicode };
+    let mut utf8 = Utf8Check::new(context, true);
     let mut overlong = 0;
     each_text(context, input, |key, text| {
         let document = if context.job.key_separator.is_some() { key } else { file };
-        counts.utf8.see(text);
+        utf8.see(text)?;
         for word in text.utf8_chunks().flat_map(|text| words.split(text.valid())) {
             if words.is_too_long(word) {
                 overlong += 1;
@@ -119,14 +132,12 @@ struct Counts<'a> {
     /// Whether the keys are words between ASCII spaces.
     are_words: bool,
     table: Table<i64>,
-    /// Checking each distinct word is cheaper than checking the whole text.
-    utf8: Utf8Check<'a>,
     out: &'a mut dyn Sink,
 }
 
 impl<'a> Counts<'a> {
     fn new(context: &'a Context<'a>, out: &'a mut dyn Sink) -> Self {
-        Self { context, are_words: false, table: Table::new(), utf8: Utf8Check::new(context), out }
+        Self { context, are_words: false, table: Table::new(), out }
     }
 
     #[inline]
@@ -137,7 +148,6 @@ impl<'a> Counts<'a> {
 
     fn flush(&mut self) -> Result<()> {
         self.table.drain(|key, count| {
-            self.utf8.see(key);
             if self.are_words
                 && !key.is_ascii()
                 && String::from_utf8_lossy(key).contains(char::is_whitespace)

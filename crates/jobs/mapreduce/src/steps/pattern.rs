@@ -33,21 +33,27 @@ impl Pattern {
         Ok(Self::Unicode(Expression::new(text, true)?, bytes.ok()))
     }
 
-    pub(super) fn matches(&mut self, text: &[u8], utf8: &mut Utf8Check<'_>) -> bool {
-        match self {
+    /// Whether a pattern can miss text because that is in another encoding.
+    pub(super) fn needs_utf8(text: &str) -> bool {
+        let escapes = [r"\w", r"\p", r"\u", r"\U", r"\x{"];
+        !text.is_ascii() || escapes.iter().any(|escape| text.contains(escape))
+    }
+
+    pub(super) fn matches(&mut self, text: &[u8], utf8: &mut Utf8Check<'_>) -> Result<bool> {
+        Ok(match self {
             Self::Literal(finder) => {
                 let is_found = finder.find(text).is_some();
                 if !is_found && !finder.needle().is_ascii() {
-                    utf8.see(text);
+                    utf8.see(text)?;
                 }
                 is_found
             }
             Self::Bytes(bytes) => bytes.matches(text),
             Self::Unicode(characters, bytes) => {
                 characters.matches(text)
-                    || (!utf8.see(text) && bytes.as_mut().is_some_and(|it| it.matches(text)))
+                    || (!utf8.see(text)? && bytes.as_mut().is_some_and(|it| it.matches(text)))
             }
-        }
+        })
     }
 }
 

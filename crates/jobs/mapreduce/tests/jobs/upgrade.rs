@@ -61,6 +61,9 @@ fn a_released_definition_of_version_2_runs() {
     assert_eq!(run_stored(include_str!("../fixtures/definition-2.json"), input), ["Zürich\t1\n"]);
     let quoting = include_str!("../fixtures/definition-2-quoting.json");
     assert_eq!(run_stored(quoting, b"title\n\"Heroes\n"), ["\"Heroes\t1\n"]);
+    let flaws = include_str!("../fixtures/definition-2-flaws.json");
+    assert_eq!(run_stored(flaws, b"a b\n"), ["a\t1\n"]);
+    assert!(run_stored(flaws, b"caf\xe9\n").is_empty());
 }
 
 #[test]
@@ -70,6 +73,7 @@ fn a_table_without_a_quoting_option_is_stored_as_workers_of_level_14_read_it() {
         stored,
         r#"{"delimiter":null,"has_no_header":false,"skipped_lines":0,"columns":[]}"#
     );
+    assert!(!serde_json::to_string(&Options::default()).unwrap().contains("refused_flaws"));
 }
 
 fn run_stored(definition: &str, input: &[u8]) -> Vec<String> {

@@ -1,7 +1,7 @@
-//! A job that succeeds with a doubtful result says so.
+//! A job that succeeds with a doubtful result says so, or fails if it refuses that flaw.
 
 use quorate_mapreduce::fields::KeyFields;
-use quorate_mapreduce::job::{Command, Options, Step};
+use quorate_mapreduce::job::{Command, Csv, Flaw, Options, Step};
 use quorate_mapreduce::plan::Request;
 use quorate_mapreduce::standard;
 
@@ -103,4 +103,74 @@ fn a_no_break_space_in_a_word_gets_a_warning() {
             .warnings()
             .contains("not ASCII")
     );
+}
+
+const FLAWS: [Flaw; 4] = [Flaw::TotalRow, Flaw::MissingField, Flaw::OddNumber, Flaw::NotUtf8];
+
+/// Input with a `;` is a table.
+fn refusing(flaws: impl IntoIterator<Item = Flaw>, input: &[u8]) -> Options {
+    let mut options = Options::default();
+    options.csv = input.contains(&b';').then(Csv::default);
+    options.refused_flaws.extend(flaws);
+    options
+}
+
+fn sort_by_number() -> Request {
+    let mut request = standard::sort();
+    request.job.order = Some(KeyFields::parse("-k2,2n", "\t").unwrap());
+    request.reduces = Some(2);
+    request
+}
+
+fn in_small_splits(mut request: Request) -> Request {
+    request.splitting.bytes_min = Some(6);
+    request.splitting.bytes_max = Some(6);
+    request
+}
+
+#[test]
+fn a_refused_flaw_fails_the_job_with_its_line() {
+    let mut keyed = standard::index();
+    keyed.job.key_separator = Some("\t".into());
+    let latin = b"tea\r\n\nmilk\nwater\ncaf\xe9\n";
+    let numbers = b"a\t1\nb\t2\nc\t3\nd\t4\ne\t1,200\n";
+    let cases: [(Request, &[u8], Flaw, u64); 12] = [
+        (standard::top(Some(1), 3), b"a;n\n\nx;1\nTotal;1\n\n", Flaw::TotalRow, 4),
+        (shell("cat"), b"a;n\nx;1\nTotal;1\n", Flaw::TotalRow, 3),
+        (standard::wordcount(Some(2)), b"\na,b\nc,d\n", Flaw::MissingField, 2),
+        (sort_by_number(), b"a,1\nb,2\n", Flaw::MissingField, 1),
+        (keyed, b"a b\n", Flaw::MissingField, 1),
+        (sort_by_number(), numbers, Flaw::OddNumber, 5),
+        (in_small_splits(sort_by_number()), numbers, Flaw::OddNumber, 5),
+        (in_small_splits(standard::wordcount(None)), latin, Flaw::NotUtf8, 5),
+        (standard::wordcount(Some(2)), b"a;b\n\xe9;x\nx;\xe9\n", Flaw::NotUtf8, 3),
+        (standard::index(), latin, Flaw::NotUtf8, 5),
+        (standard::grep("é"), latin, Flaw::NotUtf8, 5),
+        (standard::grep(r"caf\w"), latin, Flaw::NotUtf8, 5),
+    ];
+    for (request, input, flaw, line) in cases {
+        let folder = Folder::with_input(input);
+        let failed = folder.attempt((request.clone(), refusing(FLAWS, input)));
+        let place = format!("line {line} of file:{}", folder.path("in/a").display());
+        let message = failed.message();
+        assert!(message.starts_with(&place) && message.contains("--accept"), "{message}");
+        let others = FLAWS.into_iter().filter(|it| *it != flaw);
+        assert_ne!(folder.run((request, refusing(others, input))).warnings(), "", "{message}");
+    }
+}
+
+#[test]
+fn odd_input_that_leaves_the_result_right_is_no_flaw() {
+    let cases: [(Request, &[u8]); 7] = [
+        (standard::sort(), b"caf\xe9\n"),
+        (standard::sort(), b"a;b\ncaf\xe9;1\n"),
+        (standard::grep("^t.a"), b"tea\ncaf\xe9\n"),
+        (standard::grep("x"), b"a;n\nx;1\nTotal;1\n"),
+        (standard::wordcount(Some(2)), b"caf\xe9 au\nlait\n"),
+        (in_small_splits(standard::wordcount(Some(2))), b"a b\nc d\ne\nf\ng\nh\ni\nj\n"),
+        (standard::wordcount(Some(1)), b"a;n\nTotal;1\nx;1\n"),
+    ];
+    for (request, input) in cases {
+        assert_ne!(Folder::with_input(input).run((request, refusing(FLAWS, input))).text(), "");
+    }
 }

@@ -56,6 +56,18 @@ enum Quotes {
     None,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Accepted {
+    /// Read a table's last row as data, although it looks like a total
+    TotalRow,
+    /// Go on although no record at the start of a file has the field
+    MissingField,
+    /// Sort `1,200` as 1, and other text as 0
+    OddNumber,
+    /// Miss or split the words that are not UTF-8
+    NotUtf8,
+}
+
 #[derive(Clone, Copy, ValueEnum)]
 enum Codec {
     Gzip,
@@ -140,6 +152,9 @@ pub(super) struct Run {
     /// Convert the input from this encoding, such as utf-16 or windows-1252, to UTF-8
     #[arg(long, value_name = "NAME", help_heading = DATA)]
     encoding: Option<String>,
+    /// Only warn about these comma-separated flaws of the input, and accept a result that may be wrong
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "FLAWS", help_heading = DATA)]
+    accept: Vec<Accepted>,
     /// Treat the text before a record's first TAB as its key. The `index` job uses the key as the
     /// document name
     #[arg(long, help_heading = DATA)]

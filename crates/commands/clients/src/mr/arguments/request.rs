@@ -6,12 +6,13 @@ use std::path::Path;
 use quorate_jobs::api::{Policy, TaskPolicy};
 use quorate_mapreduce::fields::KeyFields;
 use quorate_mapreduce::job::{
-    Builtin, Command, Compression, Csv, Format, Job, Options, Partitioner, Quoting, SideFile, Step,
+    Builtin, Command, Compression, Csv, Flaw, Format, Job, Options, Partitioner, Quoting, SideFile,
+    Step,
 };
 use quorate_mapreduce::plan::{Request, Splitting};
 use quorate_mapreduce::{Error, standard};
 
-use super::{Codec, InputFormat, Quotes, Run, Standard, scripts};
+use super::{Accepted, Codec, InputFormat, Quotes, Run, Standard, scripts};
 
 impl Run {
     pub(in crate::mr) fn request(&self) -> Result<Request, Error> {
@@ -57,6 +58,14 @@ impl Run {
         options.encoding.clone_from(&self.encoding);
         let mut commands = [&self.mapper, &self.combiner, &self.reducer].into_iter().flatten();
         options.pipefail = !self.no_pipefail && commands.any(|it| it.contains('|'));
+        let flaws = [
+            (Accepted::TotalRow, Flaw::TotalRow),
+            (Accepted::MissingField, Flaw::MissingField),
+            (Accepted::OddNumber, Flaw::OddNumber),
+            (Accepted::NotUtf8, Flaw::NotUtf8),
+        ];
+        let refused = flaws.into_iter().filter(|(name, _)| !self.accept.contains(name));
+        options.refused_flaws = refused.map(|(_, flaw)| flaw).collect();
         options.map_memory_bytes = self.memory;
         options.reduce_memory_bytes = self.memory;
         options
