@@ -3,6 +3,7 @@
 import os
 import shlex
 import sys
+import tempfile
 
 import pytest
 
@@ -54,7 +55,7 @@ def probes(node, identity):
     group = os.getpgid(node.pid)
     assert group == node.pid
     allowed = [
-        f"cat {node.log.path}", "mkdir a && touch b && mv b a && chmod 500 a", "rm $(mktemp -p /tmp)",
+        f"cat {node.log.path}", "mkdir a && touch b && mv b a && chmod 500 a", "rm $(mktemp)",
         "[ $(nice) -ge 10 ]", "[ $(cat /proc/self/oom_score_adj) = 1000 ]", "grep 'CapEff:.0*$' /proc/self/status",
         "echo c > c && cp -p c d && tar cf t d && rm d && tar xpf t && touch -d 2001-01-01 d",
         f"ln -s {identity} e && touch -h e", "exec 5< c; chmod 600 /dev/fd/5", python("os.truncate('c', 0)"), "sleep 60 & kill $!",
@@ -89,6 +90,36 @@ def test_a_task_cannot_touch_its_node(wrapper):
 def test_a_task_reads_no_folder_of_a_user_and_the_error_names_the_setting(ann):
     failure = submit(ann, f"cat {ann.folder}/token").wait("failed")["cause"]["failure"]
     assert "Permission denied" in failure["stderr"] and "`readable`" in failure["message"]
+
+
+@pytest.fixture
+def note():
+    with tempfile.NamedTemporaryFile("w", dir="/tmp") as file:
+        print("private", file=file, flush=True)
+        yield file.name
+
+
+def test_a_task_reads_nothing_in_tmp(ann, note):
+    for command in (f"cat {note}", f"ln {note} mine", f"mv {note} mine"):
+        assert note in submit(ann, command).wait("failed")["cause"]["failure"]["stderr"]
+
+
+def test_a_task_reads_tmp_if_the_node_lists_it(note):
+    with Cluster(1, config={"jobs.writable": ["/tmp"]}) as cluster:
+        assert submit(add_ann(cluster), f"cat {note}; rm $(mktemp -p /tmp)").parts() == [b"private\n"]
+
+
+def test_ordinary_programs_find_a_temporary_directory(ann):
+    script = "import multiprocessing, tempfile; multiprocessing.Lock(); print(tempfile.TemporaryFile().write(b'ab'))"
+    assert submit(ann, f'seq 50000 | sort -S 64K -nr | tac | tail -1; python3 -c "{script}"').parts() == [b"50000\n2\n"]
+
+
+@pytest.mark.long
+@pytest.mark.needs(tools.Program("javac", "default-jdk-headless"))
+def test_java_finds_a_temporary_directory():
+    source = 'class A { public static void main(String[] a) throws Exception { System.out.println(java.io.File.createTempFile("abc", "").delete()); } }'
+    with Cluster(1) as cluster:
+        assert submit(add_ann(cluster), f"echo '{source}' > A.java; java -Xmx64m A.java").parts() == [b"true\n"]
 
 
 def test_a_task_runs_the_virtualenv_on_the_path_of_its_node(ann):

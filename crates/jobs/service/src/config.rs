@@ -52,7 +52,7 @@ pub struct Config {
     /// Files and directories that tasks cannot read even if they are inside readable ones, besides
     /// the node's data and secrets.
     pub hidden: Vec<PathBuf>,
-    /// Directories that tasks can write to, besides their own, `/tmp` and `/dev/shm`.
+    /// Directories that tasks can read and write, besides their own and `/dev/shm`.
     pub writable: Vec<PathBuf>,
     /// Whether to run tasks on a kernel without Landlock. They then have the node's access to files.
     pub allow_unconfined: bool,

@@ -34,9 +34,10 @@ pub(crate) use ports::ClosedPorts;
 pub use ports::can_close_ports;
 pub(crate) use readable::usual_paths;
 
-/// Temporary directories that programs expect to be writable, regardless of TMPDIR. For example,
-/// `mrjob` keeps a lock file in `/tmp`.
-const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
+/// Temporary directories that programs expect to be writable, regardless of TMPDIR. `mrjob` keeps a
+/// lock file in `/tmp`, and Python's `multiprocessing` keeps its semaphores in `/dev/shm`.
+const TEMPORARY: [&str; 2] = [TMP, "/dev/shm"];
+const TMP: &str = "/tmp";
 /// The devices that tasks may use. The rest of `/dev` is hidden, because the node's data could also
 /// be read through a block device.
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
@@ -50,6 +51,8 @@ pub(super) struct Sandbox {
     /// The job's files, which are readable although they are inside a hidden folder.
     pub(super) job_folder: Option<PathBuf>,
     pub(super) writable: Vec<PathBuf>,
+    /// Those of `writable` in which a task can only create and write files.
+    pub(super) write_only: Vec<PathBuf>,
     pub(super) allow_unconfined: bool,
     /// Whether jobs come from users who must not gain the node's rights. No gap is tolerated then.
     pub(super) is_strict: bool,
@@ -159,7 +162,9 @@ impl Sandbox {
         let read = AccessFs::from_read(ABI::V5);
         let create = AccessFs::MakeReg | AccessFs::WriteFile | AccessFs::Truncate;
         let hidden = [real(&self.hidden), vec!["/dev".into()]].concat();
-        let writable = real(&self.writable).into_iter().flat_map(|folder| around(folder, &hidden));
+        let (write_only, writable): (Vec<_>, Vec<_>) =
+            real(&self.writable).into_iter().partition(|it| self.write_only.contains(it));
+        let writable = writable.into_iter().flat_map(|folder| around(folder, &hidden));
         let writable: HashSet<_> = writable.chain(DEVICES.map(PathBuf::from)).collect();
         let is_visible = |path: &PathBuf| !hidden.iter().any(|it| path.starts_with(it));
         let readable = real(&self.readable).into_iter().filter(is_visible);
@@ -172,7 +177,7 @@ impl Sandbox {
             .add_rules(path_beneath_rules(read_only, read))?
             .add_rules(path_beneath_rules(&self.job_folder, read))?
             .add_rules(path_beneath_rules(&writable, all))?
-            .add_rules(path_beneath_rules(self.exposed(), create))?;
+            .add_rules(path_beneath_rules([write_only, self.exposed()].concat(), create))?;
         Ok(match rules.restrict_self()?.landlock {
             LandlockStatus::Available { effective_abi, .. } => effective_abi,
             _ => ABI::Unsupported,
@@ -186,6 +191,13 @@ pub(crate) fn temporary_folders(hidden: &[PathBuf], is_strict: bool) -> Vec<Path
     let hidden = real(hidden);
     let mut folders = real(&TEMPORARY.map(PathBuf::from));
     folders.retain(|folder| !(is_strict && contains_any(folder, &hidden)));
+    folders
+}
+
+/// `/tmp` holds other people's files, so tasks can read it only if the settings list it.
+pub(crate) fn write_only_folders(listed: &[PathBuf]) -> Vec<PathBuf> {
+    let mut folders = real(&[TMP.into()]);
+    folders.retain(|folder| !real(listed).contains(folder));
     folders
 }
 

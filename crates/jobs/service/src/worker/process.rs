@@ -299,6 +299,8 @@ async fn end(keeper: &mut Child) -> io::Result<ExitStatus> {
 /// file. The task does not inherit the node's environment, which may hold secrets.
 fn command(order: &TaskOrder) -> Command {
     let is_public = |name: &str| ["PATH", "LANG", "TZ"].contains(&name) || name.starts_with("LC_");
+    // Java ignores TMPDIR, and would keep its counters in /tmp.
+    let java = format!("-Djava.io.tmpdir=\"{}\" -XX:+PerfDisableSharedMem", order.folder.display());
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0("quorate")
@@ -306,6 +308,7 @@ fn command(order: &TaskOrder) -> Command {
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_public)))
         .envs([("HOME", &order.folder), ("TMPDIR", &order.folder)])
+        .env("JAVA_TOOL_OPTIONS", java)
         .current_dir(&order.folder)
         .process_group(0)
         .stdin(Stdio::piped())

@@ -16,7 +16,7 @@ use quorate_runtime::threads::sync::lock;
 use super::folders::Folders;
 use crate::budget::{Limits, Meters, TaskMemory};
 use crate::config::{Config, private_paths};
-use crate::sandbox::{ClosedPorts, Sandbox, temporary_folders, usual_paths};
+use crate::sandbox::{ClosedPorts, Sandbox, temporary_folders, usual_paths, write_only_folders};
 
 pub(crate) const LANE: Lane = Lane(3);
 
@@ -59,6 +59,7 @@ impl Setup {
                 readable: [&config.readable[..], &usual_paths()].concat(),
                 job_folder: None,
                 writable,
+                write_only: write_only_folders(&config.writable),
                 allow_unconfined: config.allow_unconfined,
                 is_strict: node.config.managed,
                 closes_ports: node.config.admin_trusts_owner(),
