@@ -13,6 +13,7 @@ import threading
 import time
 
 import pytest
+from kazoo.exceptions import NoAuthError
 
 from tests.harness import PATIENCE_S, TLS, Cluster, faults, wait_until
 
@@ -175,6 +176,22 @@ def test_a_crawl_of_format_1_resumes(ann):
     assert "the limit --pages 6 ended" in finish(crawl.start("--pages=6"))
     assert len(set(crawl.stored())) == len(crawl.stored()) == 6
     assert "an older version" in finish(crawl.start("--pages=7"), 1)
+
+
+def test_a_crawl_belongs_to_its_user_unless_it_is_shared(ann):
+    bob, site = ann.cluster.add_user("bob", *GRANTS), serve(tree(8))
+    private, shared = Crawl(ann, site), Crawl(ann, site, "--shared")
+    root, _ = (re.search(r"/crawls/file-\d+", finish(it.start("--pages=2")))[0] for it in (private, shared))
+    with ann.zookeeper() as owner, bob.zookeeper() as other:
+        for path in (paths := [root]):
+            paths += [f"{path}/{name}" for name in owner.get_children(path)]
+            with pytest.raises(NoAuthError):
+                other.get(path)
+        assert len(paths) > 10
+    ann.cluster.quorate("fs chmod -R 777 /pages")
+    assert "--shared" in finish(bob.spawn(" ".join(private.command)), 1)
+    finish(bob.spawn(" ".join(shared.command[:-1])))
+    assert private.result() == shared.stored() == sorted(tree(8))
 
 
 def test_other_hosts_must_be_named(ann):

@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_client::{Client, ConnectError, Failure, Options, Refusal};
+use quorate_client::{Acl, Client, ConnectError, Failure, Options, Refusal};
 use thiserror::Error;
 use tokio::task::{JoinSet, LocalSet};
 use url::Url;
@@ -88,6 +88,8 @@ pub struct Crawl {
     pub name: String,
     /// What to crawl.
     pub settings: Settings,
+    /// Whether other users may join the crawl, if this process starts it.
+    pub is_shared: bool,
     /// The coordination servers.
     pub servers: Vec<String>,
     /// The client settings for the coordination servers. A dead worker's claim expires after the
@@ -117,13 +119,17 @@ impl Crawl {
     /// Runs `work` in a new session. If the session expires, it starts again with a new id.
     async fn in_session<T>(
         &self,
-        work: impl AsyncFn(&Frontier) -> Result<T, CrawlError>,
+        work: impl AsyncFn(&mut Frontier) -> Result<T, CrawlError>,
     ) -> Result<T, CrawlError> {
         loop {
             let client = Client::connect(&self.servers, self.options.clone()).await?;
-            let znodes = Znodes { client, root: format!("{CRAWLS}/{}", self.name) };
-            let frontier = Frontier { znodes, worker: random()? };
-            let ended = work(&frontier).await;
+            let znodes =
+                Znodes { client, root: format!("{CRAWLS}/{}", self.name), acl: Acl::open() };
+            let mut frontier = Frontier { znodes, worker: random()? };
+            let ended = match frontier.znodes.inherit_acl().await {
+                Ok(()) => work(&mut frontier).await,
+                Err(failure) => Err(failure.into()),
+            };
             // Ignore errors, because a session that is not closed eventually expires.
             let _ = frontier.znodes.client.close().await;
             let Err(CrawlError::Coordination(Failure::Refused(Refusal::SessionExpired))) = ended
@@ -134,9 +140,9 @@ impl Crawl {
     }
 
     /// Creates the crawl or raises its limits, and resumes the tasks that can continue.
-    async fn join(&self, frontier: &Frontier) -> Result<(), CrawlError> {
+    async fn join(&self, frontier: &mut Frontier) -> Result<(), CrawlError> {
         let own = Terms::of(&self.settings);
-        frontier.create(&own, &self.settings.scope.start).await?;
+        frontier.create(&own, &self.settings.scope.start, self.is_shared).await?;
         loop {
             let (terms, version) = frontier.terms().await?;
             if !own.extend(&terms) {

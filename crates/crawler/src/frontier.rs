@@ -17,12 +17,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use quorate_client::CreateMode::{Ephemeral, PersistentSequential};
-use quorate_client::{Acl, Failure, Multi};
+use quorate_client::{Acl, ErrorCode, Failure, Multi};
 use url::Url;
 
 use crate::settings::{Limits, Terms};
 use crate::task::{Link, Task};
-use crate::znodes::{CRAWLS, MALFORMED, Znodes, create, is_lost, repeat};
+use crate::znodes::{CRAWLS, MALFORMED, Znodes, is_lost, repeat};
 
 /// The position of a task in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,20 +90,43 @@ pub(crate) struct Frontier {
 
 impl Frontier {
     /// Creates the crawl if it does not exist yet, and adds the folders that format 1 lacks.
-    pub(crate) async fn create(&self, terms: &Terms, start: &Url) -> Result<(), Failure> {
-        let znodes = &self.znodes;
-        znodes.ensure(CRAWLS).await?;
-        let first = Task::new(Link { url: start.clone(), is_sitemap: false }, 0);
-        let crawl = || {
-            let root = create(Multi::new(), &znodes.root, &terms.encode());
-            let folders = ["seen", "queue", "claims", "hosts"].map(|it| znodes.folder(it));
-            self.with_task(folders.iter().fold(root, |multi, it| create(multi, it, b"")), 0, &first)
-        };
-        znodes.commit(crawl).await?;
+    /// A new crawl belongs to the session's user, unless it is shared or the session has no user.
+    pub(crate) async fn create(
+        &mut self,
+        terms: &Terms,
+        start: &Url,
+        is_shared: bool,
+    ) -> Result<(), Failure> {
+        self.znodes.acl = Acl::open();
+        self.znodes.ensure(CRAWLS).await?;
+        self.znodes.acl = if is_shared { Acl::open() } else { Acl::creator() };
+        match self.create_root(terms, start).await {
+            Err(failure) if failure.is(ErrorCode::InvalidAcl) => {
+                self.znodes.acl = Acl::open();
+                self.create_root(terms, start).await?;
+            }
+            created => created?,
+        }
+        self.znodes.inherit_acl().await?;
         for folder in ["deferred", "resumed", "pauses"] {
-            znodes.ensure(&znodes.folder(folder)).await?;
+            self.znodes.ensure(&self.znodes.folder(folder)).await?;
         }
         Ok(())
+    }
+
+    async fn create_root(&self, terms: &Terms, start: &Url) -> Result<(), Failure> {
+        let znodes = &self.znodes;
+        let first = Task::new(Link { url: start.clone(), is_sitemap: false }, 0);
+        let crawl = || {
+            let root = znodes.create(Multi::new(), &znodes.root, &terms.encode());
+            let folders = ["seen", "queue", "claims", "hosts"].map(|it| znodes.folder(it));
+            self.with_task(
+                folders.iter().fold(root, |multi, it| znodes.create(multi, it, b"")),
+                0,
+                &first,
+            )
+        };
+        znodes.commit(crawl).await.map(drop)
     }
 
     /// Returns the crawl's current terms, and their version.
@@ -126,8 +149,8 @@ impl Frontier {
     fn with_task(&self, multi: Multi, depth: u16, task: &Task) -> Multi {
         let url = &task.link.url;
         let queued = format!("{}/{depth}-", self.znodes.folder("queue"));
-        let multi = create(multi, &self.seen_path(url), url.as_str().as_bytes());
-        multi.create(&queued, &task.encode(), PersistentSequential, Acl::open())
+        let multi = self.znodes.create(multi, &self.seen_path(url), url.as_str().as_bytes());
+        multi.create(&queued, &task.encode(), PersistentSequential, self.znodes.acl.clone())
     }
 
     /// How many URLs have been queued.
@@ -184,8 +207,14 @@ impl Frontier {
         let queued = self.path(place.folder, place);
         let claim = self.path("claims", place);
         let owner = self.worker.to_be_bytes();
-        let multi =
-            || Multi::new().check(&queued, -1).create(&claim, &owner, Ephemeral, Acl::open());
+        let multi = || {
+            Multi::new().check(&queued, -1).create(
+                &claim,
+                &owner,
+                Ephemeral,
+                self.znodes.acl.clone(),
+            )
+        };
         // This worker may have created a conflicting claim in an attempt whose reply was lost.
         if !self.znodes.commit(multi).await? && !self.has_claimed(place).await? {
             return Ok(None);
@@ -224,7 +253,10 @@ impl Frontier {
         self.znodes.ensure(&self.znodes.folder(&folder)).await?;
         let from = self.path(place.folder, place);
         let to = self.path(&folder, place);
-        self.unclaim(place, || create(Multi::new().delete(&from, -1), &to, &rest.encode())).await
+        self.unclaim(place, || {
+            self.znodes.create(Multi::new().delete(&from, -1), &to, &rest.encode())
+        })
+        .await
     }
 
     /// Deletes the claim in a transaction. A blind retry could delete the next worker's claim.
@@ -260,7 +292,9 @@ impl Frontier {
             let [from, to] =
                 [&*folder, "resumed"].map(|it| format!("{}/{name}", self.znodes.folder(it)));
             if let Some((data, _)) = self.znodes.read(&from).await? {
-                self.znodes.commit(|| create(Multi::new().delete(&from, -1), &to, &data)).await?;
+                self.znodes
+                    .commit(|| self.znodes.create(Multi::new().delete(&from, -1), &to, &data))
+                    .await?;
             }
         }
         Ok(())

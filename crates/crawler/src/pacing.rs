@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use quorate_client::{Failure, Multi};
 use url::Url;
 
-use crate::znodes::{Znodes, create};
+use crate::znodes::Znodes;
 
 /// Reserves the next time slot for a request to the URL's host, and sleeps until that slot begins.
 pub(crate) async fn wait_for_turn(
@@ -48,7 +48,7 @@ async fn update(
         let text = new.as_micros().to_string();
         let write = || match version {
             Some(version) => Multi::new().set_data(path, text.as_bytes(), version),
-            None => create(Multi::new(), path, text.as_bytes()),
+            None => znodes.create(Multi::new(), path, text.as_bytes()),
         };
         if znodes.commit(write).await? {
             return Ok(new);

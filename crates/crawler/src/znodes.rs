@@ -14,9 +14,24 @@ pub(crate) const MALFORMED: Failure = Failure::Unknown(Cause::MalformedAnswer);
 pub(crate) struct Znodes {
     pub(crate) client: Client,
     pub(crate) root: String,
+    /// The ACL of new znodes.
+    pub(crate) acl: Acl,
 }
 
 impl Znodes {
+    /// Adopts the ACL of the crawl's root, if that exists.
+    pub(crate) async fn inherit_acl(&mut self) -> Result<(), Failure> {
+        match repeat(|| self.client.acl(&self.root)).await {
+            Err(failure) if failure.is(ErrorCode::NoNode) => Ok(()),
+            read => read.map(|(entries, _)| self.acl = Acl(entries)),
+        }
+    }
+
+    /// Adds the creation of a persistent znode to a transaction.
+    pub(crate) fn create(&self, multi: Multi, path: &str, data: &[u8]) -> Multi {
+        multi.create(path, data, Persistent, self.acl.clone())
+    }
+
     pub(crate) fn folder(&self, name: &str) -> String {
         format!("{}/{name}", self.root)
     }
@@ -51,7 +66,7 @@ impl Znodes {
 
     /// Creates an empty znode unless it exists.
     pub(crate) async fn ensure(&self, path: &str) -> Result<(), Failure> {
-        self.commit(|| create(Multi::new(), path, b"")).await.map(drop)
+        self.commit(|| self.create(Multi::new(), path, b"")).await.map(drop)
     }
 
     /// Runs a transaction and returns false if there is a conflict. An earlier attempt at the same
@@ -67,11 +82,6 @@ impl Znodes {
         let conflicts = [ErrorCode::NodeExists, ErrorCode::NoNode, ErrorCode::BadVersion];
         if conflicts.into_iter().any(|code| failure.is(code)) { Ok(false) } else { Err(failure) }
     }
-}
-
-/// Adds the creation of a persistent znode to a transaction.
-pub(crate) fn create(multi: Multi, path: &str, data: &[u8]) -> Multi {
-    multi.create(path, data, Persistent, Acl::open())
 }
 
 /// Whether the outcome of a request is unknown because its reply was lost.

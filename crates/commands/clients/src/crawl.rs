@@ -9,8 +9,8 @@ use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::servers::{Servers, listed_address, unreached};
 use quorate_cli::terminal::redraw;
 use quorate_cli::units;
-use quorate_client::Options;
 use quorate_client::files::Files;
+use quorate_client::{ErrorCode, Options};
 use quorate_crawler::{
     CrawlError, Host, Limits, Outcome, Output, RecordId, Scope, Settings, Summary, Url,
 };
@@ -78,6 +78,10 @@ pub struct Crawl {
     #[arg(long)]
     any_host: bool,
 
+    /// Let every user with access to the znode /crawls read, change and join a new crawl
+    #[arg(long)]
+    shared: bool,
+
     /// Print each skipped or retried URL with the reason
     #[arg(long, short)]
     verbose: bool,
@@ -129,8 +133,14 @@ impl Crawl {
         print_message(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
         let servers = endpoints.addresses;
         let options = Options { tls: endpoints.tls, ..Options::default() };
-        let crawl =
-            quorate_crawler::Crawl { name, settings, servers, options, output: pages.clone() };
+        let crawl = quorate_crawler::Crawl {
+            name,
+            settings,
+            is_shared: self.shared,
+            servers,
+            options,
+            output: pages.clone(),
+        };
         let ended = crawl.run(self.workers.into());
         redraw("");
         let summary = ended.map_err(|error| failure(&path, error))?;
@@ -204,6 +214,10 @@ fn failure(path: &str, error: CrawlError) -> Failure {
             unreached("join the crawl", &error, "is the cluster running? name it with --cluster")
         }
         CrawlError::Output(error) => fs::failure(&format!("store pages in {path}"), &error.into()),
+        CrawlError::Coordination(error) if error.is(ErrorCode::NoAuth) => {
+            let help = "you need the grant zookeeper:/crawls, and another user's crawl must have been started with --shared";
+            Failure::new(Kind::Refused, "join the crawl", error, help)
+        }
         CrawlError::Coordination(error) => {
             let help = "check `quorate status`, then run the same command to resume";
             Failure::new(Kind::Unreachable, "continue the crawl", error, help)
