@@ -213,3 +213,20 @@ def test_the_recovery_secret_is_replaced_only_on_request():
         assert secret_id() == first and not (admin.home / "secret").exists()
         assert f"{first} is replaced" in admin.shell(f"{keep} --replace 2>&1") and secret_id() != first
         assert f"recovery secret {secret_id()}" in admin.quorate("authority rotate 2>&1")
+
+
+@pytest.mark.parametrize("service", ["files", "zookeeper"])
+def test_a_granted_path_that_cannot_be_made_fails_the_command_and_keeps_the_credentials(shared, tmp_path, service):
+    admin, grant, names = shared.admin.but(home=tmp_path), f"{service}:/blocked/{{}}".format, [f"{service}-added", f"{service}-applied"]
+    (tmp_path / "users.toml").write_text(f'credentials = "."\n[users.{names[1]}]\ngrants = ["{grant(names[1])}"]\n')
+    again = f"quorate user grant {names[0]} '{grant(names[0])}'"
+    with admin.zookeeper() as client:
+        client.create("/blocked", ephemeral=True) if service == "zookeeper" else admin.webhdfs().put("/blocked", b"")
+        admin.fails(f"quorate user add {names[0]} --grant {grant(names[0])}", "has the credentials", again, code=1)
+        admin.fails(again, "directories and znodes", code=1)
+        for _ in range(2):
+            admin.fails("quorate apply users.toml", f"directories and znodes of {names[1]}", code=1)
+        client.delete("/blocked") if service == "zookeeper" else admin.quorate("fs rm /blocked")
+    admin.shell(f"{again}; quorate apply users.toml")
+    for name in names:
+        admin.quorate(f"{'fs' if service == 'files' else 'zk'} ls /blocked/{name} --cluster {name}")

@@ -178,38 +178,68 @@ fn days_of_certificate(folder: &UserFolder) -> Option<u64> {
 /// What a command prints, as JSON and as text.
 type Output = Result<(Value, String), Failure>;
 
+/// The failure of a command whose grants are stored, but whose directories or znodes are missing.
+pub(crate) fn unprepared(name: &str, cause: &str, help: &str) -> Failure {
+    let cause = cause.trim_end_matches(api::REPEAT_GRANTS);
+    Failure::new(Kind::Refused, format!("make the directories and znodes of {name}"), cause, help)
+}
+
 impl User {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let cluster = Connection::open()?;
+        let mut unmade = None;
         let (value, text) = match &self.verb {
             Verb::Add { issue, grants, inherit } => {
                 let new = NewUser { grants, inherits: *inherit };
-                issue.run(&cluster, Some(new), false).inspect(|_| note(grants, of_granting))?
+                issue
+                    .run(&cluster, Some(new), false, &mut unmade)
+                    .inspect(|_| note(grants, of_granting))?
             }
             Verb::List => list(&cluster)?,
             Verb::Grant(it) => {
-                it.run(&cluster, api::GRANT).inspect(|_| note(&it.grants, of_granting))?
+                let Changed { user, warning, .. } = it.run(&cluster, api::GRANT)?;
+                note(&it.grants, of_granting);
+                unmade = warning.map(|cause| repeat_grants(&user, &cause));
+                show_grants(&user)
             }
             Verb::Revoke(it) => {
-                it.run(&cluster, api::REVOKE).inspect(|_| note(&it.grants, of_revoking))?
+                let Changed { user, warning, .. } = it.run(&cluster, api::REVOKE)?;
+                warning.iter().for_each(warn);
+                note(&it.grants, of_revoking);
+                show_grants(&user)
             }
             Verb::Refusals { name } => refusals::show(&cluster, name)?,
             Verb::Renew(issue) => issue.renew(&cluster)?,
             Verb::Rotate { issue, finish: true, .. } => issue.finish(&cluster)?,
-            Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
+            Verb::Rotate { issue, keep_old, .. } => {
+                issue.run(&cluster, None, !keep_old, &mut unmade)?
+            }
             Verb::Key(verb) => verb.run(&cluster)?,
             Verb::Remove { name } => remove(&cluster, name)?,
         };
         print(self.json, &value, text.trim_end());
-        Ok(Done::Yes)
+        unmade.map_or(Ok(Done::Yes), Err)
     }
+}
+
+fn repeat_grants(user: &Described, cause: &str) -> Failure {
+    let Described { name, grants, .. } = user;
+    let grants = String::from_iter(grants.iter().map(|it| format!(" '{it}'")));
+    let help = format!(
+        "the user, its grants and its credentials are stored. Remove the cause, and run `quorate user grant {name}{grants}`"
+    );
+    unprepared(name, cause, &help)
+}
+
+fn show_grants(user: &Described) -> (Value, String) {
+    (json!(user), format!("the grants of {}: {}", user.name, grants_of(user)))
 }
 
 /// Adds a user without grants, or replaces the credentials of one that exists, and writes its folder.
 pub(crate) fn issue_folder(name: &str, folder: &Path, exists: bool) -> Result<(), Failure> {
     let issue = Issue { name: name.into(), to: Some(folder.into()), days: None };
-    issue.run(&Connection::open()?, (!exists).then(NewUser::default), exists).map(drop)
+    issue.run(&Connection::open()?, (!exists).then(NewUser::default), exists, &mut None).map(drop)
 }
 
 fn change(cluster: &Connection, what: &str, call: Call<Changed>) -> Result<Changed, Failure> {
@@ -254,12 +284,15 @@ fn list(cluster: &Connection) -> Output {
 }
 
 impl Grants {
-    fn run(&self, cluster: &Connection, call: Call<Changed, UserRequest>) -> Output {
+    fn run(
+        &self,
+        cluster: &Connection,
+        call: Call<Changed, UserRequest>,
+    ) -> Result<Changed, Failure> {
         let Self { name, grants, move_login } = self;
         let call = call.query(if *move_login { api::MOVE_LOGIN } else { "" });
         let what = format!("change the grants of {name}");
-        let user = change(cluster, &what, call.at(name).json(&with_grants(grants)))?.user;
-        Ok((json!(user), format!("the grants of {name}: {}", grants_of(&user))))
+        cluster.send(&what, call.at(name).json(&with_grants(grants)))
     }
 }
 
@@ -275,8 +308,14 @@ impl Issue {
     }
 
     /// Adds a user, or else rotates its credentials. The old ones end only once the new ones are on
-    /// disk.
-    fn run(&self, cluster: &Connection, new: Option<NewUser<'_>>, ends_old: bool) -> Output {
+    /// disk. If a new user lacks a directory or a znode, `unmade` gets that failure.
+    fn run(
+        &self,
+        cluster: &Connection,
+        new: Option<NewUser<'_>>,
+        ends_old: bool,
+        unmade: &mut Option<Failure>,
+    ) -> Output {
         let name = &self.name;
         let grants = new.map(|it| it.grants);
         let own = self.own_folder(cluster);
@@ -300,7 +339,7 @@ impl Issue {
         let held = rotation::held_token(cluster, Some(&folder));
         let body = with_grants(grants.unwrap_or_default());
         let body = UserRequest { days: self.days(&folder), token_sha256: held.clone(), ..body };
-        let changed = change(cluster, &what, call.at(name).json(&body));
+        let changed = cluster.send(&what, call.at(name).json(&body));
         let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
         let again = match grants {
             Some(_) => "`quorate user rotate` issues new credentials",
@@ -309,6 +348,7 @@ impl Issue {
         let missing = || Failure::new(Kind::Unknown, &what, "the answer has no credentials", again);
         let secrets = changed.secrets.ok_or_else(missing)?;
         let mut user = changed.user;
+        *unmade = changed.warning.map(|cause| repeat_grants(&user, &cause));
         folder.write(&secrets, &cluster.ports).map_err(|error| unwritten(error, again))?;
         if ends_old {
             user = rotation::end_others(cluster, name, &secrets.id)?;

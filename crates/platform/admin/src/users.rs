@@ -263,7 +263,7 @@ impl Call {
         Ok((secrets, Credential { lifetime_days, ..credential }))
     }
 
-    /// Lets the services prepare for a user. A failure is only a warning, since the grants are stored.
+    /// Lets the services prepare for a user. Returns a failure as a warning, since the answer must carry the secrets.
     async fn prepare(&self, user: Option<User>) -> Option<String> {
         let user = user?;
         let prepared = self.admin.ask(NODES_TIMEOUT, async move |node| {
@@ -279,7 +279,7 @@ impl Call {
             Ok(prepared) => prepared.err()?,
             Err(_) => "a service did not answer in time".into(),
         };
-        Some(format!("{cause}; repeat the grants with `quorate user grant`"))
+        Some(format!("{cause}{}", api::REPEAT_GRANTS))
     }
 
     fn answer(

@@ -106,6 +106,9 @@ impl Declaration {
                 (change.make)().map_err(|failure| stopped(&failure, &texts, at))?;
             }
         }
+        if has_users && !is_dry_run {
+            users::prepare(self, &cluster)?;
+        }
         let count = counted(texts.len() as u64, "change");
         print_result(&match () {
             () if as_json => json!({ "changes": texts, "dry_run": is_dry_run }).to_string(),

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorate_backup::Fault;
 use quorate_cli::data_dir::unwritable;
-use quorate_cli::failure::{Failure, print_message};
+use quorate_cli::failure::Failure;
 use quorate_cli::request::WithJson;
 use quorate_management::api::users::{self as api, Declared, UserRequest};
 use quorate_runtime::disk::write_atomically;
@@ -16,7 +16,7 @@ use rustix::fs::{Access, access};
 use super::file::{Entry, User};
 use super::{Change, Declaration};
 use crate::backup::{Cluster, explain};
-use crate::user::issue_folder;
+use crate::user::{issue_folder, unprepared};
 
 pub(super) fn compare<'a>(
     file: &'a Declaration,
@@ -65,14 +65,25 @@ pub(super) fn compare<'a>(
                 format!("user {name}: {}", differences.join(", ")),
                 move || {
                     let declared = declare(cluster, name, value, false);
-                    let declared = declared.map_err(|it| explain(&format!("change {name}"), it))?;
-                    declared.warning.iter().for_each(|it| print_message(&format!("warning: {it}")));
-                    Ok(())
+                    declared.map(drop).map_err(|it| explain(&format!("change {name}"), it))
                 },
             ));
         }
     }
     Ok(changes)
+}
+
+/// Makes the users' directories and znodes that are missing, also those that an earlier run could not make.
+pub(super) fn prepare(file: &Declaration, cluster: &Cluster) -> Result<(), Failure> {
+    for Entry { name, value, .. } in &file.users {
+        if value.grants.iter().any(|it| ["files", "zookeeper"].contains(&it.name.as_str())) {
+            let declared = declare(cluster, name, value, false);
+            let declared = declared.map_err(|it| explain(&format!("check the user {name}"), it))?;
+            let help = "all other changes are made. Remove the cause, and repeat the command";
+            declared.warning.map_or(Ok(()), |cause| Err(unprepared(name, &cause, help)))?;
+        }
+    }
+    Ok(())
 }
 
 fn declare(cluster: &Cluster, name: &str, user: &User, dry_run: bool) -> Result<Declared, Fault> {

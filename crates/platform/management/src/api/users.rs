@@ -67,6 +67,9 @@ pub struct UserRequest {
     pub dry_run: bool,
 }
 
+/// Ends the warning that a user's directories or znodes could not be made.
+pub const REPEAT_GRANTS: &str = "; repeat the grants with `quorate user grant`";
+
 #[derive(Serialize, Deserialize)]
 pub struct Declared {
     /// They name no secret.
