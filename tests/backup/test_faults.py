@@ -156,9 +156,13 @@ def test_a_lost_chunk_does_not_prevent_a_backup(cluster, admin, repository):
     put_random(admin, "/lost", MIB // 2)
     for chunk in cluster[1].data_dir.glob("files/chunks/*.chunk"):
         os.truncate(chunk, 9000)
+    repository.back_up(code=1)
+    assert left_out(repository.run(f"restore --to {cluster.dir}/restored", code=1)) == ["/lost"]
     content = put_random(admin, "/kept", 4)
     assert repository.back_up(code=1)["omitted"] == ["/lost: no replica can be read"]
     repository.check_file("/kept", content)
+    # `restore --finish` is the step that fails, if there is one.
+    assert repository.run(f"restore --to {cluster.dir}/unfinished")["needs_finish"]
 
 
 def test_a_cluster_whose_disks_were_rolled_back_is_read_again(cluster, admin, repository):
