@@ -116,7 +116,7 @@ def test_three_applications_move_in_and_two_move_back():
             with kafka.serving(source.host):
                 kafka.work()
             with timed("Kafka's import"):
-                print(cluster.quorate(f"import zookeeper --live {source.host} --znode /kafka"))
+                print(cluster.quorate(f"import zookeeper --live {source.host} --discard-ttls --znode /kafka"))
         running.enter_context(kafka.serving())
         kafka.work()
         first_session = session()

@@ -30,7 +30,7 @@ def test_a_subtree_moves_in_from_zookeeper_and_back(shared, tmp_path):
         old.create("/old/lock", ephemeral=True)
         old.create("/old/secret", acl=[make_acl("ip", "10.1.1.1", all=True), make_acl("world", "anyone", read=True)])
         before = old.set("/old/jobs", b"seen")
-        command = f"quorate import zookeeper --live {source.host} --znode /old --as /queue"
+        command = f"quorate import zookeeper --live {source.host} --discard-ttls --znode /old --as /queue"
         shared.admin.fails(f"{command} --map-acl ip:10.1.1.1=nobody", "x509:CN=nobody,O=Quorate, and no user", code=1)
         app.fails(f"{command} --keep-acls", "admin")
         for _ in range(2):
@@ -44,7 +44,7 @@ def test_a_subtree_moves_in_from_zookeeper_and_back(shared, tmp_path):
         new.set("/queue/secret", b"mine")
         name, created = new.create("/queue/jobs/n-", sequence=True, include_data=True)
         assert name.endswith("05") and created.czxid > before.mzxid
-    shared.quorate(f"export zookeeper --znode /queue --to {tmp_path}/export")
+    shared.quorate(f"export zookeeper --znode /queue --to {tmp_path}/export --target-has x509")
     shared.admin.fails(f"quorate export zookeeper --znode /queue --to {tmp_path}/export", "is not empty")
     with apache_from(tmp_path / "export") as back, User().zookeeper(back.host) as old:
         assert sorted(old.get_children("/")) == ["queue", "zookeeper"] and old.get("/queue/jobs")[1].version == 1
@@ -83,7 +83,7 @@ def test_a_subtree_moves_into_a_cluster_without_users(shared):
         zk.create("/open", b"data")
     with LocalCluster(1) as cluster:
         shared.quorate(f"export zookeeper --znode /open --to {cluster.dir}/export")
-        cluster.quorate(f"import zookeeper --from {cluster.dir}/export --allow-incomplete --znode /open")
+        cluster.quorate(f"import zookeeper --from {cluster.dir}/export --znode /open")
         assert cluster.quorate("zk get /open").strip() == "data"
 
 
@@ -114,7 +114,7 @@ def large(request):
         source.quorate(f"export etcd --prefix /many/ --to {source.dir}/etcd.db")
         source.down()
         yield {
-            "zookeeper": f"quorate import zookeeper --from {source.dir}/tree --allow-incomplete --znode /quorate-bench --as /large",
+            "zookeeper": f"quorate import zookeeper --from {source.dir}/tree --znode /quorate-bench --as /large",
             "etcd": f"quorate import etcd --from {source.dir}/etcd.db --prefix /many/ --as /large/ --discard-history",
         }, request.param
 

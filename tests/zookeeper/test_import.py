@@ -165,7 +165,7 @@ def test_an_imported_tree_equals_its_source(tmp_path, scaled, znodes):
         with step("a tree with hidden znodes is not copied"):
             assert "/secret" in quorate(f"import zookeeper --live {source.host}", code=1).stderr
 
-        live, _ = cluster_from(f"import zookeeper --live {source.host} {AUTH}")
+        live, _ = cluster_from(f"import zookeeper --live {source.host} --discard-ttls {AUTH}")
         with live:
             with step("a running tree is copied"):
                 assert differing_paths(source.host, live) == []

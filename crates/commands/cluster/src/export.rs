@@ -1,23 +1,25 @@
 //! `quorate export`. This file writes the Redis data of a cluster or a backup as an RDB file.
 
+mod needs;
+mod output;
 mod part;
 
-use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::data_dir::{create_private, unwritable};
-use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::data_dir::unwritable;
+use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_keyspace::rdb;
+use quorate_management::api;
 use quorate_redis::Store;
-use quorate_runtime::disk::rename_durably;
-use quorate_server::redis_api;
+use quorate_server::{REDIS_CHAIN, redis_api};
 use serde_json::json;
 
 use crate::backup::{Cluster, Contents, explain};
 use crate::import::count_keys;
 use crate::instance::{DEFAULT, instance_name};
+use needs::{Need, Needs, Target};
+use output::Output;
 
 /// Export a cluster's data in another system's format
 #[derive(Subcommand)]
@@ -42,7 +44,7 @@ pub enum Export {
   quorate export redis --instance cache --to cache.rdb
 
 Redis 7.0 or later can load the file. It contains all keys and function libraries, but no users or settings.
-Exporting from a running cluster takes a backup first, so it requires the same permissions as `quorate backup`.")]
+Root writes it as the owner of its directory. Exporting from a running cluster needs the grant `backup`.")]
 pub(crate) struct Redis {
     /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
     #[arg(long, hide = true, value_name = "HOST:PORT")]
@@ -59,6 +61,9 @@ pub(crate) struct Redis {
     /// File to write
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
+
+    #[command(flatten)]
+    target: Target,
 
     /// Print JSON
     #[arg(long)]
@@ -78,31 +83,67 @@ impl Export {
 
 impl Redis {
     fn run(self) -> Result<Done, Failure> {
-        let Self { admin, from, instance, to, json } = self;
-        let what = format!("write {}", to.display());
-        let temporary = to.with_extension("unfinished");
-        if let Some(name) = instance.filter(|name| name != DEFAULT) {
-            let written = write_instance(&Cluster::find(admin.as_deref())?, &name, &temporary, &to);
-            return written
-                .inspect_err(|_| _ = std::fs::remove_file(&temporary))
-                .map(|it| it.report(&to, json));
+        let what = format!("export {}", self.to.display());
+        let failed = |error| unwritable(&self.to, error);
+        if self.from.as_ref().is_some_and(|from| is_same_file(from, &self.to)) {
+            let cause = "that would overwrite the backup";
+            return Err(Failure::new(Kind::Usage, what, cause, "give another name with --to"));
         }
-        let backup = match from {
-            Some(from) if is_same_file(&from, &to) || is_same_file(&from, &temporary) => {
-                let cause = "that would overwrite the backup";
-                return Err(Failure::new(Kind::Usage, what, cause, "give another name with --to"));
-            }
-            Some(from) => Contents::read(&from)?,
-            None => {
-                Contents::download(&quorate_cli::target::one_admin(admin.as_deref())?, &temporary)?
-            }
-        };
-        let store = backup.redis.unwrap_or_default();
-        let bytes = write(&store, &temporary, &to).map_err(|error| {
-            _ = std::fs::remove_file(&temporary);
-            unwritable(&to, error)
+        let output = Output::create(&self.to)?;
+        let mut merge = rdb::Merge::new(&output.file).map_err(failed)?;
+        let mut keys = 0;
+        self.read_shards(|store| {
+            keys += count_keys(&store);
+            let differing = merge.add(store.keyspace()).map_err(failed)?;
+            let Some(library) = differing.first() else { return Ok(()) };
+            let cause =
+                format!("the shards have different code for the function library {library}");
+            let help = "load it again with FUNCTION LOAD REPLACE; nothing was written";
+            Err(Failure::new(Kind::Refused, &what, cause, help))
         })?;
-        Ok(Written { keys: count_keys(&store), bytes }.report(&to, json))
+        let mut needs = Needs::default();
+        if merge.has_field_deadlines() {
+            needs.add(
+                Need::FieldDeadlines,
+                "hash fields expire, so Redis 7.2 and Valkey cannot load the file",
+            );
+        }
+        if let Some(library) = merge.library_of_valkey() {
+            needs.add(
+                Need::Valkey,
+                format!("the library {library} uses `server`, so Redis cannot load it"),
+            );
+        }
+        needs.check(&what, &self.target)?;
+        merge.finish().map_err(failed)?;
+        Ok(Written { keys, bytes: output.publish()? }.report(&self.to, self.json))
+    }
+
+    /// Holds one shard in memory at a time.
+    fn read_shards(
+        &self,
+        mut take: impl FnMut(Store) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        if let Some(from) = &self.from {
+            return take(Contents::read_redis(from)?);
+        }
+        let name = self.instance.as_deref().unwrap_or(DEFAULT);
+        let what = format!("export the Redis instance {name}");
+        let cluster = Cluster::find(self.admin.as_deref())?;
+        let mut read = |call| take(cluster.snapshot(call).map_err(|fault| explain(&what, fault))?);
+        if name == DEFAULT {
+            return read(api::SNAPSHOT.at(REDIS_CHAIN.name));
+        }
+        let refused = |cause| {
+            Failure::new(Kind::Refused, &what, cause, "`quorate redis list` shows the instances")
+        };
+        let instances = cluster.instances().map_err(|fault| explain(&what, fault))?;
+        let instance = instances.iter().find(|it| it.name == name);
+        let instance = instance.ok_or_else(|| refused("there is none with this name"))?;
+        if instance.is_loading() {
+            return Err(refused("its import or restore is unfinished"));
+        }
+        (0..instance.shards).try_for_each(|shard| read(redis_api::SNAPSHOT.at(name).at(shard)))
     }
 }
 
@@ -120,58 +161,6 @@ impl Written {
     }
 }
 
-/// Holds one shard in memory at a time.
-fn write_instance(
-    cluster: &Cluster,
-    name: &str,
-    temporary: &Path,
-    to: &Path,
-) -> Result<Written, Failure> {
-    let what = format!("export the Redis instance {name}");
-    let refused = |cause| {
-        Failure::new(Kind::Refused, &what, cause, "`quorate redis list` shows the instances")
-    };
-    let instances = cluster.instances().map_err(|fault| explain(&what, fault))?;
-    let instance = instances
-        .iter()
-        .find(|it| it.name == name)
-        .ok_or_else(|| refused("there is none with this name"))?;
-    if instance.is_loading() {
-        return Err(refused("its import or restore is unfinished"));
-    }
-    let failed = |error| unwritable(to, error);
-    let file = create_private(temporary)
-        .and_then(|_| File::options().read(true).write(true).open(temporary));
-    let mut merge = file.and_then(rdb::Merge::new).map_err(failed)?;
-    let mut keys = 0;
-    for shard in 0..instance.shards {
-        let store = cluster.snapshot::<Store>(redis_api::SNAPSHOT.at(name).at(shard));
-        let store = store.map_err(|fault| explain(&what, fault))?;
-        keys += count_keys(&store);
-        for library in merge.add(store.keyspace()).map_err(failed)? {
-            print_message(&format!(
-                "shard {shard} has other code for the function library {library}, which is left out"
-            ));
-        }
-    }
-    let bytes = merge.finish().and_then(|file| publish(&file, temporary, to)).map_err(failed)?;
-    Ok(Written { keys, bytes })
-}
-
 fn is_same_file(one: &Path, other: &Path) -> bool {
     matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
-}
-
-/// Writes the RDB data to the temporary file `temporary`, and atomically renames it to `to`. Returns
-/// the file's size.
-fn write(store: &Store, temporary: &Path, to: &Path) -> io::Result<u64> {
-    let mut file = create_private(temporary)?;
-    rdb::write(store.keyspace(), &mut file)?;
-    publish(&file, temporary, to)
-}
-
-fn publish(file: &File, temporary: &Path, to: &Path) -> io::Result<u64> {
-    file.sync_all()?;
-    rename_durably(temporary, to)?;
-    Ok(file.metadata()?.len())
 }

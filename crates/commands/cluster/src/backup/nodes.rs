@@ -11,15 +11,15 @@ use quorate_cli::cluster::ask_status_within;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::request::{self, RequestError};
 use quorate_cli::target::{Survey, one_admin};
-use quorate_contracts::StateMachine;
 use quorate_contracts::admin::{Call, Need, Request};
+use quorate_contracts::{BadSnapshot, StateMachine};
 use quorate_http1::Response;
-use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::TimeSource;
 use quorate_runtime::threads::sync::lock;
 use quorate_server::{FilesState, ServicesStatus};
+use quorate_storage::SnapshotContent;
 use serde::de::DeserializeOwned;
 
 use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
@@ -81,9 +81,23 @@ impl Cluster {
 
     /// Downloads a snapshot, and loads it. A state that was never used is empty.
     pub(crate) fn snapshot<S: StateMachine + Default>(&self, call: Call) -> Result<S, Fault> {
-        self.members.download(call, |response| match response.status {
-            204 => Ok(S::default()),
-            _ => read_snapshot(&mut BufReader::with_capacity(1 << 18, response)),
+        self.snapshot_with(call, |content| S::restore(content))
+    }
+
+    /// Like [`Self::snapshot`], with a function that can load only a part.
+    pub(crate) fn snapshot_with<S: Default>(
+        &self,
+        call: Call,
+        restore: impl Fn(&mut dyn io::Read) -> Result<S, BadSnapshot>,
+    ) -> Result<S, Fault> {
+        self.members.download(call, |response| {
+            if response.status == 204 {
+                return Ok(S::default());
+            }
+            let mut content = SnapshotContent::open(BufReader::with_capacity(1 << 18, response))?.2;
+            let state = restore(&mut content).map_err(io::Error::other)?;
+            // Only the trailer proves that the snapshot is complete.
+            io::copy(&mut content, &mut io::sink()).map(|_| state)
         })
     }
 }

@@ -105,7 +105,7 @@ pub(crate) struct Contents {
     /// keys.
     store: Option<Store>,
     /// The Redis data, or `None` if no Redis client has used the cluster.
-    pub(crate) redis: Option<quorate_redis::Store>,
+    redis: Option<quorate_redis::Store>,
     /// The file's size.
     bytes: u64,
 }
@@ -113,7 +113,7 @@ pub(crate) struct Contents {
 impl Contents {
     /// Downloads a backup from a node to `path` and reads it. If this fails, no file is left
     /// behind.
-    pub(crate) fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
+    fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
         let fetched = fetch(admin, path);
         fetched.and_then(|()| Self::read(path)).inspect_err(|_| drop(std::fs::remove_file(path)))
     }
@@ -133,9 +133,18 @@ impl Contents {
 
     /// Reads an open backup file.
     pub(super) fn of(path: &Path, file: File) -> Result<Self, Failure> {
+        Self::read_states(path, file, false)
+    }
+
+    /// Reads only the Redis data of a backup file. The rest is verified by its checksums.
+    pub(crate) fn read_redis(path: &Path) -> Result<quorate_redis::Store, Failure> {
+        Ok(Self::read_states(path, Self::open(path)?, true)?.redis.unwrap_or_default())
+    }
+
+    fn read_states(path: &Path, file: File, only_redis: bool) -> Result<Self, Failure> {
         let what = format!("read the backup {}", path.display());
         let bytes = file.metadata().map_or(0, |it| it.len());
-        states(BufReader::with_capacity(1 << 18, file), bytes).map_err(|error| {
+        states(BufReader::with_capacity(1 << 18, file), bytes, only_redis).map_err(|error| {
             let cause = match error.kind() {
                 io::ErrorKind::UnexpectedEof => "it ends early".to_string(),
                 _ => error.to_string(),
@@ -189,7 +198,7 @@ impl Contents {
 
 /// Reads the state of every service. The znodes are stored last, so their absence reveals a
 /// truncated file.
-fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
+fn states(mut file: impl BufRead, bytes: u64, only_redis: bool) -> io::Result<Contents> {
     let records = from_backup(&mut file)?;
     let mut store = None;
     let mut redis = None;
@@ -199,9 +208,13 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
             _ if group == REDIS_CHAIN.group && redis.is_none() => {
                 redis = Some(read_state(&mut content)?)
             }
+            GroupId::KEY_VALUE if only_redis => _ = io::copy(&mut content, &mut io::sink())?,
             GroupId::KEY_VALUE if store.is_none() => store = Some(read_state(&mut content)?),
             GroupId::COORDINATION => {
-                let tree = read_state(&mut content)?;
+                let tree = match only_redis {
+                    true => io::copy(&mut content, &mut io::sink()).map(|_| Tree::default())?,
+                    false => read_state(&mut content)?,
+                };
                 return match file.fill_buf()? {
                     [] => Ok(Contents {
                         records,

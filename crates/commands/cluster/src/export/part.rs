@@ -1,30 +1,41 @@
 //! Exports one application's znodes or etcd keys, in files from which the original servers start.
 
-use std::io::{self, Cursor, Write};
+use std::fs::{Metadata, Permissions};
+use std::io::{self, Cursor, Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_cli::data_dir::{create_private, unwritable};
-use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_contracts::{Progress, Snapshottable, StateMachine};
+use quorate_cli::data_dir::{as_owner_of, unwritable};
+use quorate_cli::failure::{Done, Failure, Kind, print};
+use quorate_cli::terminal::printable;
+use quorate_contracts::{BadSnapshot, Progress, Snapshottable};
 use quorate_etcd::db;
 use quorate_etcd::store::Store;
 use quorate_management::api;
-use quorate_zk::import::write_snapshot;
+use quorate_zk::command::Identity;
+use quorate_zk::import::{ImportedTree, Owner, write_snapshot};
 use quorate_zk::tree::Tree;
 use ring::digest::{SHA256, digest};
+use rustix::process::geteuid;
 use serde_json::json;
 
-use super::{Written, publish};
+use super::Written;
+use super::needs::{Need, Needs, Target};
+use super::output::Output;
 use crate::backup::{Cluster, explain};
-use crate::import::subtree_path;
+use crate::import::{ETCD, ZOOKEEPER, subtree_path};
+
+/// The default of etcd's `--quota-backend-bytes`.
+const ETCD_QUOTA_BYTES: usize = 2 << 30;
 
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate export zookeeper --znode /kafka --to /var/lib/zookeeper
 
-Stop the application first. Give the directory to a new ZooKeeper as its dataDir.
-Versions, counters and ACLs are kept, and ephemeral znodes are not. It needs the grant `backup`.")]
+Stop the application first. The directory is the dataDir of a new ZooKeeper, and root writes as its owner.
+In an ensemble, every server needs a copy before any of them starts.
+Versions, counters, ACLs and quotas are kept, and ephemeral znodes are not. It needs the grant `backup`.")]
 pub(crate) struct Subtree {
     /// The subtree
     #[arg(long, value_name = "PATH", value_parser = subtree_path)]
@@ -34,6 +45,9 @@ pub(crate) struct Subtree {
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
 
+    #[command(flatten)]
+    target: Target,
+
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -41,11 +55,11 @@ pub(crate) struct Subtree {
 
 #[derive(Args)]
 #[command(after_help = "Example:
-  quorate export etcd --prefix /prod/ --to etcd.db
-  etcdutl snapshot restore etcd.db --data-dir /var/lib/etcd
+  quorate export etcd --prefix /prod/ --to /var/lib/etcd/prod.db
+  runuser -u etcd -- etcdutl snapshot restore /var/lib/etcd/prod.db --data-dir /var/lib/etcd/default
 
 Stop the application first. Revisions and leases are kept, and history and users are not.
-It needs the grant `backup`.")]
+Root writes the file as the owner of its directory. It needs the grant `backup`.")]
 pub(crate) struct Prefix {
     /// The prefix
     #[arg(long, value_name = "KEY")]
@@ -55,22 +69,29 @@ pub(crate) struct Prefix {
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
 
+    #[command(flatten)]
+    target: Target,
+
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-fn download<S: StateMachine + Default>(service: &str, what: &str) -> Result<S, Failure> {
-    Cluster::find(None)?.snapshot(api::SNAPSHOT.at(service)).map_err(|fault| explain(what, fault))
+fn download<S: Default>(
+    service: &str,
+    what: &str,
+    restore: impl Fn(&mut dyn Read) -> Result<S, BadSnapshot>,
+) -> Result<S, Failure> {
+    let state = Cluster::find(None)?.snapshot_with(api::SNAPSHOT.at(service), restore);
+    state.map_err(|fault| explain(what, fault))
 }
 
-fn write(to: &Path, bytes: &[u8]) -> Result<u64, Failure> {
-    let temporary = to.with_file_name(format!(".{}.unfinished", std::process::id()));
-    let written = create_private(&temporary).and_then(|mut file| {
-        file.write_all(bytes)?;
-        publish(&file, &temporary, to)
-    });
-    written.inspect_err(|_| _ = std::fs::remove_file(&temporary)).map_err(|it| unwritable(to, it))
+fn write(to: &Path, bytes: &[u8], mode: u32) -> Result<u64, Failure> {
+    let mut output = Output::create(to)?;
+    // A file system without modes has none that could keep the server out.
+    _ = output.file.set_permissions(Permissions::from_mode(mode));
+    output.file.write_all(bytes).map_err(|error| unwritable(to, error))?;
+    output.publish()
 }
 
 impl Subtree {
@@ -82,37 +103,86 @@ impl Subtree {
             let cause = format!("{} is not empty", directory.display());
             return Err(refused(&cause, "give another directory with --to"));
         }
-        let tree = download::<Tree>("zookeeper", &what)?.subtree(&self.znode);
-        let mut tree = tree.map_err(|cause| refused(&cause, "finish it first"))?;
+        let is_foreign = |it: Metadata| ![0, geteuid().as_raw()].contains(&it.uid());
+        if !geteuid().is_root() && self.to.metadata().is_ok_and(is_foreign) {
+            let cause = format!("{} belongs to another user", self.to.display());
+            return Err(refused(&cause, "run the export as that user, or as root"));
+        }
+        let tops = [self.znode.clone(), format!("/zookeeper/quota{}", self.znode)];
+        let saved = download("zookeeper", &what, |it| Tree::restore_subtrees(it, &tops))?;
+        let subtree = |top| saved.subtree(top).map_err(|cause| refused(&cause, "finish it first"));
+        let (mut tree, mut quotas) = (subtree(&tops[0])?, subtree(&tops[1])?);
         tree.keep_subtree(&self.znode);
         let znodes = tree.znodes.len();
         if znodes == 0 {
             return Err(refused("there is no such persistent znode", "check --znode"));
         }
-        for identity in tree.identities().into_iter().filter(|it| it.scheme == "x509") {
-            print_message(&format!("note: an ACL needs a certificate for {}", identity.id));
-        }
+        needs_of(&tree).check(&what, &self.target)?;
         tree.add_ancestors(&self.znode);
-        std::fs::create_dir_all(&directory).map_err(|error| unwritable(&directory, error))?;
+        if !quotas.znodes.is_empty() {
+            tree.znodes.append(&mut quotas.znodes);
+            tree.add_ancestors(&tops[1]);
+        }
+        // ZooKeeper skips a snapshot that it cannot read, and serves an empty tree. So the directory
+        // protects the data, and a copy of the file alone is readable under any owner.
+        as_owner_of(&directory, || {
+            std::fs::create_dir_all(&directory)
+                .and_then(|()| std::fs::set_permissions(&directory, Permissions::from_mode(0o700)))
+                .map_err(|error| unwritable(&directory, error))
+        })?;
         let file = directory.join(format!("snapshot.{:x}", tree.last_zxid.0));
-        let bytes = write(&file, &write_snapshot(&tree))?;
+        let bytes = write(&file, &write_snapshot(&tree), 0o644)?;
         let text = format!("{}: {znodes} znodes, {bytes} bytes", file.display());
         print(self.json, &json!({ "znodes": znodes, "bytes": bytes }), &text);
         Ok(Done::Yes)
     }
 }
 
+fn needs_of(tree: &ImportedTree) -> Needs {
+    let mut needs = Needs::default();
+    if let Some((path, _)) = tree.znodes.iter().find(|(_, it)| matches!(it.owner, Owner::Ttl(_))) {
+        let reason = format!(
+            "{path} has a TTL, and by default ZooKeeper deletes such znodes when it starts"
+        );
+        needs.add(Need::ExtendedTypes, reason);
+    }
+    if let Some((path, bytes)) = tree.largest_znode().filter(|it| it.1 > ZOOKEEPER.request_bytes) {
+        needs.add(Need::LargeZnodes, format!("{} has {bytes} bytes", printable(path)));
+    }
+    for Identity { scheme, id } in tree.identities() {
+        let need = match &**scheme {
+            "x509" => Need::X509,
+            "sasl" => Need::Sasl,
+            "ip" if id.contains(':') => Need::Ipv6,
+            _ => continue,
+        };
+        needs.add(need, format!("an ACL names {scheme}:{id}"));
+    }
+    needs
+}
+
 impl Prefix {
     pub(super) fn run(self) -> Result<Done, Failure> {
         let what = format!("export {}", self.prefix);
         let refused = |cause: &str, help| Failure::new(Kind::Refused, &what, cause, help);
-        let part = download::<Store>("etcd", &what)?.part(self.prefix.as_bytes());
+        let prefix = self.prefix.as_bytes();
+        let part =
+            download("etcd", &what, |it| Store::restore_prefix(it, prefix, |_| ()))?.part(prefix);
         let mut part = part.map_err(|cause| refused(&cause, "finish it first"))?;
         if part.keys() == 0 {
             return Err(refused("no key has this prefix", "check --prefix"));
         }
         let file = database(&mut part).map_err(|error| unwritable(&self.to, error))?;
-        let bytes = write(&self.to, &file)?;
+        let mut needs = Needs::default();
+        if let Some((key, bytes)) = part.largest_key(prefix).filter(|it| it.1 > ETCD.request_bytes)
+        {
+            needs.add(Need::MaxRequestBytes, format!("{} has {bytes} bytes", printable(key)));
+        }
+        if file.len() > ETCD_QUOTA_BYTES {
+            needs.add(Need::QuotaBackendBytes, format!("the database has {} bytes", file.len()));
+        }
+        needs.check(&what, &self.target)?;
+        let bytes = write(&self.to, &file, 0o600)?;
         Ok(Written { keys: part.keys() as usize, bytes }.report(&self.to, self.json))
     }
 }

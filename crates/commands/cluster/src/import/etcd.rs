@@ -8,13 +8,13 @@ use quorate_cli::failure::{Done, Failure, json_paths, print_result};
 use quorate_etcd::store::Store;
 use serde_json::{Value, json};
 
-use super::bootstrap_cluster;
-use super::complete::{Completeness, MissingWrites};
+use super::complete::Completeness;
 use super::etcd_files::{self, Found};
-use super::loading::ETCD;
-use super::prefix::Prefix;
+use super::loading::{ETCD, Sizes};
+use super::prefix::{Keys, Prefix};
 use super::redis::RedisData;
 use super::report::founded_line;
+use super::{bootstrap_cluster, etcd_live};
 use crate::backup::Cluster;
 
 /// Import an etcd snapshot into a new cluster, or one prefix into a running one
@@ -43,6 +43,9 @@ pub(crate) struct Etcd {
     #[command(flatten)]
     completeness: Completeness,
 
+    #[command(flatten)]
+    sizes: Sizes,
+
     /// Also import this RDB file (see `quorate import redis --help`)
     #[arg(long, value_name = "FILE")]
     redis: Option<PathBuf>,
@@ -62,7 +65,8 @@ impl Etcd {
             return self.load(prefix);
         }
         let from = self.from.as_ref().expect("clap requires a source");
-        let mut found = etcd_files::read(from, self.wal_from.as_deref())?;
+        let mut found = etcd_files::read(from, self.wal_from.as_deref(), "")?;
+        self.sizes.check(&ETCD, None, found.store.largest_key(b""))?;
         let mut redis = self.redis.as_deref().map(RedisData::read_file).transpose()?;
         found.lines.extend(redis.as_ref().map(RedisData::report_line));
         let complete = self.completeness.check("import all writes", &found.lacks);
@@ -88,16 +92,15 @@ impl Etcd {
             self.part.check_history(&cluster, self.part.top(prefix))?;
             return ETCD.abort(self.part.top(prefix), self.json);
         }
-        let mut lacks = MissingWrites::default();
         let keys = match &self.from {
             Some(from) => {
-                let found = etcd_files::read(from, self.wal_from.as_deref())?;
-                lacks = found.lacks;
-                self.part.select(&found.store, prefix)?
+                Keys::of(etcd_files::read(from, self.wal_from.as_deref(), prefix)?, prefix)
             }
-            None => self.part.copy(prefix, &mut lacks)?,
+            None => etcd_live::read(&self.part.live, prefix)?,
         };
-        self.completeness.check("import all writes", &lacks)?;
+        self.completeness.check("import all writes", &keys.lacks)?;
+        let sizes = keys.found.iter().map(|it| (&it.key[..], it.key.len() + it.value.len()));
+        self.sizes.check(&ETCD, Some(&cluster), sizes.max_by_key(|it| it.1))?;
         self.part.load(&cluster, keys, prefix, self.json)
     }
 

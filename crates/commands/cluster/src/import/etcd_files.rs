@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::terminal::counted;
 use quorate_etcd::db::{self, Database, DbError, LoggedPassword, Replayed, Wal, wal_files};
 use quorate_etcd::store::Store;
 use quorate_server::hash_password;
@@ -27,15 +28,17 @@ pub(super) struct Found {
     pub(super) lacks: MissingWrites,
 }
 
+/// The newest version of etcd whose files are known.
+const VERSION_MAX: [u32; 2] = [3, 7];
 const NO_LOG: &str =
     "give the member's whole data directory, and --wal-from if its log is in a separate directory";
 const IN_USE: &str = "stop it, or import a file from `etcdctl snapshot save`";
 
 /// Reads etcd data from `from`, which can be a saved snapshot, a member's data directory or a
-/// member's database file.
-pub(super) fn read(from: &Path, log: Option<&Path>) -> Result<Found, Failure> {
+/// member's database file. Keys without the prefix may be left out.
+pub(super) fn read(from: &Path, log: Option<&Path>, prefix: &str) -> Result<Found, Failure> {
     let path = database_in(from);
-    let (store, applied) = read_database(&path).map_err(|error| {
+    let (store, applied) = read_database(&path, prefix).map_err(|error| {
         let help = "give a file that `etcdctl snapshot save` wrote; nothing was changed";
         Failure::new(Kind::BadInput, format!("import {}", path.display()), error, help)
     })?;
@@ -84,12 +87,28 @@ fn log_beside(database: &Path) -> Option<PathBuf> {
 
 /// Reads a database. If it is a member's database, also returns the index of the last applied
 /// entry.
-fn read_database(path: &Path) -> Result<(Store, Option<u64>), DbError> {
+fn read_database(path: &Path, prefix: &str) -> Result<(Store, Option<u64>), DbError> {
     let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
     let is_saved = check_sum(&mut file)?;
     let mut database = Database::open(file)?;
-    let applied = if is_saved { None } else { Some(db::applied(&mut database)?) };
-    Ok((db::import(&mut database)?, applied))
+    let db::Member { applied, version, members } = db::member(&mut database)?;
+    let kind = if is_saved { "a snapshot" } else { "a member's database" };
+    let format =
+        version.as_ref().map_or("etcd's format".into(), |it| format!("etcd's format {it}"));
+    let origin = if members == 0 {
+        "exported".into()
+    } else {
+        format!("from a cluster of {}", counted(members, "member"))
+    };
+    print_message(&format!("source    {kind} in {format}, {origin}"));
+    let numbers =
+        version.iter().flat_map(|it| it.split('.')).map(|it| it.parse().unwrap_or(u32::MAX));
+    if numbers.take(2).gt(VERSION_MAX) {
+        return Err(DbError::Content(format));
+    }
+    // A logged transaction can depend on any key.
+    let store = db::import_prefix(&mut database, if is_saved { prefix.as_bytes() } else { b"" })?;
+    Ok((store, Some(applied).filter(|_| !is_saved)))
 }
 
 /// Whether a running etcd has locked the database.
@@ -145,13 +164,10 @@ fn check_sum(file: &mut (impl Read + Seek)) -> io::Result<bool> {
         )));
     }
     let mut sum = digest::Context::new(&digest::SHA256);
-    let mut left = bytes - sum_bytes;
+    let mut content = file.by_ref().take(bytes - sum_bytes);
     let mut piece = vec![0; 1 << 16];
-    while left > 0 {
-        let wanted = left.min(piece.len() as u64) as usize;
-        file.read_exact(&mut piece[..wanted])?;
-        sum.update(&piece[..wanted]);
-        left -= wanted as u64;
+    while let length @ 1.. = content.read(&mut piece)? {
+        sum.update(&piece[..length]);
     }
     let mut stored_sum = Vec::new();
     file.read_to_end(&mut stored_sum)?;

@@ -1,29 +1,38 @@
 //! Finds ZooKeeper's files, decompresses them and passes them to the parser.
 
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_zk::command::Zxid;
-use quorate_zk::import::{Files, ImportedTree, LogRead, choose, read_log, read_snapshot};
+use quorate_zk::import::{Files, ImportedTree, LogRead, choose, read_log, read_subtree};
 
 use super::report::Report;
-use super::version_2;
 
 const WHAT: &str = "read ZooKeeper's files";
 
 /// Reads the newest intact snapshot in a directory, and replays the transactions that were logged
-/// after it.
+/// after it. Only the znodes from `top` down are kept.
 pub(super) fn read(
     snapshots: &Path,
     logs: Option<&Path>,
+    top: &str,
 ) -> Result<(ImportedTree, Report), Failure> {
     let snapshots = version_2(snapshots);
     let logs = logs.map_or_else(|| snapshots.clone(), version_2);
     let mut files = list(&snapshots)?;
     files.logs = list(&logs)?.logs;
     let mut report = Report::default();
-    let (zxid, mut tree) = newest_snapshot(&snapshots, &files, &mut report)?;
+    let (zxid, mut tree) = newest_snapshot(&snapshots, &files, top, &mut report)?;
+    let is_member = snapshots.join("currentEpoch").exists();
+    // Once a server has run on an export, its writes are in a log.
+    let is_export = tree.is_export && !is_member && files.snapshots.len() == 1;
+    let origin = match (is_export, is_member) {
+        (true, _) => "exported",
+        (_, true) => "from a server of an ensemble",
+        _ => "from a standalone server",
+    };
+    print_message(&format!("source    files in ZooKeeper's format 2, {origin}"));
     let mut reached = None;
     for (_, name) in files.logs_after(zxid) {
         let path = logs.join(name);
@@ -43,13 +52,21 @@ pub(super) fn read(
     }
     // Check that the logs reach the newest snapshot. Even if that snapshot is damaged, its zxid
     // shows how far the server had progressed.
-    let newest = files.snapshots.first().filter(|(zxid, _)| ends_before(reached, *zxid));
+    let newest =
+        files.snapshots.first().filter(|(zxid, _)| !is_export && ends_before(reached, *zxid));
     if let Some((zxid, name)) = newest {
         let logs = logs.display();
         let cause = format!("{name} ends with 0x{:x}, and no log in {logs} goes so far", zxid.0);
         report.lacks.add(cause, ANOTHER_LOG);
     }
     Ok((tree, report))
+}
+
+/// Finds the `version-2` directory in which ZooKeeper keeps its files. The user may specify either
+/// that directory or its parent.
+fn version_2(directory: &Path) -> PathBuf {
+    let below = directory.join("version-2");
+    if below.is_dir() { below } else { directory.to_path_buf() }
 }
 
 const ANOTHER_LOG: &str = "is the log in a dataLogDir of its own? name it with --log-from, or the server's configuration with --zoo-cfg";
@@ -99,6 +116,7 @@ fn unreadable(path: &Path, error: io::Error) -> Failure {
 fn newest_snapshot(
     directory: &Path,
     files: &Files,
+    top: &str,
     report: &mut Report,
 ) -> Result<(Zxid, ImportedTree), Failure> {
     let mut cause = format!("{} holds no snapshot", directory.display());
@@ -106,7 +124,8 @@ fn newest_snapshot(
         let path = directory.join(name);
         let file = std::fs::read(&path).map_err(|error| unreadable(&path, error))?;
         let content = decompressed(name, file).map_err(|error| error.to_string());
-        match content.and_then(|bytes| read_snapshot(*zxid, &bytes).map_err(|bad| bad.to_string()))
+        match content
+            .and_then(|bytes| read_subtree(*zxid, &bytes, top).map_err(|bad| bad.to_string()))
         {
             Ok(tree) => {
                 report.lines.push(format!("read      {name}: {} znodes", tree.znodes.len()));

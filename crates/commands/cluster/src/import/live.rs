@@ -2,56 +2,120 @@
 //! copy are skipped, and newly created znodes may be missed. To get an exact copy, stop all writers
 //! first.
 //!
-//! Container and TTL znodes are imported as persistent znodes, because the client protocol does not
-//! reveal their type.
+//! The client protocol does not reveal a znode's type, so containers and TTL znodes become persistent.
 
-use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::servers::unreached;
-use quorate_client::{Client, ErrorCode, Options, Stat, Tls};
+use std::io;
+use std::time::Duration;
+
+use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::servers::{next_step, unreached};
+use quorate_client::{Acl, Client, CreateMode, ErrorCode, Options, Stat, Stream, Tls, is_distrust};
 use quorate_zk::command::{AclEntry, AclList, SessionId};
 use quorate_zk::import::{ImportedTree, ImportedZnode, Owner};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The maximum number of requests in flight.
 const IN_FLIGHT: usize = 500;
+const SRVR_TIMEOUT: Duration = Duration::from_secs(5);
+const IF_DOWN: &str = "is the ensemble running? add --tls if it uses TLS";
 
-/// Reads the tree from `top` down. Credentials are taken from `auth` (`SCHEME:CREDENTIALS`) if given, and
-/// from the environment otherwise.
-pub(super) fn read(
-    servers: &[String],
-    tls: Option<Tls>,
-    auth: &[String],
-    top: &str,
-) -> Result<ImportedTree, Failure> {
-    let unnamed = std::env::var("QUORATE_ZK_AUTH").ok().filter(|_| auth.is_empty());
-    let what = format!("read the tree of {}", servers.join(","));
-    let runtime = quorate_cli::process::runtime()
-        .map_err(|error| Failure::new(Kind::Data, &what, error, "check the limit of open files"))?;
-    runtime.block_on(async {
-        let options = Options { tls, ..Options::default() };
-        let client = Client::connect(servers, options).await.map_err(|error| {
-            unreached(&what, &error, "is the ensemble running? add --tls if it uses TLS")
+/// A session with an ensemble.
+pub(super) struct Source {
+    runtime: tokio::runtime::Runtime,
+    client: Client,
+    what: String,
+    /// Whether its version knows TTL znodes, which came with 3.5.
+    knows_ttls: bool,
+}
+
+impl Source {
+    /// Connects to the first server that has a quorum, and prints what it is. Credentials are taken
+    /// from `auth` (`SCHEME:CREDENTIALS`) if given, and from the environment otherwise.
+    pub(super) fn open(
+        servers: &[String],
+        tls: Option<Tls>,
+        auth: &[String],
+    ) -> Result<Self, Failure> {
+        let unnamed = std::env::var("QUORATE_ZK_AUTH").ok().filter(|_| auth.is_empty());
+        let what = format!("read the tree of {}", servers.join(","));
+        let runtime = quorate_cli::process::runtime().map_err(|error| {
+            Failure::new(Kind::Data, &what, error, "check the limit of open files")
         })?;
+        let mut found = Err(io::ErrorKind::InvalidInput.into());
+        for server in servers {
+            found = found.or_else(|_| {
+                runtime.block_on(identify(server, tls.clone())).map(|it| (server, it))
+            });
+        }
+        let (server, text) = found.map_err(|error: io::Error| {
+            Failure::new(Kind::Unreachable, &what, &error, next_step(is_distrust(&error), IF_DOWN))
+        })?;
+        print_message(&format!("source    {server}: {text}"));
+        let client =
+            runtime.block_on(Client::connect(&[server], Options { tls, ..Options::default() }));
+        let client = client.map_err(|error| unreached(&what, &error, IF_DOWN))?;
         for text in auth.iter().chain(&unnamed) {
             let Some((scheme, credentials)) = text.split_once(':') else {
                 let cause = "--auth has no scheme"; // do not print the value, which may be a password
-                return Err(Failure::new(
-                    Kind::Usage,
-                    &what,
-                    cause,
-                    "write it like digest:user:password",
-                ));
+                let help = "write it like digest:user:password";
+                return Err(Failure::new(Kind::Usage, &what, cause, help));
             };
-            let proven = client.authenticate(scheme, credentials.as_bytes()).await;
+            let proven = runtime
+                .block_on(async { client.authenticate(scheme, credentials.as_bytes()).await });
             proven.map_err(|failure| unread(&what, "/", failure))?;
         }
-        let mut tree =
-            Walk { client: &client, what: &what, tree: ImportedTree::default() }.run(top).await?;
+        Ok(Self { runtime, client, what, knows_ttls: !text.starts_with("ZooKeeper 3.4.") })
+    }
+
+    /// Whether the server has `extendedTypesEnabled`. It checks that first, and `/` cannot be created.
+    pub(super) fn accepts_ttls(&self) -> bool {
+        let create = async { self.client.create("/", b"", CreateMode::Ttl(1), Acl::open()).await };
+        self.knows_ttls
+            && !self.runtime.block_on(create).is_err_and(|it| it.is(ErrorCode::Unimplemented))
+    }
+
+    /// Reads the tree from `top` down.
+    pub(super) fn read(&self, top: &str) -> Result<ImportedTree, Failure> {
+        let walk = Walk { client: &self.client, what: &self.what, tree: ImportedTree::default() };
+        let mut tree = self.runtime.block_on(walk.run(top))?;
         if top != "/" {
-            tree.last_zxid = tree.last_zxid.max(client.last_zxid());
+            tree.last_zxid = tree.last_zxid.max(self.client.last_zxid());
         }
-        let _ = client.close().await; // if this fails, the session expires
         Ok(tree)
-    })
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        _ = self.runtime.block_on(self.client.close()); // if this fails, the session expires
+    }
+}
+
+/// Asks `srvr`, which ZooKeeper always allows. Fails for a server without a quorum.
+async fn identify(server: &str, tls: Option<Tls>) -> io::Result<String> {
+    let mut reply = Vec::new();
+    let ask = async {
+        let mut stream = Stream::dial(server.into(), tls).await?;
+        stream.write_all(b"srvr").await?;
+        stream.flush().await?;
+        stream.take(4 << 10).read_to_end(&mut reply).await
+    };
+    let asked = tokio::time::timeout(SRVR_TIMEOUT, ask).await;
+    let reply = String::from_utf8_lossy(&reply);
+    let field = |name| reply.lines().find_map(|it| it.strip_prefix(name)?.split(['-', ',']).next());
+    let cause = match (field("Zookeeper version: "), field("Mode: "), asked) {
+        (Some(version), Some("standalone"), _) => {
+            return Ok(format!("ZooKeeper {version}, standalone"));
+        }
+        (Some(version), Some(role @ ("leader" | "follower" | "observer")), _) => {
+            return Ok(format!("ZooKeeper {version}, {role} in an ensemble"));
+        }
+        (Some(_), ..) => "is read-only, so it may lack writes",
+        _ if reply.contains("not currently serving") => "has no quorum, so it may lack writes",
+        (.., Ok(Err(error))) if reply.is_empty() => return Err(error),
+        _ => "does not answer `srvr` as ZooKeeper does",
+    };
+    Err(io::Error::other(format!("{server} {cause}")))
 }
 
 struct Walk<'a> {
@@ -145,9 +209,8 @@ fn znode(data: Option<Vec<u8>>, acl: AclList, seen: Stat) -> ImportedZnode {
         session => Owner::Session(SessionId(session)),
     };
     // The cversion that clients see is twice the number of children ever created, minus the current
-    // number of children.
-    let created = (i64::from(seen.cversion) + i64::from(seen.num_children)) / 2;
-    let created = u64::try_from(created).unwrap_or_default();
+    // number of children. It wraps around at 2^31.
+    let created = u64::from(seen.cversion.wrapping_add(seen.num_children) as u32 / 2);
     let stat = Stat { cversion: 0, data_length: 0, num_children: 0, ephemeral_owner: 0, ..seen };
     ImportedZnode { data, acl: Some(acl), owner, stat, created }
 }

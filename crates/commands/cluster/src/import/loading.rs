@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use clap::Args;
 use quorate_backup::Fault;
 use quorate_cli::failure::{Done, Failure, Kind, print};
-use quorate_cli::terminal::bytes;
+use quorate_cli::terminal::{bytes, printable};
 use quorate_contracts::load::{
     Action, Import, Merged, Next, Reply, Step, Verdict, batch, memory_bytes,
 };
@@ -20,26 +21,71 @@ use crate::backup::{Cluster, explain};
 const ROOM_WAIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 const MORE_ROOM: &str = "delete data, or raise the limit that `quorate status --budgets` shows";
+/// A larger value does not fit into a step with the items before it.
+const VALUE_BYTES_MAX: usize = 31 << 20;
 const ABORTED: &str = "it is aborted";
 
 /// A service that takes loads.
 pub(crate) struct Service {
     name: &'static str,
     item_overhead_bytes: u64,
+    /// The setting that limits a request.
+    request_key: &'static str,
+    /// Its default, here and in the original.
+    pub(crate) request_bytes: usize,
     importing: fn(&NodeStatus) -> Option<&str>,
 }
 
 pub(crate) const ZOOKEEPER: Service = Service {
     name: "zookeeper",
     item_overhead_bytes: quorate_zk::tree::ITEM_OVERHEAD_BYTES,
+    request_key: "zookeeper.packet_bytes_max",
+    request_bytes: quorate_zk::wire::framing::PACKET_BYTES_MAX,
     importing: |node| node.services.zookeeper.importing.as_deref(),
 };
 
 pub(crate) const ETCD: Service = Service {
     name: "etcd",
     item_overhead_bytes: quorate_etcd::store::ITEM_OVERHEAD_BYTES,
+    request_key: "etcd.request_bytes_max",
+    request_bytes: 3 << 19,
     importing: |node| node.services.etcd.importing.as_deref(),
 };
+
+#[derive(Args, Clone, Copy)]
+pub(super) struct Sizes {
+    /// Import values above the limit of a request, although no client can write them again
+    #[arg(long)]
+    keep_large_values: bool,
+}
+
+impl Sizes {
+    /// Fails if the largest value exceeds a request of the running cluster, or else of a new one.
+    pub(super) fn check(
+        self,
+        service: &Service,
+        cluster: Option<&Cluster>,
+        largest: Option<(&[u8], usize)>,
+    ) -> Result<(), Failure> {
+        let key = service.request_key;
+        let settings = cluster.iter().flat_map(|it| it.survey.nodes()).map(|node| &node.settings);
+        let set =
+            settings.filter_map(|it| it.from_cluster.get(key).or(it.from_file.get(key))?.as_u64());
+        let (limit, help) = match (self.keep_large_values, cluster) {
+            (true, None) => return Ok(()),
+            (true, Some(_)) => (VALUE_BYTES_MAX, "delete it, or import into a new cluster".into()),
+            (false, _) => (
+                set.min().map_or(service.request_bytes, |it| it as usize),
+                format!(
+                    "raise {key}, or add --keep-large-values, which a new cluster always needs"
+                ),
+            ),
+        };
+        let Some((name, size)) = largest.filter(|it| it.1 > limit) else { return Ok(()) };
+        let cause = format!("it has {size} bytes, and a request can have {limit}");
+        Err(Failure::new(Kind::BadInput, format!("import {}", printable(name)), cause, help))
+    }
+}
 
 /// Sends steps, and waits while their items do not fit.
 struct Sender<'a> {
@@ -111,9 +157,13 @@ impl Service {
     ) -> Result<(), Failure> {
         let what = format!("import into {top}");
         let failed = self.run(cluster, import).map_err(|fault| explain(&what, fault))?;
-        let help =
-            "this command has left no data behind; `quorate status` shows unfinished imports";
-        failed.map_or(Ok(()), |cause| Err(Failure::new(Kind::Refused, what, cause, help)))
+        let Some(cause) = failed else { return Ok(()) };
+        let help = match cause.starts_with("the lease") {
+            true => "if it is the same lease, add --leases share, and else --leases renumber",
+            false => "`quorate status` shows unfinished imports",
+        };
+        let help = format!("this command has left no data behind; {help}");
+        Err(Failure::new(Kind::Refused, what, cause, help))
     }
 
     pub(super) fn abort(&self, top: &str, as_json: bool) -> Result<Done, Failure> {

@@ -4,6 +4,7 @@
 mod complete;
 mod etcd;
 mod etcd_files;
+mod etcd_live;
 mod files;
 mod live;
 mod loading;
@@ -32,6 +33,8 @@ use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use complete::Completeness;
+use live::Source;
+use loading::Sizes;
 use report::Report;
 use subtree::Subtree;
 
@@ -89,11 +92,18 @@ pub(crate) struct Zookeeper {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     live: Vec<String>,
 
+    /// With --live, let znodes with a TTL become persistent. The client protocol hides their TTL
+    #[arg(long, requires = "live")]
+    discard_ttls: bool,
+
     #[command(flatten)]
     part: Subtree,
 
     #[command(flatten)]
     completeness: Completeness,
+
+    #[command(flatten)]
+    sizes: Sizes,
 
     /// Also import this etcd snapshot (see `quorate import etcd --help`)
     #[arg(long, value_name = "FILE")]
@@ -195,6 +205,7 @@ impl Zookeeper {
             return self.load(from);
         }
         let (mut tree, mut report) = self.read()?;
+        self.sizes.check(&ZOOKEEPER, None, tree.largest_znode())?;
         report.summary = tree.summary();
         let store =
             self.etcd.as_deref().map(|from| self.read_etcd(from, &mut report)).transpose()?;
@@ -209,7 +220,8 @@ impl Zookeeper {
             return Err(Failure::new(Kind::BadInput, "import this tree", flaw, help));
         }
         if !self.check.is_empty() {
-            let running = live::read(&self.check, admin::tls(self.tls)?, &self.auth, "/")?;
+            let running =
+                Source::open(&self.check, admin::tls(self.tls)?, &self.auth)?.read("/")?;
             report.differences = Some(compare(&running, &tree));
         }
         tree.last_zxid = tree.last_zxid.max(self.zxid_above);
@@ -228,6 +240,7 @@ impl Zookeeper {
         let cluster = Cluster::find(None)?;
         let (mut tree, report) = self.read()?;
         self.completeness.check("import all writes", &report.lacks)?;
+        self.sizes.check(&ZOOKEEPER, Some(&cluster), tree.largest_znode())?;
         tree.last_zxid = tree.last_zxid.max(self.zxid_above);
         self.part.load(&cluster, tree, from, self.json)
     }
@@ -235,14 +248,16 @@ impl Zookeeper {
     fn read(&self) -> Result<(ImportedTree, Report), Failure> {
         let named = self.zoo_cfg.as_deref().map(directories).transpose()?;
         let (from, log) = named.unwrap_or((self.from.clone(), self.log_from.clone()));
+        let top = self.part.znode.as_deref().unwrap_or("/");
         match from {
-            Some(directory) => files::read(&directory, log.as_deref()),
-            None => self.copy(),
+            Some(directory) => files::read(&directory, log.as_deref(), top),
+            None => self.copy(top),
         }
     }
 
     fn read_etcd(&self, from: &Path, report: &mut Report) -> Result<Store, Failure> {
-        let found = etcd_files::read(from, None)?;
+        let found = etcd_files::read(from, None, "")?;
+        self.sizes.check(&ETCD, None, found.store.largest_key(b""))?;
         report.keys = Some(etcd::summary(&found.store));
         report.lines.extend(found.lines);
         report.lacks.extend(found.lacks);
@@ -250,11 +265,16 @@ impl Zookeeper {
     }
 
     /// Copies a running ensemble, then reads it again to detect changes that would make the copy inconsistent.
-    fn copy(&self) -> Result<(ImportedTree, Report), Failure> {
-        let tls = admin::tls(self.tls)?;
-        let top = self.part.znode.as_deref().unwrap_or("/");
-        let tree = live::read(&self.live, tls.clone(), &self.auth, top)?;
-        let changed = compare(&live::read(&self.live, tls, &self.auth, top)?, &tree);
+    fn copy(&self, top: &str) -> Result<(ImportedTree, Report), Failure> {
+        let source = Source::open(&self.live, admin::tls(self.tls)?, &self.auth)?;
+        let tree = source.read(top)?;
+        if !self.discard_ttls && source.accepts_ttls() {
+            let cause =
+                "the source has extendedTypesEnabled, and znodes with a TTL would never expire";
+            let help = "import its files with --from, or add --discard-ttls; nothing was written";
+            return Err(Failure::new(Kind::BadInput, "copy the tree", cause, help));
+        }
+        let changed = compare(&source.read(top)?, &tree);
         let mut report = Report::default();
         report.lines.push(format!("copied    {}", self.live.join(",")));
         if let Some(first) = changed.first() {
@@ -350,8 +370,8 @@ pub(crate) fn not_created(error: BootstrapError) -> Failure {
 impl Compare {
     fn run(self) -> Result<Done, Failure> {
         let tls = admin::tls(self.tls)?;
-        let source = live::read(&self.source, tls.clone(), &self.auth, "/")?;
-        let found = live::read(&self.with, tls, &self.auth, "/")?;
+        let source = Source::open(&self.source, tls.clone(), &self.auth)?.read("/")?;
+        let found = Source::open(&self.with, tls, &self.auth)?.read("/")?;
         let differences = compare(&source, &found);
         let mut lines = Vec::from_iter(differences.iter().map(Difference::to_string));
         let znodes = source.znodes.len();
@@ -360,11 +380,4 @@ impl Compare {
         print(self.json, &report, &lines.join("\n"));
         Ok(if differences.is_empty() { Done::Yes } else { Done::No })
     }
-}
-
-/// Finds the `version-2` directory in which ZooKeeper keeps its files. The user may specify either
-/// that directory or its parent.
-fn version_2(directory: &Path) -> PathBuf {
-    let below = directory.join("version-2");
-    if below.is_dir() { below } else { directory.to_path_buf() }
 }

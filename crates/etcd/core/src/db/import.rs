@@ -16,6 +16,14 @@ use crate::{LeaseId, Revision};
 
 /// Reads a whole database.
 pub fn import<R: Read + Seek>(database: &mut Database<R>) -> Result<Store, DbError> {
+    import_prefix(database, b"")
+}
+
+/// Reads a database without the keys that lack the prefix.
+pub fn import_prefix<R: Read + Seek>(
+    database: &mut Database<R>,
+    prefix: &[u8],
+) -> Result<Store, DbError> {
     let mut builder = StoreBuilder::default();
     database.visit(bucket::META, &mut |key, value| {
         if [name::COMPACTED, name::COMPACTING].contains(&key) {
@@ -34,20 +42,41 @@ pub fn import<R: Read + Seek>(database: &mut Database<R>) -> Result<Store, DbErr
         Ok(())
     })?;
     builder.auth(auth(database)?);
-    let found = database.visit(bucket::KEY, &mut |key, value| version(&mut builder, key, value))?;
+    let found =
+        database.visit(bucket::KEY, &mut |key, value| version(&mut builder, prefix, key, value))?;
     if found { Ok(builder.finish()) } else { Err(odd("a database without keys: etcd's API v2?")) }
 }
 
-/// The index of the last log entry applied to the database.
-pub fn applied<R: Read + Seek>(database: &mut Database<R>) -> Result<u64, DbError> {
-    let mut applied = 0;
-    database.visit(bucket::META, &mut |key, value| {
-        if key == name::APPLIED {
-            applied = value.first_chunk().map_or(0, |index| u64::from_be_bytes(*index));
-        }
-        Ok(())
-    })?;
-    Ok(applied)
+/// What a database says about the member that wrote it.
+#[derive(Debug, Default)]
+pub struct Member {
+    /// The index of the last log entry applied to the database.
+    pub applied: u64,
+    /// The version of its format, such as `3.5.0`. Quorate writes none.
+    pub version: Option<String>,
+    /// The number of members in its cluster.
+    pub members: u64,
+}
+
+/// Reads what a database says about its member.
+pub fn member<R: Read + Seek>(database: &mut Database<R>) -> Result<Member, DbError> {
+    let mut found = Member::default();
+    for bucket in [bucket::CLUSTER, bucket::META, bucket::MEMBERS] {
+        database.visit(bucket, &mut |key, value| {
+            match key {
+                _ if bucket == bucket::MEMBERS => found.members += 1,
+                name::APPLIED => {
+                    found.applied = value.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+                }
+                name::CLUSTER_VERSION | name::STORAGE_VERSION => {
+                    found.version = Some(String::from_utf8_lossy(value).into());
+                }
+                _ => {}
+            }
+            Ok(())
+        })?;
+    }
+    Ok(found)
 }
 
 fn odd(what: &str) -> DbError {
@@ -62,9 +91,19 @@ fn position(name: &[u8]) -> Result<Position, DbError> {
     Ok(Position { revision: Revision(revision), sub })
 }
 
-fn version(builder: &mut StoreBuilder, name: &[u8], value: &[u8]) -> Result<(), DbError> {
+fn version(
+    builder: &mut StoreBuilder,
+    prefix: &[u8],
+    name: &[u8],
+    value: &[u8],
+) -> Result<(), DbError> {
     let at = position(name)?;
     let kv = KeyValue::decode(value).map_err(|_| odd("a key and its value"))?;
+    // `etcdutl snapshot restore --bump-revision` writes an empty record, which only raises the revision.
+    if value.is_empty() || !kv.key.starts_with(prefix) {
+        builder.reach(at.revision);
+        return Ok(());
+    }
     let deleted = name.get(REVISION_BYTES) == Some(&b't');
     let wrong = at.revision < Revision::FIRST || (!deleted && kv.version < 1);
     if kv.key.is_empty() || wrong || kv.create_revision > at.revision.0 {

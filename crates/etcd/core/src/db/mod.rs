@@ -34,7 +34,7 @@ mod wal;
 use thiserror::Error;
 
 pub use export::{Exported, Origin, export};
-pub use import::{applied, import};
+pub use import::{Member, import, import_prefix, member};
 pub use read::Database;
 pub use replay::{HashPassword, LoggedPassword, Replayed};
 pub use wal::{Wal, WalError, wal_files};
@@ -53,13 +53,15 @@ mod bucket {
     pub(super) const META: &[u8] = b"meta";
 }
 
-/// Keys in the `meta` and `auth` buckets.
+/// Keys in the `meta`, `cluster` and `auth` buckets.
 mod name {
     pub(super) const APPLIED: &[u8] = b"consistent_index";
+    pub(super) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
     pub(super) const COMPACTING: &[u8] = b"scheduledCompactRev";
     pub(super) const COMPACTED: &[u8] = b"finishedCompactRev";
     pub(super) const ENABLED: &[u8] = b"authEnabled";
     pub(super) const REVISION: &[u8] = b"authRevision";
+    pub(super) const STORAGE_VERSION: &[u8] = b"storageVersion";
     pub(super) const TERM: &[u8] = b"term";
     pub(super) const VOTERS: &[u8] = b"confState";
 }

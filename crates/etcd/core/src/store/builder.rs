@@ -17,7 +17,12 @@ impl StoreBuilder {
     pub(crate) fn compacted(&mut self, revision: Revision) {
         let mvcc = &mut self.store.mvcc;
         mvcc.compacted = mvcc.compacted.max(revision);
-        mvcc.current = mvcc.current.max(revision);
+        self.reach(revision);
+    }
+
+    /// Raises the store's revision to at least this one.
+    pub(crate) fn reach(&mut self, revision: Revision) {
+        self.store.mvcc.current = self.store.mvcc.current.max(revision);
     }
 
     pub(crate) fn lease(&mut self, id: LeaseId, ttl: i64) {
@@ -33,9 +38,8 @@ impl StoreBuilder {
     }
 
     pub(crate) fn version(&mut self, version: &Version<'_>) {
-        let mvcc = &mut self.store.mvcc;
-        mvcc.current = mvcc.current.max(version.at.revision);
-        mvcc.take_in(version);
+        self.reach(version.at.revision);
+        self.store.mvcc.take_in(version);
     }
 
     pub(crate) fn finish(mut self) -> Store {

@@ -4,9 +4,10 @@
 //! `create_revision` and `version`. An import ends with a compaction, because a watch that resumes
 //! at one of the source's revisions would otherwise miss deletions.
 //!
-//! Until the import ends, clients cannot use its leases, and they do not expire.
+//! Until the import ends, clients cannot use its leases, and they do not expire. That includes a lease
+//! which it shares with keys outside its prefix.
 
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use quorate_contracts::load::{self, Action, Destination, ITEMS_MAX, Merged, State, Step};
@@ -38,8 +39,20 @@ pub fn encode_item(key: &[u8], found: &KeyValue, ttl: Option<i64>) -> Bytes {
     out.finish_tight()
 }
 
-/// Decodes a key and the TTL of its lease. Its position is not part of the item.
-fn decode_item(item: &[u8]) -> Result<(Version<'_>, i64), Malformed> {
+/// Lets an item's key join an existing lease with the same id and TTL. This needs
+/// `Feature::SixthRelease`, because older builds ignore the mark.
+pub fn sharing_lease(item: &[u8]) -> Bytes {
+    [item, &[1]].concat().into()
+}
+
+/// What an item says about its key's lease.
+struct ItemLease {
+    ttl: i64,
+    may_share: bool,
+}
+
+/// Decodes a key and its lease. Its position is not part of the item.
+fn decode_item(item: &[u8]) -> Result<(Version<'_>, ItemLease), Malformed> {
     let mut input = WireReader::from_slice(item);
     let version = Version {
         key: input.bytes()?,
@@ -52,10 +65,11 @@ fn decode_item(item: &[u8]) -> Result<(Version<'_>, i64), Malformed> {
     let is_sound = !version.key.is_empty()
         && version.created.0 > 0
         && (1..REVISION_MAX).contains(&version.version);
-    if is_sound { Ok((version, input.u64()? as i64)) } else { Err(Malformed("out of range")) }
+    let lease = ItemLease { ttl: input.u64()? as i64, may_share: input.bool().unwrap_or(false) };
+    if is_sound { Ok((version, lease)) } else { Err(Malformed("out of range")) }
 }
 
-fn read_item(item: &[u8]) -> Result<(Version<'_>, i64), String> {
+fn read_item(item: &[u8]) -> Result<(Version<'_>, ItemLease), String> {
     decode_item(item).map_err(|error| format!("a key is {error}"))
 }
 
@@ -64,7 +78,8 @@ fn name(key: &[u8]) -> String {
 }
 
 fn is_below(lease: &Lease, top: &str) -> bool {
-    lease.keys.first().is_some_and(|key| key.starts_with(top.as_bytes()))
+    let mut keys = lease.keys.range::<[u8], _>((Bound::Included(top.as_bytes()), Bound::Unbounded));
+    keys.next().is_some_and(|key| key.starts_with(top.as_bytes()))
 }
 
 impl Store {
@@ -125,12 +140,10 @@ impl Store {
         }
     }
 
-    /// For each earlier value that a compaction would delete outside `top`, its key.
-    pub fn history_outside<'a>(&'a self, top: &'a str) -> impl Iterator<Item = &'a [u8]> {
-        let written = self.mvcc.written_since(self.compacted().next());
-        let replacing = written.filter(|id| self.mvcc.replaces_value(*id));
-        let keys = replacing.map(|id| self.mvcc.key_and_position(id).0);
-        keys.filter(|key| !key.starts_with(top.as_bytes()))
+    /// The largest key with this prefix, and its size with its value.
+    pub fn largest_key(&self, prefix: &[u8]) -> Option<(&[u8], usize)> {
+        let keys = self.first_keys(prefix, usize::MAX).into_iter().map(|id| self.mvcc.get(id));
+        keys.map(|it| (it.key, it.key.len() + it.value.len())).max_by_key(|it| it.1)
     }
 
     /// A store at the same revision with only the keys of a prefix and their leases. It has no history.
@@ -182,14 +195,16 @@ impl Loader<'_> {
     }
 
     fn insert(&mut self, top: &str, item: &[u8], at: Position) -> Result<(), String> {
-        let (version, ttl) = read_item(item)?;
+        let (version, ItemLease { ttl, may_share }) = read_item(item)?;
         let Version { key, lease, created, .. } = version;
         let Store { mvcc, leases, .. } = &mut *self.store;
         if !key.starts_with(top.as_bytes()) || mvcc.newest(key).is_some() || created >= at.revision
         {
             return Err(format!("{} is outside {top}, repeated, or too new", name(key)));
         }
-        if lease != LeaseId::NONE && !leases.get(lease).is_some_and(|it| is_below(it, top)) {
+        let is_shared = |it: &Lease| may_share && it.ttl == ttl && !it.keys.is_empty();
+        let exists = leases.get(lease).is_some_and(|it| is_below(it, top) || is_shared(it));
+        if lease != LeaseId::NONE && !exists {
             leases.grant(lease, ttl).map_err(|refusal| format!("the lease {lease}: {refusal}"))?;
         }
         leases.move_key(key, LeaseId::NONE, lease);
@@ -234,9 +249,16 @@ impl Destination for Loader<'_> {
         keys.iter().for_each(|(key, _)| transaction.delete(key));
         transaction.commit();
         for (_, id) in &keys {
-            if leases.get(*id).is_some_and(|lease| lease.keys.is_empty()) {
-                _ = leases.revoke(*id);
-                self.events.push(Event::LeaseEnded(*id));
+            match leases.get(*id) {
+                Some(lease) if lease.keys.is_empty() => {
+                    _ = leases.revoke(*id);
+                    self.events.push(Event::LeaseEnded(*id));
+                }
+                // A shared lease may have passed its deadline behind the fence.
+                Some(lease) if !is_below(lease, &import.top) => {
+                    self.events.push(Event::LeaseGranted(*id));
+                }
+                _ => {}
             }
         }
         if keys.len() == ITEMS_MAX {

@@ -65,7 +65,7 @@ pub(crate) use builder::StoreBuilder;
 pub use clients::WINDOW;
 pub(crate) use cost::{Cost, RESPONSE_BYTES, WRITE_BYTES, key_value_bytes};
 pub use lease::{LEASE_TTL_MAX, LEASE_TTL_MIN};
-pub use load::{ITEM_OVERHEAD_BYTES, encode_item};
+pub use load::{ITEM_OVERHEAD_BYTES, encode_item, sharing_lease};
 pub(crate) use mvcc::Mvcc;
 use prefixes::Counting;
 pub use prefixes::outermost;

@@ -274,11 +274,6 @@ impl Mvcc {
         Event { r#type: kind.into(), kv: Some(self.key_value(id)), prev_kv: None }
     }
 
-    /// Whether a version has overwritten or deleted a value.
-    pub(super) fn replaces_value(&self, id: VersionId) -> bool {
-        self.before(id).is_some_and(|id| id.is_live())
-    }
-
     /// The key's previous value, unless it has been compacted.
     pub(crate) fn previous(&self, id: VersionId) -> Option<KeyValue> {
         let before = Revision(self.versions.position(id).revision.0 - 1);

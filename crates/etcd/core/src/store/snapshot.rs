@@ -24,13 +24,14 @@ use super::lease::LEASE_BYTES;
 use super::mvcc::Mvcc;
 use super::prefixes::Prefixes;
 use super::receivers::Receivers;
-use super::version::Position;
+use super::version::{Position, Version, decode};
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 
 const VERSION_WITHOUT_RECEIVERS: u32 = 1;
 const VERSION_WITHOUT_LOADS: u32 = 2;
 const VERSION: u32 = 3;
+const UNREADABLE: BadSnapshot = BadSnapshot::Malformed("a version of a key that cannot be read");
 
 impl Store {
     /// Rebuilds the state that is derived from the versions.
@@ -154,6 +155,27 @@ impl VersionReader {
 }
 
 impl Store {
+    /// Reads a snapshot without the keys that lack the prefix. For each of their earlier values that a
+    /// compaction would delete, `earlier` gets the key.
+    pub fn restore_prefix(
+        reader: &mut dyn Read,
+        prefix: &[u8],
+        mut earlier: impl FnMut(&[u8]),
+    ) -> Result<Self, BadSnapshot> {
+        let (mut store, mut versions) = VersionReader::begin(reader)?;
+        while let Some((key_bytes, data)) = versions.next(reader)? {
+            let Version { key, at, created, version, .. } =
+                decode(&data, key_bytes as usize).ok_or(UNREADABLE)?;
+            if key.starts_with(prefix) {
+                store.mvcc.restore(data, key_bytes).then_some(()).ok_or(UNREADABLE)?;
+            } else if at.revision > store.compacted() && (version == 0 || created < at.revision) {
+                earlier(key);
+            }
+        }
+        store.rebuild();
+        Ok(store)
+    }
+
     pub(super) fn restore_next(
         &mut self,
         reader: &mut dyn Read,
@@ -176,7 +198,7 @@ impl Store {
                 return Ok(Progress::Done);
             };
             if !self.mvcc.restore(data, key_bytes) {
-                return Err(BadSnapshot::Malformed("a version of a key that cannot be read"));
+                return Err(UNREADABLE);
             }
         }
         self.restoring = Some(versions);

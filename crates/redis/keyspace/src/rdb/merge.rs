@@ -43,6 +43,20 @@ impl<F: Read + Write + Seek> Merge<F> {
         Ok(conflicts)
     }
 
+    /// Whether hash fields have deadlines, which only Redis 7.4 and later can load.
+    pub fn has_field_deadlines(&self) -> bool {
+        self.version > VERSION_WRITTEN
+    }
+
+    /// A library that registers its functions under Valkey's name of the API, which Redis lacks.
+    pub fn library_of_valkey(&self) -> Option<&str> {
+        let is_valkeys = |code: &[u8]| {
+            let code = String::from_utf8_lossy(code);
+            code.contains("server.register_function") && !code.contains("redis.register_function")
+        };
+        self.libraries.iter().find(|(_, code)| is_valkeys(code)).map(|(name, _)| name.as_str())
+    }
+
     /// Ends the file. The version is known only here, so the checksum needs a pass over the file.
     pub fn finish(mut self) -> io::Result<F> {
         self.file.write_all(&[END])?;

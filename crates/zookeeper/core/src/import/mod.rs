@@ -34,7 +34,7 @@ use thiserror::Error;
 pub use choose::{Files, choose};
 pub use compare::{Difference, compare};
 pub use log::{LogRead, read_log};
-pub use snapshot::{read_snapshot, write_snapshot};
+pub use snapshot::{read_snapshot, read_subtree, write_snapshot};
 
 use crate::command::{AclList, SessionId, Stat, Zxid};
 use crate::path;
@@ -115,6 +115,10 @@ pub struct ImportedTree {
     pub sessions: BTreeMap<SessionId, i32>,
     /// The highest zxid seen.
     pub last_zxid: Zxid,
+    /// Whether its snapshot is from [`write_snapshot`], and so needs no log.
+    pub is_export: bool,
+    /// Znodes outside this subtree are left out. It is empty for the root.
+    top: String,
     /// The zxid up to which the tree includes every transaction.
     replayed: Zxid,
     /// The ephemeral znodes of each session.
@@ -126,6 +130,9 @@ impl ImportedTree {
     pub fn insert(&mut self, path: String, znode: ImportedZnode) {
         for zxid in [znode.stat.czxid, znode.stat.mzxid, znode.stat.pzxid] {
             self.last_zxid = self.last_zxid.max(zxid);
+        }
+        if !self.top.is_empty() && !path::is_below(&path, &self.top) {
+            return;
         }
         if let Owner::Session(session) = znode.owner {
             self.ephemerals.entry(session).or_default().insert(path.clone());

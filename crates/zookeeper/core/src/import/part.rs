@@ -30,6 +30,13 @@ impl ImportedTree {
         self.znodes.iter().map(item).collect()
     }
 
+    /// The largest znode, and the size of its path and data.
+    pub fn largest_znode(&self) -> Option<(&[u8], usize)> {
+        let size =
+            |path: &str, it: &ImportedZnode| path.len() + it.data.as_ref().map_or(0, Vec::len);
+        self.znodes.iter().map(|(path, it)| (path.as_bytes(), size(path, it))).max_by_key(|it| it.1)
+    }
+
     /// The identities in the ACLs.
     pub fn identities(&self) -> BTreeSet<&Identity> {
         let lists = self.znodes.values().filter_map(|znode| znode.acl.as_deref());

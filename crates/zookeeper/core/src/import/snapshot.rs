@@ -23,14 +23,22 @@ use crate::wire::{BadPacket, JuteReader, JuteWriter};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const VERSION: i32 = 2;
+/// The database id of an export. ZooKeeper ignores the field, and writes -1.
+const EXPORT: i64 = i64::from_be_bytes(*b"QRTEXPRT");
 /// The id of the open ACL, which is not stored in the table.
 const OPEN: i64 = -1;
 
 /// Reads a snapshot. `zxid` is the zxid in the file name. Fails if any part of the snapshot is
 /// damaged.
 pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> {
+    read_subtree(zxid, bytes, "/")
+}
+
+/// Like [`read_snapshot`], but the tree takes only the znodes from `top` down, also from logs.
+pub fn read_subtree(zxid: Zxid, bytes: &[u8], top: &str) -> Result<ImportedTree, BadFile> {
     let mut input = JuteReader::new(bytes);
-    let mut tree = ImportedTree { last_zxid: zxid, replayed: zxid, ..ImportedTree::default() };
+    let top = top.trim_end_matches('/').into();
+    let mut tree = ImportedTree { last_zxid: zxid, replayed: zxid, top, ..ImportedTree::default() };
     let read = read_content(&mut input, &mut tree).and_then(|()| {
         let content = bytes.len() - input.left();
         let seal = input.long()?;
@@ -57,7 +65,7 @@ pub fn write_snapshot(tree: &ImportedTree) -> Vec<u8> {
     }
     append(&mut file, |out| {
         [MAGIC, VERSION].into_iter().for_each(|word| out.int(word));
-        out.long(-1);
+        out.long(EXPORT);
         out.count(0);
         out.count(lists.len());
         for list in lists {
@@ -99,7 +107,7 @@ fn read_content(input: &mut JuteReader<'_>, tree: &mut ImportedTree) -> Result<(
     if (input.int()?, input.int()?) != (MAGIC, VERSION) {
         return Err(BadPacket("not a ZooKeeper snapshot (format 2)"));
     }
-    input.long()?;
+    tree.is_export = input.long()? == EXPORT;
     for _ in 0..input.count(12)? {
         let session = SessionId(input.long()?);
         tree.sessions.insert(session, input.int()?);

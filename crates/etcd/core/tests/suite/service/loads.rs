@@ -8,7 +8,7 @@ use quorate_contracts::{Snapshottable, StateMachine};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::mvccpb::KeyValue;
 use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Request, Response};
-use quorate_etcd::store::{Store, encode_item};
+use quorate_etcd::store::{Store, encode_item, sharing_lease};
 
 use super::fixture::{Fixture, delete, grant, lines, prefix};
 use crate::support::{compaction, put, range, snapshot};
@@ -140,6 +140,33 @@ fn a_neighbours_lease_with_the_same_id_stops_an_import_and_stays() {
         matches!(fixture.import(import(3), 9), Next::Failed(cause) if cause.contains("exists"))
     );
     assert_eq!(fixture.store.leases().len(), 1);
+}
+
+#[test]
+fn a_marked_key_joins_a_lease_with_the_same_ttl() {
+    let marked = sharing_lease(&item("/app/lock", LEASE));
+    assert!(marked.ends_with(b"\0\0\0\0\0\0\0\x4d\0\0\0\0\0\0\0\x0a\x01"), "the stored format");
+    let sharing = || Import::new("/app/", 500, vec![marked.clone()], None);
+    let beside = |ttl| {
+        let mut fixture = Fixture::new();
+        fixture.call(grant(LEASE, ttl)).unwrap();
+        let put =
+            quorate_etcd::messages::etcdserverpb::PutRequest { lease: LEASE, ..put("/a", "") };
+        fixture.call(Request::Put(put)).unwrap();
+        fixture
+    };
+    assert!(matches!(beside(60).import(sharing(), 9), Next::Failed(_)), "another TTL");
+    assert!(matches!(beside(10).import(import(1), 9), Next::Failed(_)), "no mark");
+    for (last, keys) in [(sharing(), 2), (Import::aborted("/app/", "aborted"), 1)] {
+        let mut fixture = beside(10);
+        fixture.import(sharing(), 2);
+        fixture.pass(Duration::from_secs(60));
+        fixture.import(last, 9);
+        fixture.pass(Duration::from_secs(9));
+        assert_eq!((fixture.store.keys(), fixture.store.fence()), (keys, None));
+        fixture.pass(Duration::from_secs(2));
+        assert_eq!(fixture.store.keys(), 0);
+    }
 }
 
 #[test]

@@ -138,8 +138,12 @@ fn the_entry_of_a_recovery_at_level_15_jumps_to_the_time_or_by_its_minimum() {
 #[test]
 fn a_snapshot_shows_the_earlier_values_that_an_import_would_delete() {
     let history = |player: &mut Player| {
-        let store = Store::restore(&mut &snapshot(&mut player.store, 1000)[..]).unwrap();
-        Vec::from_iter(store.history_outside("own/").map(|key| key.escape_ascii().to_string()))
+        let mut keys = Vec::new();
+        let earlier = |key: &[u8]| keys.push(key.escape_ascii().to_string());
+        let bytes = snapshot(&mut player.store, 1000);
+        assert_eq!(Store::restore_prefix(&mut &bytes[..], b"own/", earlier).unwrap().keys(), 1);
+        keys.sort();
+        keys
     };
     let mut player = Player::default();
     for key in ["changed", "deleted", "once", "own/a", "own/a", "changed"] {
