@@ -4,6 +4,7 @@
 mod compatibility_tests;
 #[cfg(test)]
 mod docs_tests;
+mod first_process;
 mod help;
 #[cfg(test)]
 mod help_tests;
@@ -211,7 +212,9 @@ fn parse_arguments() -> Result<Arguments, clap::Error> {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = quorate_cli::child::run_if_keeper() {
+    if let Some(code) =
+        first_process::supervise_if_first().or_else(quorate_cli::child::run_if_keeper)
+    {
         return code;
     }
     let arguments = match parse_arguments() {

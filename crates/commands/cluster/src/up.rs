@@ -10,9 +10,10 @@ mod secure;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, parent_id};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use NotStarted::{Ended, Late};
@@ -133,6 +134,8 @@ const POLL: Duration = Duration::from_millis(20);
 impl Up {
     /// Runs the command.
     pub fn run(self, note: Option<&str>) -> Result<Done, Failure> {
+        // If the shell that has started this process exits, process 1 becomes the parent too.
+        LazyLock::force(&IS_SUPERVISED);
         let declaration = Declaration::of_up(self.apply.as_deref())?;
         self.listen.check()?;
         let directory = self.make_directory()?;
@@ -585,7 +588,12 @@ async fn next(playground: &mut Option<Playground>) -> Option<ActionRequest> {
     }
 }
 
-/// Monitors the nodes and reports any that exit, until a shutdown is requested.
+/// Whether a container's first process or a service manager has started this process. Those restart
+/// a command only if it exits.
+static IS_SUPERVISED: LazyLock<bool> = LazyLock::new(|| parent_id() == 1);
+
+/// Monitors the nodes and reports any that exit, until a shutdown is requested. Under a supervisor,
+/// it fails once no node is left.
 fn watch_over(
     directory: &Path,
     children: &mut Children,
@@ -606,17 +614,35 @@ fn watch_over(
                     let _ = order.answer.send(done);
                 }
                 _ = tick.tick() => {
-                    while let Some((NodeId(id), status)) = children.ended() {
+                    let ended = Vec::from_iter(std::iter::from_fn(|| children.ended()));
+                    adopted.look(directory, children);
+                    let is_empty = children.0.is_empty() && adopted.0.is_empty();
+                    if is_empty && *IS_SUPERVISED && playground.is_none() && !stop.is_wanted() {
+                        return Err(no_node_left(directory, ended.last()));
+                    }
+                    for (NodeId(id), status) in ended {
                         print_message(&format!("node {id} ended with {status}; start it again with\n  \
                             quorate node start {id} --dir {}", announce::quoted(directory)));
                     }
-                    adopted.look(directory, children);
                     roles.refresh(directory);
                 }
             }
         }
-    });
-    Ok(())
+        Ok(())
+    })
+}
+
+/// Withdraws the announcement, and explains the end of the last node, if `up` has started that one.
+fn no_node_left(directory: &Path, last: Option<&(NodeId, ExitStatus)>) -> Failure {
+    _ = std::fs::remove_file(directory.join(READY));
+    _ = ClusterFile::update(directory, |cluster| cluster.up_pid = None);
+    let mut cause = "no node is left".to_owned();
+    if let Some(&(id, status)) = last {
+        let end = did_not_start(directory, id, Ended(status));
+        cause += &format!(". Node {} was the last: {}", id.0, end.cause());
+    }
+    let help = "repeat the command: the nodes start with their data";
+    Failure::new(Kind::Unreachable, "keep the cluster running", cause, help)
 }
 
 /// Stops all nodes, including those that `quorate node start` restarted.
