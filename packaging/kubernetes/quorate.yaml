@@ -48,6 +48,8 @@ metadata:
 data:
   start.sh: |
     set -eu
+    # The first process gets only the signals that it handles, and `wait` lets this one in at once.
+    trap 'exit 143' TERM
     domain=quorate.$NAMESPACE.svc
     peers=quorate-0.$domain:8080,quorate-1.$domain:8080,quorate-2.$domain:8080
     node="--dir /var/lib/quorate/node --secret-file /etc/quorate-secret/secret --advertise $HOSTNAME.$domain"
@@ -55,7 +57,10 @@ data:
     node="$node --also-named quorate-clients,$clients,$clients.svc,$clients.svc.$CLUSTER_DOMAIN"
     node="$node --also-named $HOSTNAME.quorate,$HOSTNAME.quorate.$NAMESPACE,$HOSTNAME.$domain.$CLUSTER_DOMAIN"
     # `init` exits with 1 if a peer belongs to a cluster.
-    if [ "$HOSTNAME" = quorate-0 ]; then quorate init $node --peers "$peers" --no-start || [ $? = 1 ]; fi
+    if [ "$HOSTNAME" = quorate-0 ]; then
+      quorate init $node --peers "$peers" --no-start &
+      wait $! || [ $? = 1 ]
+    fi
     exec quorate join $node --via "$peers" --replace-same-address
 ---
 apiVersion: apps/v1
@@ -67,6 +72,8 @@ spec:
   serviceName: quorate
   replicas: 3
   podManagementPolicy: Parallel          # after an outage, a single pod has no quorum and would never become ready
+  # A rolling update would stop a second voter while one is down. docs/running/kubernetes.md shows how to replace the pods.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels: {app: quorate}
   template:
@@ -74,7 +81,13 @@ spec:
       labels: {app: quorate}
     spec:
       terminationGracePeriodSeconds: 75  # `shutdown_grace_ms`, and time to transfer leadership
-      securityContext: {runAsNonRoot: true, runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400, fsGroupChangePolicy: OnRootMismatch}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7400
+        runAsGroup: 7400
+        fsGroup: 7400
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -88,6 +101,9 @@ spec:
         - name: quorate
           image: quorate:0.3.0
           command: [sh, /etc/quorate/start.sh]
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           env:
             - name: NAMESPACE
               valueFrom:

@@ -4,17 +4,18 @@ import os
 import re
 import shutil
 import socket
-import textwrap
+import time
 from pathlib import Path
 
 import pytest
 
-from tests.harness import ROOT, Cluster, eventually, faults, run, step, tools, wait_until
+from tests.harness import ROOT, Cluster, background, eventually, faults, run, step, tools, wait_until
 from tests.manual.private import resolve
+
+from .manifest import MANIFEST, START_SCRIPT
 
 pytestmark = pytest.mark.needs(tools.Program("curl", "curl"))
 
-MANIFEST = (ROOT / "packaging/kubernetes/quorate.yaml").read_text()
 VOLUME, SECRET = Path("/var/lib/quorate"), Path("/etc/quorate-secret/secret")
 
 
@@ -24,7 +25,6 @@ def name_of(pod):
 
 @pytest.fixture(scope="module")
 def pods(system):
-    (script,) = re.findall(r"^  start\.sh: \|\n((?:    .*\n|\n)+)", MANIFEST, re.MULTILINE)
     VOLUME.mkdir(exist_ok=True)
     SECRET.parent.mkdir()
     SECRET.write_text(os.urandom(32).hex())
@@ -32,7 +32,7 @@ def pods(system):
     with Cluster(voters=0, compare_digests=False) as cluster:
         for number in range(3):
             pod = cluster.new_node()
-            pod.wrapper = ["unshare", "--mount", "sh", "-ec", f"mkdir -p {pod.dir}; mount --bind {pod.dir} {VOLUME}\n{textwrap.dedent(script)}"]
+            pod.wrapper = ["unshare", "--mount", "sh", "-ec", f"mkdir -p {pod.dir}; mount --bind {pod.dir} {VOLUME}\n{START_SCRIPT}"]
             pod.variables = {"HOSTNAME": f"quorate-{number}", "NAMESPACE": "default", "CLUSTER_DOMAIN": "cluster.local", "PATH": f"{cluster.dir}/bin:{os.defpath}"}
             cluster.nodes.append(pod)
         resolve({name_of(pod): pod.host.address for pod in cluster})
@@ -93,6 +93,45 @@ def test_a_pod_that_is_cut_off_is_not_ready(pods):
     with faults.partitioned(pods[3]):
         wait_until("only the majority to be ready", lambda: list(map(is_ready, pods)) == [True, True, False])
     wait_until_all_vote(pods)
+
+
+def test_the_manuals_steps_replace_a_pod_only_while_all_others_are_well(pods, tmp_path):
+    hold, replace = re.findall(r"(?ms)^```sh\n(.*?)^```", (ROOT / "docs/running/kubernetes.md").read_text().partition("## Replace the pods")[2])[:2]
+    # This kubectl asks the test to delete a pod, and waits until it is gone.
+    (tmp_path / "kubectl").write_text("""#!/bin/sh -e
+        case $1 in
+        get) printf 'pod/quorate-%s\\n' 0 1 2 ;;
+        exec) pid=$(cat $2.pid); shift 3; exec nsenter --target $pid --mount --net "$@" ;;
+        delete) touch ${2#pod/}.delete; while [ -e ${2#pod/}.delete ]; do sleep 0.1; done ;;
+        apply) ;;
+        *) exit 64 ;;
+        esac""")
+    (tmp_path / "kubectl").chmod(0o755)
+
+    def shell(script):
+        return run("sh", "-ec", script, cwd=tmp_path, env={"PATH": f"{tmp_path}:{pods.dir}/bin:{os.defpath}"}).stdout
+
+    def note_first_pod():
+        (tmp_path / "quorate-0.pid").write_text(str(pods[1].pid))
+
+    note_first_pod()
+    assert "is held" in shell(hold)
+    pods[2].stop()
+    down, steps = pods[2], background(shell, replace)
+    for pod in (pods[3], pods[2], pods[1]):
+        time.sleep(6)
+        assert not list(tmp_path.glob("*.delete")), f"a pod is deleted while {down} is down"
+        down.spawn()
+        request = tmp_path / f"{pod.variables['HOSTNAME']}.delete"
+        wait_until(f"the deletion of {pod}", request.exists)
+        pod.stop()
+        request.unlink()
+        down = pod
+    down.spawn()
+    note_first_pod()
+    steps.result()
+    wait_until_all_vote(pods)
+    assert "the upgrade is finished" in shell(hold.replace("--hold", "--finish"))
 
 
 def test_a_deleted_pod_comes_back(pods):
