@@ -1,11 +1,12 @@
 """Jobs, a guest and a scheduled backup work on a node from `init`, under all restrictions of the package's systemd unit."""
 
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.harness import QUORATE, ROOT, User, eventually, run, tools
+from tests.harness import QUORATE, ROOT, User, eventually, run, tools, wait_until
 from tests.workloads.guests import Lines
 
 from .systemd_unit import NEEDS, Unit
@@ -66,6 +67,23 @@ def test_a_task_cannot_reach_its_node(unit):
     probes = [f"{command} {unit.pid}" for command in ("prlimit --nofile=900:900 --pid", "renice 5", "taskset -p 1", "kill -0")]
     probes += ["touch /usr/bin/new", f"cat {STATE}/admin/token"]
     assert task("reach", "".join(f'{probe} >/dev/null 2>&1 && echo "{probe}"; ' for probe in probes) + "echo end") == "end"
+
+
+@pytest.mark.needs(tools.STRACE)
+def test_small_reads_come_from_the_page_cache_without_openat2(unit, tmp_path):
+    """`RestrictSUIDSGID` forbids that call. Only the fast path calls `preadv2`."""
+    ANN.quorate("fs put - /ann/small", input="x" * 50_000)
+    trace = tmp_path / "trace"
+    with subprocess.Popen(["strace", "-fqy", "-e", "trace=preadv2", "-o", trace, "-p", str(unit.pid)]) as tracer:
+
+        def reads_from_cache():
+            assert ANN.quorate("fs cat /ann/small") == "x" * 50_000
+            return trace.exists() and ".chunk>" in trace.read_text()
+
+        try:
+            wait_until("a read on the fast path", reads_from_cache)
+        finally:
+            tracer.terminate()
 
 
 @pytest.mark.needs(tools.GUESTS)

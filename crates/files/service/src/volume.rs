@@ -87,7 +87,12 @@ impl<'a> ChunkFiles<'a> {
             _ => {
                 let open = |path: &Path| match self.is_cache_only {
                     true => page_cache::open(path),
-                    false => File::options().read(true).write(mode == Mode::Write).open(path),
+                    false => {
+                        let opened =
+                            File::options().read(true).write(mode == Mode::Write).open(path);
+                        page_cache::note_lookup(path, &opened);
+                        opened
+                    }
                 };
                 let file = self.spreading.find(self.directory()?, name, open);
                 (name.into(), mode, file.map_err(classified)?)
@@ -165,6 +170,7 @@ impl Volume for ChunkFiles<'_> {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.open = None;
         self.spreading.find(self.directory()?, name, |path| {
+            page_cache::forget_lookup(path);
             let file = File::options().write(true).open(path);
             fs::remove_file(path)?;
             _ = file.map(free_deleted);
