@@ -101,3 +101,25 @@ fn rules_and_dashboard_name_metrics_that_exist() {
         assert!(exported.contains(&format!("# TYPE {name} ")), "{name}");
     }
 }
+
+/// Otherwise several series of a panel have one name.
+#[test]
+fn a_legend_names_every_label_of_its_metric() {
+    let board = include_str!("../../../../packaging/monitoring/quorate-dashboard.json");
+    let page = include_str!("../../../../docs/reference/metrics.md");
+    let board: serde_json::Value = serde_json::from_str(board).unwrap();
+    let panels = board["panels"].as_array().unwrap().iter();
+    let mut labels = 0;
+    for target in panels.filter_map(|panel| panel["targets"].as_array()).flatten() {
+        let [expression, legend] = ["expr", "legendFormat"].map(|it| target[it].as_str().unwrap());
+        for name in names(expression).iter().filter(|_| !expression.contains(" by (")) {
+            let row = page.lines().find(|line| line.starts_with(&format!("| `{name}` |")));
+            let cell = row.and_then(|row| row.split('|').nth(3)).unwrap_or_default();
+            for label in cell.split('`').skip(1).step_by(2) {
+                assert!(legend.contains(&format!("{{{{{label}}}}}")), "{expression}: {label}");
+                labels += 1;
+            }
+        }
+    }
+    assert!(labels > 10, "{labels}");
+}
