@@ -1,7 +1,7 @@
 """Finds the commands in a page of the manual, and the output that the page shows.
 
 A command must exit with 0, or with the code in its comment (`# ... exits with 1`).
-To leave one out, put this above its block: `<!-- not run: FIRST WORDS: REASON -->`.
+To leave one out, put this above its block: `<!-- not run: FIRST WORDS: REASON -->`. Without first words, it leaves out the block.
 outputs.py has the rules for `console` blocks.
 """
 
