@@ -49,6 +49,12 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// The time that a command records, and from which relative lifetimes count. It differs from the
+    /// caller's only during a replay, in which nothing may expire.
+    pub(crate) fn clock_ms(&self) -> i64 {
+        self.keyspace.replayed_at_ms.unwrap_or(self.caller.now_ms)
+    }
+
     pub(crate) fn limits(&self) -> Limits {
         self.keyspace.settings.limits
     }

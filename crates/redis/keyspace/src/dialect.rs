@@ -4,7 +4,7 @@
 //! therefore begins with the dialect of the oldest logs, and a log entry upgrades it. Whatever
 //! changes a result or a reply must ask for the dialect first.
 
-use crate::command::flag::SINCE_7_4;
+use crate::command::flag::{INTERNAL, SINCE_7_4};
 use crate::{Command, Keyspace};
 
 /// A version of the commands and their replies. It is replicated, and never goes back.
@@ -15,7 +15,7 @@ pub enum Dialect {
     Redis72,
     /// Redis 7.4, and some commands of later versions.
     Redis74,
-    /// The same, and a function library can use Valkey's name `server` while it loads.
+    /// The same, and a function library can use Valkey's name `server` while it loads. It has `REPLAY`.
     Valkey,
 }
 
@@ -33,7 +33,16 @@ impl Dialect {
 
     /// Whether the dialect has the command.
     pub fn has(self, command: &Command) -> bool {
-        self >= Self::Redis74 || !command.has(SINCE_7_4)
+        match self {
+            Self::Redis72 => !command.has(SINCE_7_4 | INTERNAL),
+            Self::Redis74 => !command.has(INTERNAL),
+            Self::Valkey => true,
+        }
+    }
+
+    /// Whether clients are told of the command, and may name it in an ACL rule.
+    pub(crate) fn lists(self, command: &Command) -> bool {
+        self.has(command) && !command.has(INTERNAL)
     }
 
     /// The error for a command that the dialect lacks.

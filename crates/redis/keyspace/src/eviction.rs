@@ -163,16 +163,15 @@ impl View<'_> {
 
 impl Context<'_> {
     pub(crate) fn first_usage(&self) -> Usage {
-        Usage::new(self.caller.now_ms, FIRST_FREQUENCY)
+        Usage::new(self.clock_ms(), FIRST_FREQUENCY)
     }
 
     pub(crate) fn touch_at(&mut self, position: usize) {
         let view = self.view();
         let usage = match self.keyspace.settings.policy.order {
-            Order::Lfu => Usage::new(
-                self.caller.now_ms,
-                view.next_frequency(view.database().at(position).usage),
-            ),
+            Order::Lfu => {
+                Usage::new(self.clock_ms(), view.next_frequency(view.database().at(position).usage))
+            }
             _ => self.first_usage(),
         };
         self.database().set_usage(position, usage);
@@ -185,8 +184,7 @@ impl Context<'_> {
         idle_seconds: Option<i64>,
         frequency: Option<u8>,
     ) {
-        let at_ms =
-            self.caller.now_ms - idle_seconds.unwrap_or(0).clamp(0, IDLE_SECONDS_MAX) * 1000;
+        let at_ms = self.clock_ms() - idle_seconds.unwrap_or(0).clamp(0, IDLE_SECONDS_MAX) * 1000;
         if let Some(position) = self.find(key) {
             self.database()
                 .set_usage(position, Usage::new(at_ms, frequency.unwrap_or(FIRST_FREQUENCY)));

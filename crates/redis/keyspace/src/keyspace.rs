@@ -158,6 +158,8 @@ pub struct Keyspace {
     pub(crate) overdue: RefCell<Overdue>,
     /// These are set for each log entry.
     pub(crate) bounds: Bounds,
+    /// The time of the running command, if it comes from another server.
+    pub(crate) replayed_at_ms: Option<i64>,
 
     // These fields are local to this replica.
     local_random: RefCell<Random>,
@@ -184,6 +186,7 @@ impl Default for Keyspace {
             random: Random::new(0).into(),
             overdue: RefCell::default(),
             bounds: Bounds::default(),
+            replayed_at_ms: None,
             local_random: Random::new(1).into(),
             counters: Counters::default(),
             garbage: Garbage::default(),
@@ -422,7 +425,7 @@ impl Keyspace {
 }
 
 impl Context<'_> {
-    fn dispatch(&mut self, command: &Command, args: Args, reply: &mut Reply) -> Result {
+    pub(crate) fn dispatch(&mut self, command: &Command, args: Args, reply: &mut Reply) -> Result {
         if !self.keyspace.dialect.has(command) {
             return Err(Dialect::refusal(command).into());
         }

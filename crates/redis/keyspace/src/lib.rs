@@ -57,6 +57,7 @@ pub use acl::{Denial, Granted, Users};
 pub use args::Args;
 pub use bounds::Bounds;
 pub use command::{Command, Route};
+pub use commands::Replayed;
 pub use dialect::Dialect;
 pub use glob::glob_matches;
 pub use keyspace::{Block, Caller, DATABASES, Event, Keyspace, Outcome, Stats};

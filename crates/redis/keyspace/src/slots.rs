@@ -3,6 +3,7 @@
 use crc::{CRC_16_XMODEM, Crc};
 
 use crate::args::is;
+use crate::number::parse_integer;
 use crate::{Args, Command, Keyspace};
 
 /// The number of slots.
@@ -101,10 +102,11 @@ impl Slots {
 }
 
 impl Command {
-    /// Calls `visit` with the slot of each key, and of a shard channel that is published to.
+    /// Calls `visit` with the slot of each key, of a shard channel that is published to, or of a replay.
     pub fn for_each_slot(&self, args: Args, mut visit: impl FnMut(u16)) {
         match self.name {
             "spublish" => visit(slot_of(args[1])),
+            "replay" => visit(parse_integer(args[1]).unwrap_or(0) as u16 % SLOTS as u16),
             _ => self.for_each_key(args, |key| visit(slot_of(key))),
         }
     }

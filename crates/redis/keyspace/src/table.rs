@@ -107,7 +107,7 @@ pub(crate) fn resolve(args: Args) -> Result<&'static Command, String> {
 
 /// Like [`resolve`], but finds only the commands of a dialect.
 pub(crate) fn resolve_in(dialect: Dialect, args: Args) -> Result<&'static Command, String> {
-    resolve(args).and_then(|it| if dialect.has(it) { Ok(it) } else { Err(unknown_command(args)) })
+    resolve(args).and_then(|it| if dialect.lists(it) { Ok(it) } else { Err(unknown_command(args)) })
 }
 
 /// Looks up a name such as `get` or `config|get`, ignoring case.
@@ -134,7 +134,7 @@ fn unknown_command(args: Args) -> String {
 fn help(view: View, args: Args, reply: &mut Reply) -> Result {
     let container = resolve(&args[..1])?;
     let children = TABLE.children[container.index].iter();
-    let known = children.filter(|(_, index)| view.keyspace.dialect.has(&TABLE.commands[*index]));
+    let known = children.filter(|(_, index)| view.keyspace.dialect.lists(&TABLE.commands[*index]));
     let mut names: Vec<_> = known.map(|(name, _)| name.to_uppercase()).collect();
     names.sort();
     reply.array(names.len() + 1);

@@ -34,7 +34,7 @@ fn setuser(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 
 /// Refuses a rule or a selector that names a command of a later dialect.
 fn check_dialect(dialect: Dialect, rule: &[u8]) -> Result {
-    let is_later = |name: &[u8]| named(name).is_some_and(|command| !dialect.has(command));
+    let is_later = |name: &[u8]| named(name).is_some_and(|command| !dialect.lists(command));
     let mut words = rule.split(|byte| b" ()".contains(byte));
     let names_later = words.any(|word| match word {
         [b'+' | b'-', name @ ..] => {
@@ -124,7 +124,7 @@ fn cat(view: View, args: Args, reply: &mut Reply) -> Result {
     let bit =
         category::named(name).ok_or_else(|| format!("ERR Unknown category '{}'", shown(name)))?;
     let members = commands()
-        .filter(|command| command.categories & bit != 0 && view.keyspace.dialect.has(command));
+        .filter(|command| command.categories & bit != 0 && view.keyspace.dialect.lists(command));
     reply.bulks(members.map(|command| command.name).collect::<Vec<_>>());
     Ok(())
 }

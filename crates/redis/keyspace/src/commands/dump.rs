@@ -29,11 +29,10 @@ fn dump(view: View, args: Args, reply: &mut Reply) -> Result {
 fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let key = args[1];
     let options = RestoreOptions::parse(&args[4..])?;
-    let now_ms = context.caller.now_ms;
     if !options.replace && context.view().exists(key) {
         return Err("BUSYKEY Target key name already exists.".into());
     }
-    let deadline_ms = options.deadline_ms(integer(args[2])?, now_ms)?;
+    let deadline_ms = options.deadline_ms(integer(args[2])?, context.clock_ms())?;
     let value = payload::to_value(
         args[3],
         context.limits(),
@@ -41,7 +40,7 @@ fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         context.keyspace.dialect,
     )?;
     let entry = Entry::new(key, value);
-    if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
+    if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= context.caller.now_ms) {
         context.delete(key);
     } else {
         context.insert(entry, deadline_ms);

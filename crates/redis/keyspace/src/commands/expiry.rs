@@ -120,7 +120,7 @@ fn expire<const UNIT_MS: i64, const IS_RELATIVE: bool>(
 ) -> Result {
     let conditions = Conditions::parse(&args[3..])?;
     let deadline_ms = TimeFormat::new(UNIT_MS, IS_RELATIVE)
-        .deadline(integer(args[2])?, context.caller.now_ms)
+        .deadline(integer(args[2])?, context.clock_ms())
         .ok_or_else(|| invalid_time(args[0]))?;
     let applies =
         context.view().deadline(args[1]).is_some_and(|old| conditions.allow(old, deadline_ms));

@@ -72,7 +72,7 @@ fn hexpire<const UNIT_MS: i64, const IS_RELATIVE: bool>(
 ) -> Result {
     context.view().get::<Hash>(args[1])?;
     let format = TimeFormat::new(UNIT_MS, IS_RELATIVE);
-    let deadline_ms = parse_deadline(format, args[2], context.caller.now_ms, args[0])?;
+    let deadline_ms = parse_deadline(format, args[2], context.clock_ms(), args[0])?;
     let (conditions, rest) = match Conditions::parse(&args[3..4]) {
         Ok(conditions) => (conditions, &args[4..]),
         Err(_) => (Conditions::default(), &args[3..]),
@@ -173,7 +173,7 @@ impl<'a> Request<'a> {
 fn hgetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let key = args[1];
     let hash = context.view().get_or_empty::<Hash>(args[1])?;
-    let request = Request::parse(args, context.caller.now_ms, false)?;
+    let request = Request::parse(args, context.clock_ms(), false)?;
     reply.array(request.items.len());
     request.items.iter().for_each(|field| reply.bulk_or_null(hash.get(field)));
     match request.deadline_ms {
@@ -189,7 +189,7 @@ fn hgetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 fn hsetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let key = args[1];
     let limits = context.limits();
-    let request = Request::parse(args, context.caller.now_ms, true)?;
+    let request = Request::parse(args, context.clock_ms(), true)?;
     let fields: Vec<_> = request.items.iter().step_by(2).copied().collect();
     let hash = context.view().get_or_empty::<Hash>(key)?;
     let all_are = |exists| fields.iter().all(|field| hash.get(field).is_some() == exists);

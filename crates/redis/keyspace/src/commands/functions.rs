@@ -14,7 +14,7 @@ use crate::lua::legacy::Engine;
 use crate::rdb::payload;
 use crate::scripts::{Invocation, Libraries, Library, NO_FUNCTION};
 use crate::view::View;
-use crate::{Args, Keyspace, Reply, glob_matches};
+use crate::{Args, Keyspace, Replayed, Reply, glob_matches};
 
 pub(super) const COMMANDS: &[Command] = &[
     invocation("fcall", fcall, ReadUpdate),
@@ -97,6 +97,7 @@ impl Keyspace {
                 let texts = payload::to_libraries(args[2], self.scratch_room(), self.dialect);
                 texts.into_iter().flatten().map(|text| text.to_vec()).collect()
             }
+            "replay" => return self.try_replayed_libraries(args[4], stopwatch_us),
             _ => return Ok(()),
         };
         let deadline = Deadline { stopwatch_us, at_us: stopwatch_us() + LOAD_US_MAX };
@@ -106,6 +107,21 @@ impl Keyspace {
             true => Err("ERR Error registering functions: ERR FUNCTION LOAD timeout"),
             false => Ok(()),
         }
+    }
+
+    fn try_replayed_libraries(
+        &self,
+        batch: &[u8],
+        stopwatch_us: fn() -> u64,
+    ) -> Result<(), &'static str> {
+        for write in Replayed::decode_all(batch).unwrap_or_default() {
+            if write.args.first().is_some_and(|name| is(name, "function"))
+                && let Ok(command) = write.command()
+            {
+                self.try_libraries(command, &write.args, stopwatch_us)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 pub(super) fn top_level(dialect: Dialect) -> impl Iterator<Item = &'static Command> {
-    commands().filter(move |command| !command.name.contains('|') && dialect.has(command))
+    commands().filter(move |command| !command.name.contains('|') && dialect.lists(command))
 }
 
 fn count(view: View, _: Args, reply: &mut Reply) -> Result {
@@ -27,7 +27,7 @@ fn count(view: View, _: Args, reply: &mut Reply) -> Result {
 }
 
 fn list(view: View, args: Args, reply: &mut Reply) -> Result {
-    let mut listed: Vec<_> = commands().filter(|it| view.keyspace.dialect.has(it)).collect();
+    let mut listed: Vec<_> = commands().filter(|it| view.keyspace.dialect.lists(it)).collect();
     match args[2..] {
         [] => {}
         [word, filter, value] if is(word, "filterby") => {
@@ -53,7 +53,7 @@ fn info(view: View, args: Args, reply: &mut Reply) -> Result {
     let dialect = view.keyspace.dialect;
     let listed: Vec<_> = match args.len() {
         ..=2 => top_level(dialect).map(Some).collect(),
-        _ => args[2..].iter().map(|name| named(name).filter(|it| dialect.has(it))).collect(),
+        _ => args[2..].iter().map(|name| named(name).filter(|it| dialect.lists(it))).collect(),
     };
     reply.array(listed.len());
     for command in listed {
@@ -78,7 +78,7 @@ fn describe(command: &Command, dialect: Dialect, reply: &mut Reply) {
     reply.set(0); // Tips for cluster proxies.
     reply.set(specs().count());
     specs().for_each(|(keys, access)| describe_keys(*keys, *access, reply));
-    let subcommands = || command.subcommands().filter(|it| dialect.has(it));
+    let subcommands = || command.subcommands().filter(|it| dialect.lists(it));
     reply.array(subcommands().count());
     subcommands().for_each(|subcommand| describe(subcommand, dialect, reply));
 }

@@ -20,6 +20,7 @@ mod list_pops;
 mod lists;
 mod objects;
 mod pubsub;
+mod replay;
 pub(crate) mod sampling;
 pub(crate) mod scan;
 mod scripting;
@@ -31,6 +32,7 @@ mod streams;
 mod strings;
 
 pub(crate) use databases::database_index;
+pub use replay::Replayed;
 
 use crate::command::{Command, category};
 
@@ -63,4 +65,5 @@ pub(crate) const FAMILIES: &[(u32, &[Command])] = &[
     (category::KEYSPACE, dump::COMMANDS),
     (category::SCRIPTING, scripting::COMMANDS),
     (category::SCRIPTING, functions::COMMANDS),
+    (0, replay::COMMANDS),
 ];

@@ -142,7 +142,7 @@ fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     if options.persist || (options.comparison.is_some() && options.must_exist.is_some()) {
         return Err(Error::SYNTAX);
     }
-    let deadline_ms = options.deadline(context.caller.now_ms, args[0])?;
+    let deadline_ms = options.deadline(context.clock_ms(), args[0])?;
     let applies = match options.comparison {
         Some(comparison) => comparison.holds(context.view().string(key)?),
         None => options.must_exist.is_none_or(|wanted| wanted == context.view().exists(key)),
@@ -238,7 +238,7 @@ fn getex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     if !context.touch(key) {
         return Ok(());
     }
-    if let Some(deadline_ms) = options.deadline(context.caller.now_ms, args[0])? {
+    if let Some(deadline_ms) = options.deadline(context.clock_ms(), args[0])? {
         context.expire_at(key, deadline_ms);
     } else if options.persist {
         context.persist(key);

@@ -10,8 +10,8 @@ use crate::Keyspace;
 use crate::eviction::{Order, Policy};
 use crate::notify::Notifications;
 pub use parameters::POLICIES;
-use parameters::POLICY_VERSION;
 pub(crate) use parameters::Parameter;
+use parameters::{POLICY_VERSION, REPLAY_POSITION};
 
 /// A hard limit on string length that applies regardless of `proto-max-bulk-len`, because snapshots
 /// store lengths in 32 bits.
@@ -115,6 +115,16 @@ impl Settings {
         self.values.get(name)
     }
 
+    /// The stream that `REPLAY` has been given, and how many of its writes it has applied.
+    pub(crate) fn replay_position(&self) -> Option<(i64, i64)> {
+        let (stream, applied) = self.values.0.get(REPLAY_POSITION.name)?.split_once(' ')?;
+        stream.parse().ok().zip(applied.parse().ok())
+    }
+
+    pub(crate) fn set_replay_position(&mut self, stream: i64, applied: i64) {
+        self.values.0.insert(REPLAY_POSITION.name, format!("{stream} {applied}"));
+    }
+
     /// Applies changes to the settings. The values must come from [`Parameter::normalize`].
     pub(crate) fn update(&mut self, changes: BTreeMap<&'static str, String>) {
         self.values.0.extend(changes);
@@ -180,7 +190,8 @@ impl WireFormat for Settings {
         let mut values = Values::default();
         for _ in 0..input.count(8)? {
             let name = input.bytes()?;
-            let hidden = (name == POLICY_VERSION.name.as_bytes()).then_some(&POLICY_VERSION);
+            let hidden = [&POLICY_VERSION, &REPLAY_POSITION];
+            let hidden = hidden.into_iter().find(|it| it.name.as_bytes() == name);
             let parameter =
                 Parameter::named(name).or(hidden).ok_or(Malformed("unknown parameter"))?;
             let value = parameter

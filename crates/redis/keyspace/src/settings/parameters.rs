@@ -39,6 +39,8 @@ pub const POLICIES: &[&str] = &[
 ];
 /// The version of the policy that an operator has last set. It is stored, but no command knows it.
 pub(super) const POLICY_VERSION: Parameter = row("policy-version", "0", COUNT);
+/// The stream that `REPLAY` has been given, and how many of its writes it has applied. It is hidden too.
+pub(super) const REPLAY_POSITION: Parameter = row("replay-position", "", Kind::Text);
 
 const fn row(name: &'static str, default: &'static str, kind: Kind) -> Parameter {
     Parameter { name, default, kind }

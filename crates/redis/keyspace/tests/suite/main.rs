@@ -6,6 +6,7 @@ mod legacy_lua;
 mod lua;
 mod properties;
 mod rdb;
+mod replay;
 mod scopes;
 mod scripts;
 mod support;

@@ -14,7 +14,7 @@ use crate::{Args, Reply};
 const SCAN_FACTOR: usize = 10;
 
 pub(super) fn xclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let mut claim = Claim::new(args, "XCLAIM", context.caller.now_ms)?;
+    let mut claim = Claim::new(args, "XCLAIM", context.clock_ms())?;
     let ids: Vec<_> = args[5..].iter().map_while(|arg| parse_id(arg).ok()).collect();
     claim.parse_options(&args[5 + ids.len()..])?;
     claim.check_room(context, args, if claim.is_forced { ids.len() } else { 0 })?;
@@ -28,7 +28,7 @@ pub(super) fn xclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Re
 }
 
 pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let mut claim = Claim::new(args, "XAUTOCLAIM", context.caller.now_ms)?;
+    let mut claim = Claim::new(args, "XAUTOCLAIM", context.clock_ms())?;
     let first = parse_first(args[5])?;
     let mut count = 100;
     let mut options = Options::new(&args[6..]);

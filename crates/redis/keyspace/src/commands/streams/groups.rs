@@ -59,7 +59,7 @@ pub(super) fn destroy(context: &mut Context, args: Args, reply: &mut Reply) -> R
 }
 
 pub(super) fn createconsumer(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let now_ms = context.caller.now_ms;
+    let now_ms = context.clock_ms();
     administer(context, args, |_, group| {
         let is_new = !group.consumers().contains_key(args[4]);
         if is_new {

@@ -89,7 +89,7 @@ fn before_last_entry(entries: &Entries) -> StreamId {
 }
 
 pub(super) fn xreadgroup(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let now_ms = context.caller.now_ms;
+    let now_ms = context.clock_ms();
     let request = Request::parse(context.view(), args)?;
     let (name, consumer) = request.reader.ok_or("ERR Missing GROUP option for XREADGROUP")?;
     let mut positions = Vec::new();

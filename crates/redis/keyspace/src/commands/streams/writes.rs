@@ -26,7 +26,7 @@ pub(super) fn xadd(context: &mut Context, args: Args, reply: &mut Reply) -> Resu
         return Err(Error::arity("xadd"));
     }
     let last_id = context.view().get::<Stream>(key)?.map(|stream| stream.entries.last_id);
-    let id = id.resolve(last_id.unwrap_or_default(), context.caller.now_ms)?;
+    let id = id.resolve(last_id.unwrap_or_default(), context.clock_ms())?;
     if last_id.is_none() && !may_create {
         reply.null();
         return Ok(());
