@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.harness import TARGET, Node, User, tools, wait_until
 
-# Current versions of Redis and Valkey, and what installs them.
-SERVERS = {name: str(TARGET / f"redis-servers/{name}/bin/{name.split('-')[0]}-server") for name in ("redis-7.4", "redis-8.8", "valkey-9")}
+# Versions of Redis and Valkey, and what installs them.
+SERVERS = {name: str(TARGET / f"redis-servers/{name}/bin/{name.split('-')[0]}-server") for name in ("redis-6.2", "redis-7.4", "redis-8.8", "valkey-9")}
 SETUP_SERVERS = tools.Script("tests/redis/setup-servers", base=("micromamba",))
 
 

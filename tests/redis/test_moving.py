@@ -66,7 +66,7 @@ def test_a_running_server_is_copied(tmp_path, expected, diskless):
 ])
 def test_a_copy_uses_tls_and_passwords(tmp_path, expected, login, code, text):
     run(QUORATE, "certs", "--dir", tmp_path / "certs")
-    options = "--tls-cert-file certs/n1.pem --tls-key-file certs/n1.key --tls-auth-clients no --requirepass secret --user mover on >own +sync"
+    options = "--tls-cert-file certs/n1.pem --tls-key-file certs/n1.key --tls-auth-clients no --requirepass secret --user mover on >own +sync +info"
     with real_redis(tmp_path, *options.split(), port_option="--tls-port") as source:
         done = run(QUORATE, "import", "redis", "--live", source, "--tls", code=code, env={"QUORATE_ADMIN_CA": tmp_path / "certs/ca.pem", **login})
     assert text in (done.stderr if code else done.stdout)

@@ -31,10 +31,12 @@ TYPES = {
     "stream": (["XADD {key} * n {n}", "XTRIM {key} MAXLEN 1"], "XRANGE {key} - +"),
 }
 BATCH = 2_000
+# These have functions, and deadlines for fields.
+CURRENT = [name for name in SERVERS if name != "redis-6.2"]
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("server", SERVERS)
+@pytest.mark.parametrize("server", CURRENT)
 def test_data_moves_in_and_out(tmp_path, server):
     cluster, dump = LocalCluster(1), tmp_path / "dump.rdb"
     with real_redis(tmp_path, program=SERVERS[server]) as source:
@@ -77,7 +79,7 @@ def write_some(source, keys):
     send(source, ["MULTI", *commands[:50], "EXEC", *commands[50:]])
 
 
-@pytest.mark.parametrize("server", SERVERS)
+@pytest.mark.parametrize("server", CURRENT)
 def test_a_followed_server_ends_equal(tmp_path, scaled, server):
     cluster, keys = LocalCluster(1, compare_digests=False), scaled(1_000_000)
     batches = [[key_of(number) for number in range(start, min(start + BATCH, keys))] for start in range(0, keys, BATCH)]

@@ -63,6 +63,6 @@ mod worker;
 
 pub use config::Config;
 pub use s3_config::S3Config;
-pub use scratch::{LoadError, load_snapshot, temporary_tables};
+pub use scratch::{LoadError, load_snapshot, temporary_file, temporary_tables};
 pub use service::{DESCRIPTOR, WEB, first_state};
 pub use status::{Activity, ScrubStatus, State, Status};

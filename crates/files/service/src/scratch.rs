@@ -74,8 +74,13 @@ fn directory() -> PathBuf {
     }
 }
 
+/// A private file without a name, for data that a command reads more than once.
+pub fn temporary_file() -> io::Result<File> {
+    unlinked_file(&directory())
+}
+
 fn unlinked_file(directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!("quorate-namespace-{:016x}", random_u64()?));
+    let path = directory.join(format!("quorate-scratch-{:016x}", random_u64()?));
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     fs::remove_file(path).map(|()| file)
 }

@@ -20,14 +20,6 @@ impl Keyspace {
         libraries.map(|library| Record::Library(library.script.text.clone())).chain(keys)
     }
 
-    /// The record of one key, also if it has expired.
-    pub fn record(&self, db: usize, key: &[u8]) -> Option<Record> {
-        let database = self.databases.get(db)?;
-        let entry = database.get(key)?;
-        let payload = payload::from_value(entry.value(), usize::MAX).expect("there is no limit");
-        Some(Record::Key { db, key: key.to_vec(), deadline_ms: database.deadline(entry), payload })
-    }
-
     /// The parameters that differ from their defaults, with their values.
     pub fn changed_settings(&self) -> Vec<(&'static str, String)> {
         let defaults = Settings::default();

@@ -142,6 +142,18 @@ impl Nodes {
         (at, all[at].0.clone())
     }
 
+    /// Lets the next request skip nodes that do not answer at once. Otherwise each would delay it by 20 s.
+    pub(crate) fn avoid_silent(&self) {
+        let count = lock(&self.all).len();
+        for _ in 1..count {
+            let (at, node) = self.choose();
+            if !waiting::is_silent_for(&node, Duration::from_secs(1)) {
+                return;
+            }
+            lock(&self.all)[at].1 = Instant::now() + AVOID_FOR;
+        }
+    }
+
     pub(super) fn retry<T>(
         &self,
         request: &Request,

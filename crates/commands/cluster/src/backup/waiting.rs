@@ -42,9 +42,13 @@ pub(super) fn send(
     })
 }
 
+pub(super) fn is_silent_for(node: &Address, time: Duration) -> bool {
+    let answer = request::stream(node, &HEALTH.request, time, &|it, head| it.exchange(head, &[]));
+    answer.is_err_and(|error| error.status.is_none())
+}
+
 fn probe(node: &Address) -> bool {
-    let answer = request::stream(node, &HEALTH.request, IDLE, &|it, head| it.exchange(head, &[]));
-    let is_silent = answer.is_err_and(|error| error.status.is_none());
+    let is_silent = is_silent_for(node, IDLE);
     if is_silent {
         print_message(&format!("{node} has stopped answering"));
     }

@@ -12,7 +12,7 @@ use super::complete::Completeness;
 use super::etcd_files::{self, Found};
 use super::loading::{ETCD, Sizes};
 use super::prefix::{Keys, Prefix};
-use super::redis::RedisData;
+use super::redis_data::RedisData;
 use super::report::founded_line;
 use super::{bootstrap_cluster, etcd_live};
 use crate::backup::Cluster;

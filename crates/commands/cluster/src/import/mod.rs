@@ -11,9 +11,12 @@ mod loading;
 mod prefix;
 mod redis;
 mod redis_aof;
+mod redis_data;
 mod redis_follow;
 mod redis_instance;
+mod redis_source;
 mod redis_sync;
+mod redis_writes;
 mod report;
 mod subtree;
 
@@ -41,7 +44,8 @@ use subtree::Subtree;
 use crate::backup::Cluster;
 
 pub(crate) use loading::{ETCD, ZOOKEEPER};
-pub(crate) use redis::{NAMED_KEYS_MAX, RedisData, count_keys, summary};
+pub(crate) use redis_data::{NAMED_KEYS_MAX, RedisData, count_keys, summary};
+pub(crate) use redis_follow::Destination;
 pub(crate) use report::NewCluster;
 pub(crate) use subtree::subtree_path;
 

@@ -6,14 +6,9 @@ use std::io::{self, BufRead, Seek};
 use std::path::{Path, PathBuf};
 
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::resp::number;
-use quorate_server::unix_ms;
 
-use super::redis::{RedisData, open};
-use super::redis_sync::read_command;
-
-/// No key expires at this time. A later command may still extend the life of a key.
-const REPLAY_MS: i64 = 1;
+use super::redis_data::{RedisData, open};
+use super::redis_writes::Writes;
 
 pub(super) fn is_append_only(path: &Path) -> bool {
     path.is_dir() || path.extension().is_some_and(|it| it == "aof")
@@ -32,13 +27,13 @@ pub(super) fn replay(path: &Path) -> Result<RedisData, Failure> {
         let help = "give the directory with the manifest, such as /var/lib/redis/appendonlydir";
         Failure::new(Kind::BadInput, format!("import {}", path.display()), error, help)
     })?;
-    let mut data = RedisData::at(REPLAY_MS);
+    let mut data = RedisData::new();
     for (position, path) in files.iter().enumerate() {
         let what = format!("import {}", path.display());
         let mut file = open(path)?;
         let start = file.fill_buf().map_err(|error| damaged(&what, error))?;
         if position == 0 && (start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")) {
-            data = RedisData::read(&mut file, &what, Kind::Data, REPLAY_MS)?;
+            data.read(&mut file, &what)?;
         }
         apply_all(&mut data, &mut file).map_err(|error| damaged(&what, error))?;
     }
@@ -79,58 +74,24 @@ fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn apply_all(data: &mut RedisData, file: &mut (impl BufRead + Seek)) -> io::Result<()> {
-    let mut offset = file.stream_position()?;
-    let mut db = 0;
+    let mut writes = Writes { offset: file.stream_position()?, input: file, db: 0 };
     let mut is_in_transaction = false;
-    while let Some(first) = file.fill_buf()?.first() {
+    while let Some(first) = writes.input.fill_buf()?.first() {
         // An annotation, such as a timestamp.
         if *first == b'#' {
-            offset += file.skip_until(b'\n')? as u64;
+            writes.offset += writes.input.skip_until(b'\n')? as u64;
             continue;
         }
-        let start = offset;
+        let start = writes.offset;
         let failed = |cause: &dyn Display| io::Error::other(format!("byte {start}: {cause}"));
-        let command = read_command(file, &mut offset).map_err(|error| failed(&error))?;
-        let mut args = Vec::from_iter(command.iter().map(Vec::as_slice));
-        let name = args.first().ok_or_else(|| failed(&"a command is empty"))?.to_ascii_lowercase();
-        match (&name[..], &args[..]) {
-            (b"multi" | b"exec", _) => is_in_transaction = name == b"multi",
-            (b"select", [_, index]) => {
-                db = number(index).ok_or_else(|| failed(&"SELECT names no database"))?
-            }
-            _ => {
-                // A slot's migration has written this.
-                args[0] = if name == b"restore-asking" { b"restore" } else { &name };
-                apply(data, db, &args).map_err(|error| {
-                    failed(&format!(
-                        "\"{}\": {error}",
-                        args[..args.len().min(2)].join(&b' ').escape_ascii()
-                    ))
-                })?;
-            }
+        let command = writes.next_command().map_err(|error| failed(&error))?;
+        if let name @ (b"multi" | b"exec") = &command.words[0][..] {
+            is_in_transaction = name == b"multi";
+        }
+        if let Some(write) = command.as_write() {
+            let applied = data.store.keyspace_mut().replay(&write);
+            applied.map_err(|error| failed(&format!("{}: {error}", write.summary())))?;
         }
     }
     if is_in_transaction { Err(io::Error::other("it ends inside a transaction")) } else { Ok(()) }
-}
-
-fn apply(data: &mut RedisData, db: usize, args: &[&[u8]]) -> Result<(), String> {
-    let now_ms = unix_ms().cast_signed();
-    data.now_ms = match args {
-        // These record the present time, which must not make their stream expire.
-        [b"xclaim", key, ..] | [b"xgroup", _, key, ..] => {
-            let reply = data.call(db, &[b"PEXPIRETIME", key])?;
-            number(reply[1..].trim_ascii_end())
-                .map_or(now_ms, |deadline_ms| now_ms.min(deadline_ms as i64))
-        }
-        // Before version 7, Redis logged the time to live.
-        [b"restore", _, _, _, options @ ..]
-            if !options.iter().any(|it| it.eq_ignore_ascii_case(b"absttl")) =>
-        {
-            now_ms
-        }
-        _ => REPLAY_MS,
-    };
-    let result = data.execute(db, args);
-    data.now_ms = REPLAY_MS;
-    result
 }

@@ -1,60 +1,91 @@
 //! Downloads an RDB file from a running Redis server by acting as a replica, and then receives its
 //! writes.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::env;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, Write};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_cli::admin::user_token;
-use quorate_cli::resp::{Connection, encode, number};
-use quorate_cli::servers::Endpoints;
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::resp::{Connection, encode};
+use quorate_cli::servers::{Endpoints, next_step};
+use quorate_client::is_distrust;
+use quorate_files_service::temporary_file;
+use quorate_keyspace::rdb::Reader;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
+
+use super::redis_writes::Writes;
 
 /// The read timeout. Redis sends an empty line each second while it prepares the file, and a `PING`
 /// every ten seconds after it.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a command before the caller may do something else.
-const POLL: Duration = Duration::from_millis(20);
-/// Redis drops a replica that is silent for a minute.
-const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Redis begins to send writes after an acknowledgement, and drops a replica that is silent for a minute.
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(100);
 
-/// A server's file, followed by its writes.
-pub(super) struct Source {
-    input: BufReader<Download>,
-    /// The length of the text that follows the file.
-    end_mark_bytes: usize,
-    /// The position in the server's stream of writes.
-    pub(super) offset: u64,
-}
-
-/// Starts the download and returns a reader positioned at the start of the RDB file. The length
-/// announced by the server is ignored, because the file has its own end marker.
-pub(super) fn start(server: &Endpoints, follows: bool) -> io::Result<Source> {
+/// Returns a temporary file with the server's data, and its later writes. There are none unless `follows`.
+pub(super) fn download(
+    server: &Endpoints,
+    follows: bool,
+) -> io::Result<(File, Writes<BufReader<Download>>)> {
     let runtime = quorate_cli::process::runtime()?;
     let connection = wait(&runtime, TIMEOUT, request(server, follows))?;
-    let download =
-        Download { connection, runtime, wait_max: TIMEOUT, heard_at: Instant::now(), report: None };
+    let download = Download { connection, runtime, acknowledge_at: None };
     let mut input = BufReader::with_capacity(64 << 10, download);
     let mut offset = 0;
+    let mut file = temporary_file()?;
     loop {
         let mut line = String::new();
         input.read_line(&mut line)?;
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             [] => {}
             ["+FULLRESYNC", _, start] => offset = start.parse().map_err(io::Error::other)?,
-            [length] if length.starts_with('$') => {
-                let end_mark_bytes = length.strip_prefix("$EOF:").map_or(0, str::len);
-                return Ok(Source { input, end_mark_bytes, offset });
+            [header] if header.starts_with('$') => {
+                break save(&mut input, &header[1..], &mut file)?;
             }
             _ => return Err(io::Error::other(line.trim().trim_start_matches('-'))),
         }
     }
+    input.get_mut().acknowledge_at = Some(Instant::now());
+    file.rewind()?;
+    // A replica passes on the stream of its primary, which does not begin with `SELECT`.
+    let mut reader = Reader::new(BufReader::new(&file));
+    reader.next();
+    let db = reader.stream_db().unwrap_or(0);
+    drop(reader);
+    Ok((file, Writes { input, offset, db }))
 }
 
-/// A user's `env` puts that user's token into the variable for the source's password.
+/// The header has the file's length, or a mark that follows the file. Nothing follows the mark until
+/// the first acknowledgement.
+fn save(input: &mut impl BufRead, header: &str, file: &mut File) -> io::Result<()> {
+    let Some(mark) = header.strip_prefix("EOF:") else {
+        return io::copy(&mut input.take(header.parse().map_err(io::Error::other)?), file)
+            .map(drop);
+    };
+    let mut unwritten = Vec::new();
+    while unwritten != mark.as_bytes() {
+        let length = unwritten.write(input.fill_buf()?)?;
+        input.consume(length);
+        file.write_all(unwritten.drain(..unwritten.len().saturating_sub(mark.len())).as_slice())?;
+    }
+    Ok(())
+}
+
+/// A user's `env` puts that user's token into the variable for the source's password. The source must
+/// not get it, even if this import uses no cluster.
+fn is_password_a_token() -> bool {
+    let Ok(password) = env::var("REDISCLI_AUTH") else { return false };
+    let in_folder = |folder| fs::read_to_string(Path::new(&folder).join("token")).ok();
+    let of_env = env::var_os("QUORATE_CLUSTER").and_then(in_folder);
+    [user_token(), of_env.as_deref().map(str::trim_end)].contains(&Some(&password))
+}
+
 async fn connect(server: &Endpoints) -> io::Result<Connection> {
-    let is_token = std::env::var("REDISCLI_AUTH").is_ok_and(|it| Some(&*it) == user_token());
-    match is_token && server.tls.is_none() {
+    match is_password_a_token() && server.tls.is_none() {
         true => Connection::dial(server, 0).await,
         false => Connection::open(server, 0).await,
     }
@@ -76,13 +107,20 @@ async fn request(server: &Endpoints, follows: bool) -> io::Result<Connection> {
     Ok(connection)
 }
 
-/// Asks a server for the position at which its stream of writes ends.
-pub(super) fn last_offset(server: &Endpoints) -> io::Result<u64> {
-    let ask = async { connect(server).await?.call(&["INFO", "replication"]).await };
-    let reply = wait(&quorate_cli::process::runtime()?, TIMEOUT, ask)?.map_err(io::Error::other)?;
-    let mut lines = reply.iter().flatten().flat_map(|text| text.lines());
-    let offset = lines.find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok());
-    offset.ok_or_else(|| io::Error::other("INFO shows no master_repl_offset"))
+/// Runs a command whose reply is a text.
+pub(super) fn ask(server: &Endpoints, command: &[&str]) -> io::Result<String> {
+    let call = async { connect(server).await?.call(command).await };
+    let reply = wait(&quorate_cli::process::runtime()?, ANSWER_TIMEOUT, call)?;
+    Ok(reply.map_err(io::Error::other)?.into_iter().flatten().collect())
+}
+
+pub(super) fn unreachable(server: &Endpoints, error: &io::Error) -> Failure {
+    let what = format!("copy {}", server.address(0));
+    if error.kind() == ErrorKind::StorageFull {
+        return Failure::new(Kind::Data, what, error, "set TMPDIR to a directory with more room");
+    }
+    let help = "is the server running, and does it allow INFO and SYNC? put its password in REDISCLI_AUTH, and add --tls if it uses TLS";
+    Failure::new(Kind::Unreachable, what, error, next_step(is_distrust(error), help))
 }
 
 fn wait<T>(
@@ -93,85 +131,25 @@ fn wait<T>(
     runtime.block_on(async { timeout(wait_max, work).await? })
 }
 
-impl Source {
-    /// Must be called after the file has been read, before the first command.
-    pub(super) fn end_file(&mut self) -> io::Result<()> {
-        self.input.read_exact(&mut vec![0; self.end_mark_bytes])?;
-        self.input.get_mut().report = Some((self.offset, Instant::now()));
-        Ok(())
-    }
-
-    /// Returns the next command, or `None` if none has begun to arrive after a short wait.
-    pub(super) fn next_command(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
-        let download = self.input.get_mut();
-        download.report.iter_mut().for_each(|(offset, _)| *offset = self.offset);
-        download.wait_max = POLL;
-        let arrived = self.input.fill_buf().map(|bytes| bytes.first().copied());
-        let download = self.input.get_mut();
-        download.wait_max = TIMEOUT;
-        match arrived {
-            Err(error)
-                if error.kind() == ErrorKind::TimedOut && download.heard_at.elapsed() < TIMEOUT =>
-            {
-                return Ok(None);
-            }
-            Ok(Some(b'\n')) => {
-                self.input.consume(1);
-                return Ok(None);
-            }
-            other => _ = other?,
-        }
-        read_command(&mut self.input, &mut self.offset).map(Some)
-    }
-}
-
-/// Reads a command of a replication stream or an append-only file, and adds its size to `offset`.
-pub(super) fn read_command(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<Vec<u8>>> {
-    let count = read_header(input, offset, b'*')?;
-    (0..count).map(|_| read_argument(input, offset)).collect()
-}
-
-fn read_header(input: &mut impl BufRead, offset: &mut u64, kind: u8) -> io::Result<usize> {
-    let mut line = Vec::new();
-    *offset += input.take(32).read_until(b'\n', &mut line)? as u64;
-    let length = line.strip_prefix(&[kind]).and_then(|it| number(it.strip_suffix(b"\r\n")?));
-    length.ok_or_else(|| io::Error::other("this is not a whole command"))
-}
-
-fn read_argument(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<u8>> {
-    let length = read_header(input, offset, b'$')?;
-    let mut bytes = Vec::new();
-    *offset += input.take((length as u64).saturating_add(2)).read_to_end(&mut bytes)? as u64;
-    if bytes.get(length..) != Some(b"\r\n") {
-        return Err(io::Error::other("this is not a whole command"));
-    }
-    bytes.truncate(length);
-    Ok(bytes)
-}
-
-impl Read for Source {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.input.read(buffer)
-    }
-}
-
-struct Download {
+pub(super) struct Download {
     connection: Connection,
     runtime: Runtime,
-    wait_max: Duration,
-    heard_at: Instant,
-    /// The offset to acknowledge, and when to do so next.
-    report: Option<(u64, Instant)>,
+    acknowledge_at: Option<Instant>,
 }
 
 impl Read for Download {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if let Some((offset, at)) = self.report.as_mut().filter(|(_, at)| *at <= Instant::now()) {
-            self.connection.output.extend(encode(&["REPLCONF", "ACK", &offset.to_string()]));
-            *at = Instant::now() + ACKNOWLEDGE_EVERY;
+        let began = Instant::now();
+        loop {
+            if self.acknowledge_at.is_some_and(|at| at <= Instant::now()) {
+                // With the offset 0, the source's `WAIT` does not count the import as a copy of a write.
+                self.connection.output.extend(encode(&["REPLCONF", "ACK", "0"]));
+                self.acknowledge_at = Some(Instant::now() + ACKNOWLEDGE_EVERY);
+            }
+            match wait(&self.runtime, ACKNOWLEDGE_EVERY, self.connection.read_raw(buffer)) {
+                Err(error) if error.kind() == ErrorKind::TimedOut && began.elapsed() < TIMEOUT => {}
+                result => return result,
+            }
         }
-        let length = wait(&self.runtime, self.wait_max, self.connection.read_raw(buffer))?;
-        self.heard_at = Instant::now();
-        Ok(length)
     }
 }

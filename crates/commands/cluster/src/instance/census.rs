@@ -4,10 +4,10 @@
 use std::collections::{BTreeSet, HashMap};
 
 use quorate_cli::failure::{Failure, Kind, print_message};
-use quorate_keyspace::rdb::{Problem, Record, Rewrite};
+use quorate_keyspace::rdb::Record;
 use quorate_keyspace::{SLOTS, Slots, slot_of};
 
-use super::{Load, Origin, PART_BYTES};
+use super::{Load, Origin};
 use crate::import::{NAMED_KEYS_MAX, RedisData};
 
 /// What a shard needs beyond its keys, so that it accepts the last one.
@@ -36,9 +36,10 @@ struct Counter<'a> {
 
 impl Census {
     pub(super) fn take(load: &Load, now_ms: i64) -> Result<Self, Failure> {
+        // A source that is followed says when a key expires. Until then, it may extend the key's life.
+        let now_ms = if load.origin == Origin::Followed { i64::MIN } else { now_ms };
         let census = Self { now_ms, slot_bytes: vec![0; SLOTS], ..Self::default() };
-        let mut counter =
-            Counter { load, census, scratch: RedisData::at(now_ms), seen: HashMap::new() };
+        let mut counter = Counter { load, census, scratch: RedisData::new(), seen: HashMap::new() };
         let mut problems = Vec::new();
         for (name, value) in load.encoding_settings() {
             let command = ["CONFIG", "SET", name, value].map(str::as_bytes);
@@ -46,7 +47,7 @@ impl Census {
         }
         let refusal = |problems: &[String]| {
             let help = match load.origin {
-                Origin::Import => {
+                Origin::Import | Origin::Followed => {
                     "give each primary's file once, or change this data in Redis; nothing was created"
                 }
                 Origin::Backup => {
@@ -68,7 +69,11 @@ impl Census {
                 }
             })?;
         }
-        if problems.is_empty() { Ok(counter.census) } else { Err(refusal(&problems)) }
+        if !problems.is_empty() {
+            return Err(refusal(&problems));
+        }
+        let libraries = counter.scratch.libraries().collect();
+        Ok(Self { libraries, modules: counter.scratch.modules, ..counter.census })
     }
 
     /// Both passes skip the keys that had expired when the first began.
@@ -88,37 +93,25 @@ impl Census {
 
 impl Counter<'_> {
     fn add(&mut self, input: u32, record: Record) -> Result<(), String> {
-        let named = |key: &[u8], cause: String| format!("key \"{}\": {cause}", key.escape_ascii());
-        match record {
-            Record::Key { deadline_ms, .. } if !self.census.is_live(deadline_ms) => {
-                self.census.expired += 1
+        match &record {
+            Record::Key { deadline_ms, .. } if !self.census.is_live(*deadline_ms) => {
+                self.census.expired += 1;
+                Ok(())
             }
-            Record::Key { db, key, deadline_ms, payload } => {
-                self.admit(input, db, &key)
-                    .and_then(|()| Rewrite::of(&key, deadline_ms, payload, PART_BYTES))
-                    .and_then(|rewrite| self.measure(db, &key, &rewrite))
-                    .map_err(|cause| named(&key, cause))?;
+            Record::Key { db, key, .. } => {
+                let named = |cause| format!("key \"{}\": {cause}", key.escape_ascii());
+                self.admit(input, *db, key).map_err(named)?;
+                self.measure(*db, &key.clone(), record)
             }
-            Record::ModuleKey { key, module } => {
-                return Err(named(&key, Problem::Module(module).to_string()));
-            }
-            Record::ModuleState(module) => _ = self.census.modules.insert(module),
-            // Every shard has a copy.
-            Record::Library(code) if self.census.libraries.contains(&code) => {}
-            Record::Library(code) => {
-                match self.scratch.execute(0, &[b"FUNCTION", b"LOAD", &code]) {
-                    Ok(()) => self.census.libraries.push(code),
-                    Err(cause) if self.load.origin == Origin::Backup => {
-                        print_message(&format!(
-                            "{}: shards differ in a function library, so the first is used: {cause}",
-                            self.load.name
-                        ));
-                    }
-                    Err(cause) => return Err(format!("a function library: {cause}")),
+            Record::Library(_) if self.load.origin == Origin::Backup => {
+                if let Err(cause) = self.scratch.add(record) {
+                    let name = self.load.name;
+                    print_message(&format!("{name}: shards differ, so the first is used: {cause}"));
                 }
+                Ok(())
             }
+            _ => self.scratch.add(record),
         }
-        Ok(())
     }
 
     fn admit(&mut self, input: u32, db: usize, key: &[u8]) -> Result<(), String> {
@@ -135,12 +128,10 @@ impl Counter<'_> {
         }
     }
 
-    fn measure(&mut self, db: usize, key: &[u8], rewrite: &Rewrite) -> Result<(), String> {
+    fn measure(&mut self, db: usize, key: &[u8], record: Record) -> Result<(), String> {
         let used = |scratch: &RedisData| scratch.store.keyspace().stats().used_memory;
         let before = used(&self.scratch);
-        for command in &rewrite.commands {
-            self.scratch.execute(db, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
-        }
+        self.scratch.add(record)?;
         self.census.slot_bytes[usize::from(slot_of(key))] += used(&self.scratch) - before;
         self.census.keys += 1;
         self.scratch.execute(db, &[b"DEL", key])

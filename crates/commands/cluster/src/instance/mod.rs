@@ -9,35 +9,41 @@
 //! | `size` | the options `--shards` and `--maxmemory` |
 //! | `census` | the first pass |
 //! | `requests` | the requests to the admin port |
+//! | `batches` | the writes for each shard |
 //! | `loader` | the connection to the Redis port |
-//! | `forward` | the writes that the source makes after its copy was taken |
 
+mod batches;
 mod census;
-mod forward;
 mod loader;
 mod requests;
 mod size;
 
+use std::time::{Duration, Instant};
+
+use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::request::WithJson;
 use quorate_cli::terminal::bytes;
-use quorate_keyspace::Keyspace;
-use quorate_keyspace::rdb::{Record, Rewrite};
-use quorate_server::{RedisInstance, RedisOptions, redis_api};
+use quorate_contracts::Feature;
+use quorate_keyspace::rdb::{Record, rewrite};
+use quorate_keyspace::{Keyspace, Replayed};
+use quorate_server::{RedisInstance, RedisOptions, redis_api, unix_ms};
 use serde_json::{Value, json};
 
 use crate::backup::{Cluster, explain};
-use crate::import::summary;
+use crate::import::{Destination, summary};
+use batches::Batches;
 use census::Census;
-pub(crate) use forward::Changes;
-use loader::Loader;
+use loader::{Loader, PAUSE, TIMEOUT};
 pub(crate) use requests::instance_name;
-pub(crate) use size::Size;
+pub(crate) use size::{SHARDS_MAX, Size};
 
 /// The name of the Redis that every cluster has.
 pub(crate) const DEFAULT: &str = "default";
 /// The most data in one command. The smallest shard has room for this beyond its `maxmemory`.
 const PART_BYTES: usize = 256 << 10;
+/// How long a higher `maxmemory` may take to reach the shards.
+const GROWTH_TIME: Duration = Duration::from_secs(3);
 const MIB: u64 = 1 << 20;
 /// These settings decide the encodings, and so the memory, of the values that are loaded.
 const ENCODING_SETTINGS: [&str; 5] = ["hash-", "set-", "zset-", "hll-", "stream-"];
@@ -71,6 +77,8 @@ pub(crate) struct Load<'a> {
 pub(crate) enum Origin {
     /// Whatever is in doubt is refused, because the operator can still change the source.
     Import,
+    /// The same, and the source's later writes follow.
+    Followed,
     /// A backup cannot be changed, so the load adapts where it can, and says so.
     Backup,
 }
@@ -79,6 +87,7 @@ pub(crate) enum Origin {
 pub(crate) struct Filled<'a> {
     cluster: &'a Cluster,
     loader: Loader,
+    batches: Batches,
     loaded: Loaded,
     policy: Option<String>,
     may_grow: bool,
@@ -111,6 +120,11 @@ impl Load<'_> {
     pub(crate) fn send(mut self, cluster: &Cluster) -> Result<Filled<'_>, Failure> {
         let what = self.what();
         let failed = |fault| explain(&what, fault);
+        if !cluster.survey.nodes().all(|node| Feature::SixthRelease.is_on(node.build_level)) {
+            let help = "finish the upgrade first, or use the command of that build";
+            return Err(Failure::new(Kind::Refused, what, "a node runs an older build", help));
+        }
+        let batches = Batches::new(random_id(&what)? >> 1, self.options.shards);
         cluster.check_name_is_free(self.name).map_err(failed)?;
         let mut loader = Loader::new(cluster, self.name)?;
         let census = Census::take(&self, cluster.time_ms().cast_signed())?;
@@ -132,10 +146,10 @@ impl Load<'_> {
             left_out: Vec::new(),
         };
         let may_grow = self.options.maxmemory.is_none();
-        let mut filled = Filled { cluster, loader, loaded, policy, may_grow };
+        let mut filled = Filled { cluster, loader, batches, loaded, policy, may_grow };
         filled.make_room(needed + needed / 2)?;
-        let Filled { loader, loaded, .. } = &mut filled;
-        loaded.left_out = self.fill(loader, loaded.password.as_deref(), &loaded.census)?;
+        self.fill(&mut filled)?;
+        filled.loaded.left_out = self.configure(&mut filled.loader)?;
         Ok(filled)
     }
 
@@ -185,39 +199,37 @@ impl Load<'_> {
         }
     }
 
-    /// Returns the settings and users that the instance has refused.
-    fn fill(
-        &self,
-        loader: &mut Loader,
-        password: Option<&str>,
-        census: &Census,
-    ) -> Result<Vec<String>, Failure> {
-        loader.log_in(password)?;
+    fn fill(&self, to: &mut Filled) -> Result<(), Failure> {
+        to.loader.log_in(to.loaded.password.as_deref())?;
         for (name, value) in self.encoding_settings() {
-            loader.call(name, &["CONFIG", "SET", name, value])?;
+            to.loader.call(name, &["CONFIG", "SET", name, value])?;
         }
-        for code in &census.libraries {
-            loader.call("a function library", &[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code])?;
+        let at_ms = unix_ms().cast_signed();
+        for code in to.loaded.census.libraries.clone() {
+            to.write(&Replayed { db: 0, at_ms, args: vec![b"FUNCTION", b"LOAD", &code] })?;
         }
-        let mut sent = 0;
         for input in &self.inputs {
-            (input.read)(&mut |record| match record {
-                Record::Key { db, key, deadline_ms, payload } if census.is_live(deadline_ms) => {
-                    sent += 1;
-                    let rewrite = Rewrite::of(&key, deadline_ms, payload, PART_BYTES);
-                    let rewrite = rewrite.map_err(|cause| loader.failure(Kind::BadInput, cause))?;
-                    loader.add_key(db, key, &rewrite)
+            (input.read)(&mut |record| {
+                let Record::Key { db, key, deadline_ms, payload } = record else { return Ok(()) };
+                let mut sent = Ok(());
+                if to.loaded.census.is_live(deadline_ms) {
+                    let rewritten = rewrite(&key, deadline_ms, payload, PART_BYTES, &mut |args| {
+                        if sent.is_ok() {
+                            sent = to.write(&Replayed { db, at_ms, args });
+                        }
+                    });
+                    rewritten.map_err(|cause| to.loader.failure(Kind::BadInput, cause))?;
                 }
-                _ => Ok(()),
+                sent
             })?;
         }
-        if sent != census.keys {
-            return Err(loader.failure(Kind::Data, "the input has changed while it was read"));
+        if to.flush()? != to.loaded.census.keys {
+            return Err(to.loader.failure(Kind::Data, "the input has changed while it was read"));
         }
-        loader.check_key_count()?;
-        self.configure(loader)
+        Ok(())
     }
 
+    /// Returns the settings and users that the instance has refused.
     fn configure(&self, loader: &mut Loader) -> Result<Vec<String>, Failure> {
         let settings = self.settings.iter().map(|(name, value)| {
             (format!("the setting {name}"), ["CONFIG", "SET", name, value].map(Vec::from).to_vec())
@@ -239,6 +251,7 @@ impl Load<'_> {
 impl Filled<'_> {
     fn change(&mut self, options: &RedisOptions) -> Result<(), Failure> {
         let name = &self.loaded.name;
+        self.cluster.members.avoid_silent();
         let changed = self.cluster.members.ask(redis_api::CHANGE.at(name).json(options));
         let failed = |fault| explain(&format!("load the Redis instance {name}"), fault);
         self.loaded.instance = changed.map_err(failed)?.instance;
@@ -257,9 +270,50 @@ impl Filled<'_> {
 
     /// Admits the applications.
     pub(crate) fn open(mut self) -> Result<Loaded, Failure> {
+        self.loaded.census.keys = self.flush()?;
+        self.batches.end();
+        self.flush()?;
         let policy = self.policy.take();
         self.change(&RedisOptions { loading: Some(false), policy, ..Default::default() })?;
         Ok(self.loaded)
+    }
+}
+
+impl Destination for Filled<'_> {
+    fn write(&mut self, write: &Replayed) -> Result<(), Failure> {
+        if let Err(cause) = self.batches.add(write) {
+            return Err(self
+                .loader
+                .failure(Kind::BadInput, format!("{}: {cause}", write.summary())));
+        }
+        if self.batches.is_full() { self.flush().map(drop) } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<u64, Failure> {
+        let needed = self.batches.memory_needed();
+        if needed + needed / 4 > self.loaded.instance.maxmemory {
+            self.make_room(needed + needed / 2)?;
+        }
+        let began = Instant::now();
+        let mut grown_at = began;
+        loop {
+            let replies = self.loader.exchange(&self.batches.requests())?;
+            match self.batches.confirm(replies) {
+                Ok(()) => return Ok(self.batches.keys()),
+                Err(error) if error.starts_with("OOM") && began.elapsed() < TIMEOUT / 3 => {}
+                Err(error) => return Err(self.loader.failure(Kind::Refused, error)),
+            }
+            // A small write such as `COPY` can need much more than the estimate.
+            if grown_at.elapsed() > GROWTH_TIME {
+                self.make_room(2 * self.loaded.instance.maxmemory)?;
+                grown_at = Instant::now();
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    fn leftover(&self) -> &'static str {
+        "the instance stays closed"
     }
 }
 

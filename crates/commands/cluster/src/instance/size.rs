@@ -5,10 +5,13 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::units::parse_size;
 use quorate_server::RedisOptions;
 
+pub(crate) const SHARDS_MAX: usize = 64;
+
 #[derive(Args, Default)]
 pub(crate) struct Size {
     /// Divide the --instance into this many shards, so that it speaks Redis Cluster's protocol
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=64))]
+    /// [default: as many as the source has]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=SHARDS_MAX as u64))]
     shards: Option<u64>,
 
     /// Memory for the --instance's data, of all shards together [default: the saved limit, or at

@@ -9,6 +9,7 @@ use super::input::Input;
 use super::{
     CHECKSUM, LIBRARY, Problem, Result, VERSION_OF_VALKEY, is_known, payload, require, values,
 };
+use crate::number::parse_integer;
 use crate::settings::Limits;
 
 /// A module's metadata for a key in Redis, and a slot migration in Valkey.
@@ -86,6 +87,7 @@ struct Parser {
     checksum: Digest<'static, u64, Table<16>>,
     limits: Limits,
     db: usize,
+    stream_db: Option<usize>,
     /// The deadline of the next key.
     deadline_ms: Option<i64>,
     /// The key whose value could not be read.
@@ -104,10 +106,16 @@ impl<R: Read> Reader<R> {
             checksum,
             limits,
             db: 0,
+            stream_db: None,
             deadline_ms: None,
             failed_key: None,
         };
         Self { source, parser }
+    }
+
+    /// The database in which the writes after a replica's file begin. It precedes the first record.
+    pub fn stream_db(&self) -> Option<usize> {
+        self.parser.stream_db
     }
 }
 
@@ -166,7 +174,13 @@ impl Parser {
             IDLE_TIME => _ = input.length()?,
             DATABASE_SIZES => _ = (input.length()?, input.length()?),
             SLOT_SIZES => _ = (input.length()?, input.length()?, input.length()?),
-            METADATA => _ = (input.string()?, input.string()?),
+            METADATA => {
+                let name = input.string()?;
+                let value = input.string()?;
+                if name == b"repl-stream-db" {
+                    self.stream_db = parse_integer(&value).and_then(|db| db.try_into().ok());
+                }
+            }
             END => self.end(input)?,
             MODULE_STATE => return Ok(Some(Record::ModuleState(input.skip_module()?))),
             EXTENSION if self.version == VERSION_OF_VALKEY => {

@@ -34,7 +34,7 @@ use crc::{CRC_64_REDIS, Crc, Table};
 pub use export::{Export, write};
 pub use file::{ReadError, Reader, Record};
 pub use merge::Merge;
-pub use rewrite::Rewrite;
+pub use rewrite::rewrite;
 
 const VERSION_WRITTEN: u16 = 10;
 /// The first version in which hash fields have deadlines.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{expiring, payload};
+use super::payload;
 use crate::Dialect;
 use crate::bounds::MemoryAllowance;
 use crate::error::Error;
@@ -18,72 +18,47 @@ use crate::value::ValueRef;
 /// The most elements in one command.
 const ELEMENTS_MAX: usize = 1_000;
 
-/// The commands that create a key. They replace any old value, so they can be repeated.
-#[derive(Default)]
-pub struct Rewrite {
-    /// Each command's arguments.
-    pub commands: Vec<Vec<Vec<u8>>>,
-    /// The earliest deadline of the key or of one of its fields.
-    pub first_deadline_ms: Option<i64>,
-}
-
-impl Rewrite {
-    /// Rewrites a [`Record::Key`](super::Record::Key). A command has more than `bytes_max` of data
-    /// only if a single element has.
-    pub fn of(
-        key: &[u8],
-        deadline_ms: Option<i64>,
-        payload: Vec<u8>,
-        bytes_max: usize,
-    ) -> Result<Self, String> {
-        let is_large = payload.len() > bytes_max;
-        let has_field_deadlines = matches!(payload[..], [expiring::FIRST..=expiring::LISTPACK, ..]);
-        let value = (is_large || has_field_deadlines)
-            .then(|| {
-                payload::to_value(
-                    &payload,
-                    Limits::default(),
-                    MemoryAllowance::UNLIMITED,
-                    Dialect::Redis74,
-                )
-            })
-            .transpose()
-            .map_err(|error| match error {
-                Error::Message(text) => text.to_string(),
-                Error::Blocked(_) => unreachable!("a parser does not block"),
-            })?;
-        let mut out = Writer { key, bytes_max, commands: Vec::new() };
-        let deadline = text(deadline_ms.unwrap_or(0));
-        match &value {
-            Some(value) if is_large => {
-                out.write("DEL", []);
-                out.value(value.borrowed());
-                if deadline_ms.is_some() {
-                    out.write("PEXPIREAT", [deadline]);
-                }
-            }
-            _ => out.write("RESTORE", [deadline, payload, "ABSTTL".into(), "REPLACE".into()]),
-        }
-        let of_fields = value.and_then(|value| match value.borrowed() {
-            ValueRef::Hash(hash) => hash.first_deadline(),
-            _ => None,
-        });
-        let first_deadline_ms = deadline_ms.into_iter().chain(of_fields).min();
-        Ok(Self { commands: out.commands, first_deadline_ms })
+/// Visits the commands that create a [`Record::Key`](super::Record::Key), which must not exist yet. A
+/// command has more than `bytes_max` of data only if a single element has.
+pub fn rewrite(
+    key: &[u8],
+    deadline_ms: Option<i64>,
+    payload: Vec<u8>,
+    bytes_max: usize,
+    visit: &mut dyn FnMut(Vec<&[u8]>),
+) -> Result<(), String> {
+    let mut out = Writer { key, bytes_max, visit };
+    let deadline = text(deadline_ms.unwrap_or(0));
+    if payload.len() <= bytes_max {
+        out.write("RESTORE", [deadline, payload, "ABSTTL".into()]);
+        return Ok(());
     }
+    let room = MemoryAllowance::UNLIMITED;
+    let value = match payload::to_value(&payload, Limits::default(), room, Dialect::Redis74) {
+        Ok(value) => value,
+        Err(Error::Message(text)) => return Err(text.into_owned()),
+        Err(Error::Blocked(_)) => unreachable!("a parser does not block"),
+    };
+    drop(payload);
+    out.value(value.borrowed());
+    if deadline_ms.is_some() {
+        out.write("PEXPIREAT", [deadline]);
+    }
+    Ok(())
 }
 
 struct Writer<'a> {
     key: &'a [u8],
     bytes_max: usize,
-    commands: Vec<Vec<Vec<u8>>>,
+    visit: &'a mut dyn FnMut(Vec<&[u8]>),
 }
 
 impl Writer<'_> {
     /// Adds a command, whose key comes between its name and `args`.
     fn write(&mut self, name: &str, args: impl IntoIterator<Item = Vec<u8>>) {
-        let start = name.split(' ').map(Vec::from).chain([self.key.to_vec()]);
-        self.commands.push(start.chain(args).collect());
+        let args = Vec::from_iter(args);
+        let start = name.split(' ').map(str::as_bytes).chain([self.key]);
+        (self.visit)(start.chain(args.iter().map(Vec::as_slice)).collect());
     }
 
     /// Adds elements of `N` arguments each, with as few commands as the limits allow.

@@ -2,7 +2,8 @@
 
 use std::io::Cursor;
 
-use quorate_keyspace::rdb::{Merge, Reader, Record, Rewrite};
+use quorate_keyspace::Replayed;
+use quorate_keyspace::rdb::{Merge, Reader, Record, rewrite};
 
 use crate::support::Session;
 
@@ -39,17 +40,15 @@ fn a_value_that_is_built_in_parts_equals_the_original() {
         else {
             panic!("{writes} creates no key");
         };
-        let rewrite = Rewrite::of(&key, deadline_ms, payload, 8).unwrap();
-        assert!(rewrite.commands.len() > 2, "{writes}");
-        assert_eq!(
-            rewrite.first_deadline_ms.is_some(),
-            writes.contains("PX") || writes.contains("EXPIRE")
-        );
-        let mut copy = session_after("SET k old");
-        for command in rewrite.commands.iter().chain(&rewrite.commands) {
-            let reply = copy.call(command);
-            assert!(!reply.starts_with("(error)"), "{writes}: {reply}");
-        }
+        let mut copy = Session::new();
+        let mut count = 0;
+        let mut send = |args: Vec<&[u8]>| {
+            count += 1;
+            let write = Replayed { db: 0, at_ms: original.caller.now_ms, args };
+            assert_eq!(copy.keyspace.replay(&write), Ok(()), "{writes}");
+        };
+        rewrite(&key, deadline_ms, payload, 8, &mut send).unwrap();
+        assert!(count > 1, "{writes}");
         for read in reads.split("; ") {
             assert_eq!(copy.run(read), original.run(read), "{writes}");
         }
