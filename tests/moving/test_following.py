@@ -1,6 +1,8 @@
 """`import redis --live` asks what its source is, and `--follow` ends with all that the source holds."""
 
 import contextlib
+import itertools
+import re
 import signal
 import subprocess
 import time
@@ -165,6 +167,7 @@ def test_a_replica_that_has_lost_its_primary_needs_a_flag(servers, tmp_path):
     user, primary = User(home=tmp_path), servers.start()
     replica = servers.replica_of(primary)
     primary.client.set("early", 1)
+    wait_until("the first write", lambda: replica.client.get("early"))
     strict, lenient = follow(user, replica), follow(user, replica, "--allow-incomplete")
     primary.client.execute_command("ACL", "SETUSER", "default", "-psync", "-sync")
     primary.client.client_kill_filter(_type="replica")
@@ -172,6 +175,22 @@ def test_a_replica_that_has_lost_its_primary_needs_a_flag(servers, tmp_path):
     primary.client.set("late", 1)
     assert "it has lost its primary" in cut_over(strict, 65)
     assert "redis     1 keys" in cut_over(lenient)
+
+
+def test_a_source_that_still_takes_writes_is_followed_further(servers, tmp_path):
+    user, source = User(home=tmp_path), servers.start()
+    numbers = itertools.count()
+    with repeating(lambda: source.client.set(f"key:{next(numbers)}", 1), pause_s=0.005):
+        cut_over(follow(user, source, "--allow-incomplete"))
+        assert "still takes writes" in cut_over(follow(user, source), 65)
+        process = follow(user, source)
+        print(file=process.stdin, flush=True)
+        assert 'still takes writes, such as "set key:' in process.stdout.readline()
+    # Keys that expire are no writes.
+    for number in range(100):
+        source.client.set(f"brief:{number}", 1, px=10 * number + 1)
+    kept = next(numbers)
+    assert kept <= int(re.search(r"redis +(\d+) keys", cut_over(process))[1]) < kept + 100
 
 
 def test_a_source_that_cannot_be_copied_whole_is_refused(shared, servers, tmp_path):

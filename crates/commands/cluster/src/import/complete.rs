@@ -38,6 +38,10 @@ impl MissingWrites {
 }
 
 impl Completeness {
+    pub(super) fn allows_loss(self) -> bool {
+        self.allow_incomplete
+    }
+
     /// Fails if the import is incomplete, unless `--allow-incomplete` was given.
     pub(super) fn check(self, what: &str, lacks: &MissingWrites) -> Result<(), Failure> {
         let Some((cause, help)) = lacks.0.first().filter(|_| !self.allow_incomplete) else {

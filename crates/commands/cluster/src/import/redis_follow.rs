@@ -1,7 +1,10 @@
 //! `import redis --follow`: passes the source's writes on until the operator cuts over.
 
+use std::collections::VecDeque;
+use std::fmt::Display;
 use std::io::{self, BufRead, stdin};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_keyspace::Replayed;
@@ -12,6 +15,8 @@ use super::redis_writes::{Logged, Writes};
 
 /// The most commands that are taken before the destination gets their writes.
 const ROUND_COMMANDS: usize = 20_000;
+/// How long the source must take no write before the cut-over.
+const QUIET_TIME: Duration = Duration::from_millis(200);
 
 /// Where the writes go.
 pub(crate) trait Destination {
@@ -53,65 +58,117 @@ impl Follower {
         Self { sender, arrivals, offsets }
     }
 
-    /// Returns the number of keys, once `to` has every write that was made before Enter was pressed.
+    /// Returns once `to` has every write that was made before Enter was pressed, and no other has followed.
     pub(super) fn follow(
         self,
         source: &Source,
         completeness: Completeness,
         to: &mut dyn Destination,
-    ) -> Result<u64, Failure> {
-        let Self { sender, arrivals, mut offsets } = self;
-        let left = to.leftover();
-        let failure = |server: usize, kind, cause: String, help: &str| {
-            let what = format!("follow {}", source.servers[server].endpoints.address(0));
-            Failure::new(kind, what, cause, format!("{help}; {left}"))
-        };
-        let mut keys = to.flush()?;
-        print_message(&format!(
-            "copied {keys} keys, and following; stop the server's writers, then press Enter"
-        ));
-        std::thread::spawn(move || {
-            let has_line = stdin().read_line(&mut String::new()).is_ok_and(|bytes| bytes > 0);
-            sender.send(Arrival::Entered(has_line)).is_ok()
-        });
+    ) -> Result<(), Failure> {
+        let mut run = Run { follower: self, source, to, late: VecDeque::new() };
+        let mut state = format!("copied {} keys, and following", run.to.flush()?);
+        loop {
+            print_message(&format!("{state}; stop the server's writers, then press Enter"));
+            let sender = run.follower.sender.clone();
+            std::thread::spawn(move || {
+                let has_line = stdin().read_line(&mut String::new()).is_ok_and(|bytes| bytes > 0);
+                sender.send(Arrival::Entered(has_line)).is_ok()
+            });
+            run.catch_up(completeness)?;
+            match run.late_write() {
+                Some(write) if !completeness.allows_loss() => {
+                    state = format!("the source still takes writes, such as {write}");
+                }
+                _ => return Ok(()),
+            }
+        }
+    }
+}
+
+struct Run<'a> {
+    follower: Follower,
+    source: &'a Source,
+    to: &'a mut dyn Destination,
+    /// What has arrived after the end of its server's writes.
+    late: VecDeque<Arrival>,
+}
+
+impl Run<'_> {
+    /// Passes writes on until Enter is pressed, and then up to where they ended at that time.
+    fn catch_up(&mut self, completeness: Completeness) -> Result<(), Failure> {
         let mut ends: Vec<End> = Vec::new();
-        while ends.is_empty() || ends.iter().zip(&offsets).any(|(end, at)| *at < end.offset) {
-            let first = arrivals.recv().expect("a thread reports its end");
-            for arrival in [first].into_iter().chain(arrivals.try_iter().take(ROUND_COMMANDS)) {
+        let mut round = std::mem::take(&mut self.late);
+        loop {
+            for arrival in round.drain(..) {
+                let offsets = &self.follower.offsets;
                 match arrival {
                     Arrival::Command(server, ..) | Arrival::Lost(server, _)
-                        if ends.get(server).is_some_and(|end| offsets[server] >= end.offset) => {}
+                        if ends.get(server).is_some_and(|end| offsets[server] >= end.offset) =>
+                    {
+                        self.late.push_back(arrival);
+                    }
                     Arrival::Command(server, offset, command) => {
-                        offsets[server] = offset;
-                        let Some(mut write) = command.as_write() else { continue };
-                        if let Err(cause) = admit(&command, &mut write, source.is_cluster()) {
-                            let cause = format!("{}: {cause}", write.summary());
-                            let help = "import while the source gets no such command";
-                            return Err(failure(server, Kind::BadInput, cause, help));
-                        }
-                        to.write(&write)?;
+                        self.follower.offsets[server] = offset;
+                        self.pass_on(server, &command)?;
                     }
                     Arrival::Lost(server, error) => {
                         let help = "is the server running, and is its `client-output-buffer-limit replica` high enough?";
-                        return Err(failure(server, Kind::Unreachable, error.to_string(), help));
+                        return Err(self.failure(server, Kind::Unreachable, error, help));
                     }
-                    Arrival::Entered(true) => ends = source.ends(completeness)?,
+                    Arrival::Entered(true) => ends = self.source.ends(completeness)?,
                     Arrival::Entered(false) => {
                         let help = "run it in a terminal, or send it a line to cut over";
-                        let cause = "the standard input has ended".into();
-                        return Err(failure(0, Kind::BadInput, cause, help));
+                        let cause = "the standard input has ended";
+                        return Err(self.failure(0, Kind::BadInput, cause, help));
                     }
                 }
             }
-            keys = to.flush()?;
+            let keys = self.to.flush()?;
+            let Follower { offsets, arrivals, .. } = &self.follower;
+            if !ends.is_empty() && ends.iter().zip(offsets).all(|(end, at)| *at >= end.offset) {
+                return self.compare_counts(keys, &ends);
+            }
+            round.extend(arrivals.recv());
+            round.extend(arrivals.try_iter().take(ROUND_COMMANDS));
         }
+    }
+
+    fn pass_on(&mut self, server: usize, command: &Logged) -> Result<(), Failure> {
+        let Some(mut write) = command.as_write() else { return Ok(()) };
+        if let Err(cause) = admit(command, &mut write, self.source.is_cluster()) {
+            let cause = format!("{}: {cause}", write.summary());
+            let help = "import while the source gets no such command";
+            return Err(self.failure(server, Kind::BadInput, cause, help));
+        }
+        self.to.write(&write)
+    }
+
+    fn compare_counts(&self, keys: u64, ends: &[End]) -> Result<(), Failure> {
         match ends.iter().map(|end| end.keys).sum::<Option<u64>>() {
             Some(expected) if expected != keys => {
                 let cause = format!("the source has {expected} keys, but the copy has {keys}");
-                Err(failure(0, Kind::BadInput, cause, "stop its writers, and leave out --follow"))
+                let help = "stop its writers, and leave out --follow";
+                Err(self.failure(0, Kind::BadInput, cause, help))
             }
-            _ => Ok(keys),
+            _ => Ok(()),
         }
+    }
+
+    /// Names a write that the cut-over would lose. Deletions do not count, because keys go on expiring.
+    fn late_write(&mut self) -> Option<String> {
+        std::thread::sleep(QUIET_TIME);
+        self.late.extend(self.follower.arrivals.try_iter());
+        let mut writes = self.late.iter().filter_map(|arrival| match arrival {
+            Arrival::Command(.., command) => command.as_write(),
+            _ => None,
+        });
+        let write = writes.find(|it| !matches!(it.args[0], b"del" | b"unlink" | b"hdel"))?;
+        Some(write.summary())
+    }
+
+    fn failure(&self, server: usize, kind: Kind, cause: impl Display, help: &str) -> Failure {
+        let what = format!("follow {}", self.source.servers[server].endpoints.address(0));
+        Failure::new(kind, what, cause, format!("{help}; {}", self.to.leftover()))
     }
 }
 

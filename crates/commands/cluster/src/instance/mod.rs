@@ -120,9 +120,9 @@ impl Load<'_> {
     pub(crate) fn send(mut self, cluster: &Cluster) -> Result<Filled<'_>, Failure> {
         let what = self.what();
         let failed = |fault| explain(&what, fault);
-        if !cluster.survey.nodes().all(|node| Feature::SixthRelease.is_on(node.build_level)) {
-            let help = "finish the upgrade first, or use the command of that build";
-            return Err(Failure::new(Kind::Refused, what, "a node runs an older build", help));
+        if !cluster.survey.nodes().any(|node| Feature::SixthRelease.is_on(node.cluster_level)) {
+            let help = "finish the upgrade first, or use the command of the older build";
+            return Err(Failure::new(Kind::Refused, what, "the cluster is below level 15", help));
         }
         let batches = Batches::new(random_id(&what)? >> 1, self.options.shards);
         cluster.check_name_is_free(self.name).map_err(failed)?;
