@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import re
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -206,6 +207,34 @@ def test_a_source_that_cannot_be_copied_whole_is_refused(shared, servers, tmp_pa
         finally:
             sentinel.kill()
     assert "x" not in instances(shared)
+
+
+@pytest.mark.parametrize(("info", "cause"), [
+    ("redis_version:7.4.0\r\ndragonfly_version:df-v1.30.0", "it is Dragonfly"),
+    ("redis_version:4.0.14", "it is Redis 4.0.14, and --follow needs 5"),
+    ("version:1", "does not say that it is Redis"),
+], ids=["another product", "an old version", "no version"])
+def test_a_server_is_refused_for_what_it_says_of_itself(tmp_path, info, cause):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        process = User(home=tmp_path).spawn(f"{QUORATE} import redis --live 127.0.0.1:{listener.getsockname()[1]} --follow")
+        with listener.accept()[0] as connection:
+            assert b"INFO" in connection.recv(100)
+            connection.sendall(f"${len(info)}\r\n{info}\r\n".encode())
+            assert cause in process.communicate(timeout=30)[0] and process.returncode == 65
+
+
+def test_a_key_that_the_source_keeps_alive_outlives_its_first_deadline(shared, servers):
+    """The import is paused, so it applies the writes after that deadline."""
+    source = servers.start("--repl-diskless-sync", "no")
+    source.client.set("old", 1, px=600_000)
+    process = follow(shared.admin, source, "--instance patient")
+    process.send_signal(signal.SIGSTOP)
+    source.client.pipeline().pexpire("old", 100).set("new", 1, px=100).incr("old").incr("new").persist("old").persist("new").execute()
+    time.sleep(0.3)
+    process.send_signal(signal.SIGCONT)
+    cut_over(process)
+    assert shared.admin.redis(instance="patient").mget("old", "new") == [b"2", b"2"]
+    shared.admin.request("DELETE", "/redis/instances/patient").ok()
 
 
 def test_one_server_is_followed_into_shards(shared, servers):

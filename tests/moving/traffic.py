@@ -5,8 +5,6 @@ import shlex
 import time
 from typing import Any
 
-import pytest
-
 FAR_MS = 32_503_680_000_000
 SCRIPT = """'redis.call("rpush", KEYS[1], redis.call("time")[2]) redis.call("spop", KEYS[2]) redis.call("pexpire", KEYS[1], ARGV[1])'"""
 # A capital letter stands for one of the keys of a type, or with K for any key. `ttl` is either brief or a day.
@@ -122,4 +120,5 @@ def check_equal(sources: list[Any], copy: Any, databases: tuple[int, ...] = DATA
     expected, found = contents(sources, databases), contents([copy], databases)
     assert len(expected) > 20 and found.keys() == expected.keys()
     for name, (value, deadline) in expected.items():
-        assert found[name] == (value, pytest.approx(deadline, abs=tolerance_ms, rel=0)), name
+        assert found[name][0] == value, name
+        assert abs(found[name][1] - deadline) <= tolerance_ms and (found[name][1] < 0) == (deadline < 0), name

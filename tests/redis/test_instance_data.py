@@ -82,9 +82,10 @@ def test_an_export_changes_the_number_of_shards(shared, admin, expected):
 
 
 def test_an_append_only_directory_replaces_an_unfinished_load(shared, admin):
-    reads = [*READS, "PEXPIRETIME revived", "EXISTS gone"]
+    reads = [*READS, "PEXPIRETIME revived", "EXISTS gone", "XLEN trimmed"]
     with real_redis(admin.home, "--appendonly", "yes", "--appendfsync", "always") as source:
         send(source, [*WRITES, "MULTI", "SET revived 1 PX 100", "PEXPIREAT revived 32503680000000", "EXEC", "SET gone 1", "DEL gone"])
+        send(source, ["XADD trimmed MAXLEN ~ 1 LIMIT 100 1-1 f v", "XTRIM trimmed MAXLEN ~ 0 LIMIT 100"])
     # The file lacks a consumer group's count of reads, so the reference is a Redis that has replayed it.
     with real_redis(admin.home, "--appendonly", "yes") as restarted:
         replies = send(restarted, reads)
