@@ -404,7 +404,7 @@ fn host_facts(replica: &Replica<Server>, uptime: Duration, disk: &DiskGauge) -> 
         log_bytes: disk.files(".log").bytes,
         snapshot_bytes: disk.files(".snap").bytes,
         fsyncs: disk.syncs(),
-        snapshots: replica.snapshot_durations().clone(),
+        snapshots: *replica.snapshot_durations(),
     }
 }
 
