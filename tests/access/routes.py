@@ -64,6 +64,7 @@ ROUTES = {
     "/backup/authority": [("GET", "/backup/authority", "status"), ("PUT", "/backup/authority", "admin"), ("DELETE", "/backup/authority", "admin")],
     "/backup/finished": [("POST", "/backup/finished", "backup")],
     "/backup/services/{name}": [("GET", "/backup/services/etcd", "backup")],
+    "/backup/parts/{service}": [("POST", "/backup/parts/none", "backup")],
     "/backup/files/lease/{backup}/{below}": [("POST", "/backup/files/lease/99/0", "backup")],
     "/backup/files/mark/{backup}": [("POST", "/backup/files/mark/none", "backup")],
     "/backup/files/read": [("POST", "/backup/files/read", "backup")],

@@ -107,7 +107,7 @@ def test_an_import_deletes_the_history_of_other_keys_only_with_a_flag(single):
     admin.shell(f"{load} /first/")
     revision = etcd.put("/shop/config", "good")
     etcd.put("/shop/config", "bad")
-    admin.fails(f"{load} /second/", "1 earlier value of other keys, such as /shop/config", "--discard-history", code=1)
+    admin.fails(f"{load} /second/", "earlier values of other keys, such as /shop/config", "nothing was changed", "--discard-history", code=1)
     # Neither a repetition nor an idle abort compacts.
     admin.shell(f"{load} /first/ && {load} /second/ --abort")
     assert etcd.get("/shop/config", revision=revision) == "good" and not etcd.get("/second/a")

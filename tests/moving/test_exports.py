@@ -1,5 +1,6 @@
 """An export starts the original with its default settings and its own Unix user, or says what to set. We import it too."""
 
+import json
 import shutil
 from pathlib import Path
 
@@ -7,7 +8,7 @@ import pytest
 from kazoo.security import make_acl
 
 from tests.etcd.reference import Programs, each_release
-from tests.harness import QUORATE, LocalCluster, User, b64, eventually, run, step, tools
+from tests.harness import QUORATE, Cluster, LocalCluster, User, b64, eventually, run, step, tools
 from tests.manual.pages import BLOCK, DOCS, commands
 from tests.manual.private import private
 from tests.zookeeper import wire
@@ -205,18 +206,44 @@ def test_all_exports_are_imported_into_a_new_cluster(local, tmp_path):
 
 
 @pytest.mark.needs(tools.Program("/usr/bin/time", "time"))
-def test_a_part_needs_no_memory_for_other_data(tmp_path):
-    def peaks_mb(name):
+def test_a_part_needs_no_memory_and_no_transfer_for_other_data(tmp_path):
+    def transferred():
+        return int(Path("/proc/thread-self/net/dev").read_text().partition("lo:")[2].split()[0])
+
+    def cost(line):
+        first = transferred()
+        peak_kb = int(cluster.admin.run(f"cd {tmp_path}; /usr/bin/time -f %M quorate {line}", 0).stderr.split()[-1])
+        return peak_kb >> 10, transferred() - first
+
+    def costs(name):
         lines = [f"export zookeeper --znode /small --to {name}", f"export etcd --prefix /small/ --to {name}.db", f"export redis --to {name}.rdb",
                  f"import etcd --from {name}.db --prefix /small/ --as /{name}/"]
-        return [int(cluster.admin.run(f"cd {tmp_path}; /usr/bin/time -f %M quorate {it}", 0).stderr.split()[-1]) >> 10 for it in lines]
+        return [cost(it) for it in lines]
 
     with LocalCluster(1) as cluster, cluster.admin.zookeeper() as zk, cluster.admin.etcd() as etcd:
         zk.create("/small")
         etcd.put("/small/key", "")
-        before = peaks_mb("before")
+        before = costs("before")
         for number in range(30):
             zk.create(f"/other-{number}", bytes(1_000_000))
             etcd.put(f"/other/{number}", bytes(1_000_000))
-        after = peaks_mb("after")
-    assert all(new < old + 15 for old, new in zip(before, after, strict=True)), (before, after)
+        after = costs("after")
+    for (old_mb, old_bytes), (new_mb, new_bytes) in zip(before, after, strict=True):
+        assert new_mb < old_mb + 15 and 0 < new_bytes < old_bytes + 500_000, (before, after)
+
+
+def test_the_grant_backup_exports_many_pages_through_a_worker(tmp_path):
+    with Cluster(1, workers=1) as cluster, cluster.admin.zookeeper() as zk, cluster.admin.etcd() as etcd:
+        for number in range(12):
+            zk.create(f"/app/{number % 3}/{number}", bytes([number]) * 100_000, makepath=True)
+            etcd.put(f"/app/{number}", str(number) * 100_000)
+        znodes, keys = tree_of(zk, "/app"), etcd.call("kv/range", **etcd.range_of("/app/"))["kvs"]
+        saver, (worker,) = cluster.add_user("saver", "backup"), cluster.workers
+        file = saver.folder / "user.json"
+        file.write_text(json.dumps(json.loads(file.read_text()) | {"admin": [saver.address("admin", worker)]}))
+        saver.shell(f"cd {tmp_path}; quorate export zookeeper --znode /app --to tree; quorate export etcd --prefix /app/ --to etcd.db")
+        cluster.add_user("app", "etcd", "zookeeper").fails(f"quorate export etcd --prefix /app/ --to {tmp_path}/other.db", "backup")
+    new = LocalCluster(1)
+    new.admin.shell(f"cd {tmp_path}; quorate import zookeeper --from tree --etcd etcd.db --to {new.data_dir}/n1")
+    with new, new.admin.zookeeper() as zk, new.admin.etcd() as etcd:
+        assert tree_of(zk, "/app") == znodes and etcd.call("kv/range", **etcd.range_of("/"))["kvs"] == keys

@@ -134,17 +134,37 @@ def importing(cluster, service):
     return (status["kv"] if service == "etcd" else status).get("importing")
 
 
+def pause_behind_the_fence(cluster, service, process):
+    """The command is stopped during each look, so that it cannot end meanwhile."""
+    while not importing(cluster, service):
+        assert process.poll() is None, "the import has ended before it could be stopped"
+        process.send_signal(signal.SIGCONT)
+        time.sleep(0.02)
+        process.send_signal(signal.SIGSTOP)
+
+
 def interrupted(cluster, service, command):
-    """Kills the command once its fence is up. It is stopped during each look, so that it cannot end meanwhile."""
     with cluster.admin.spawn(command) as process:
         try:
-            while not importing(cluster, service):
-                assert process.poll() is None, "the import has ended before it could be killed"
-                process.send_signal(signal.SIGCONT)
-                time.sleep(0.02)
-                process.send_signal(signal.SIGSTOP)
+            pause_behind_the_fence(cluster, service, process)
         finally:
             process.kill()
+
+
+def test_a_value_that_is_replaced_during_an_import_stops_its_last_step(large):
+    with LocalCluster(1) as cluster, cluster.admin.etcd() as etcd:
+        command, revision = large[0]["etcd"].removesuffix(" --discard-history"), etcd.put("/shop/config", "good")
+        with cluster.admin.spawn(command) as process:
+            pause_behind_the_fence(cluster, "etcd", process)
+            etcd.put("/shop/config", "bad")
+            process.send_signal(signal.SIGCONT)
+            output, _ = process.communicate()
+        assert process.returncode == 1 and "such as /shop/config" in output and "stays unfinished" in output, output
+        cluster.admin.fails(f"{command} --abort", "such as /shop/config", code=1)
+        cluster.admin.fails(f"quorate export etcd --prefix /large/ --to {cluster.dir}/early.db", "is unfinished", code=1)
+        assert etcd.get("/shop/config", revision=revision) == "good"
+        cluster.admin.shell(f"{command} --discard-history")
+        assert items_in(cluster, "etcd") == large[1]
 
 
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])

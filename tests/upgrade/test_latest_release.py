@@ -121,6 +121,14 @@ def test_commands_work_at_the_nodes_of_the_other_build(nodes, commands):
         eventually(lambda: cluster.quorate("authority abandon"))
 
 
+def test_an_export_of_a_part_names_the_older_build():
+    with Cluster(1, binary=LATEST.path) as cluster:
+        cluster.use_command(QUORATE)
+        for user in cluster.admin, cluster.add_user("saver", "backup"):
+            for part in "zookeeper --znode /app", "etcd --prefix /app/":
+                user.fails(f"quorate export {part} --to export", "an older build", "upgrade the cluster first", code=REFUSED)
+
+
 def test_large_values_reach_the_members_of_the_other_build():
     """The old build refuses a group's own connection, so the entries stay on the control connection."""
 

@@ -350,6 +350,7 @@ impl Inspect<Server> for EtcdAdapter {
             let request = ClientRequest::Load { call, step: Box::new(step) };
             return self.parts.from_node.push(GroupMessage::Asked(request));
         }
+        pending.answer(|read: load::Read| Some(store.page(&read)));
         pending.answer(|DescribeClients(mut clients)| {
             clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
             Some(dashboard::clients(&clients, self.connections(), service))

@@ -56,6 +56,7 @@ pub(super) fn routes(web: &[&Web], may_back_up: bool) -> Router<AdminHandle> {
     let own = Router::new()
         .serve(api::WHOLE_BACKUP, give)
         .serve(api::SNAPSHOT, give_service)
+        .serve(api::PART, crate::part::give)
         .serve(api::RECORDS, read_records)
         .serve(api::BEGIN_BACKUP, give_records)
         .serve(api::FINISH_BACKUP, finish)

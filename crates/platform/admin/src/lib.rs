@@ -2,7 +2,7 @@
 //!
 //! `quorate_management::api` and the services ([`Web`]) declare the routes, and
 //! `docs/reference/routes.md` lists them. Their handlers are in `health`, `nodes`, `settings`,
-//! `users`, `enrolment`, `backup`, `backup_schedule`, `load` and `dashboard`.
+//! `users`, `enrolment`, `backup`, `backup_schedule`, `load`, `part` and `dashboard`.
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
@@ -23,6 +23,7 @@ mod enrolment;
 mod health;
 mod load;
 mod nodes;
+mod part;
 mod replies;
 mod rules;
 mod settings;

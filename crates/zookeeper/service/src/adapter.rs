@@ -312,6 +312,7 @@ impl Inspect<Server> for ZooKeeperAdapter {
         } else if let Some((step, answer)) = pending.take::<load::Step>() {
             self.parts.from_node.push(NodeMessage::Load { step, answer });
         } else if self.outage.is_none() {
+            pending.answer(|read: load::Read| Some(replica.machine().page(&read)));
             dashboard::answer(pending, replica.machine(), replica.service());
         }
     }

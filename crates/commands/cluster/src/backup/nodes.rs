@@ -11,8 +11,8 @@ use quorate_cli::cluster::ask_status_within;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::request::{self, RequestError};
 use quorate_cli::target::{Survey, one_admin};
+use quorate_contracts::StateMachine;
 use quorate_contracts::admin::{Call, Need, Request};
-use quorate_contracts::{BadSnapshot, StateMachine};
 use quorate_http1::Response;
 use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::unix_ms;
@@ -81,21 +81,12 @@ impl Cluster {
 
     /// Downloads a snapshot, and loads it. A state that was never used is empty.
     pub(crate) fn snapshot<S: StateMachine + Default>(&self, call: Call) -> Result<S, Fault> {
-        self.snapshot_with(call, |content| S::restore(content))
-    }
-
-    /// Like [`Self::snapshot`], with a function that can load only a part.
-    pub(crate) fn snapshot_with<S: Default>(
-        &self,
-        call: Call,
-        restore: impl Fn(&mut dyn io::Read) -> Result<S, BadSnapshot>,
-    ) -> Result<S, Fault> {
         self.members.download(call, |response| {
             if response.status == 204 {
                 return Ok(S::default());
             }
             let mut content = SnapshotContent::open(BufReader::with_capacity(1 << 18, response))?.2;
-            let state = restore(&mut content).map_err(io::Error::other)?;
+            let state = S::restore(&mut content).map_err(io::Error::other)?;
             // Only the trailer proves that the snapshot is complete.
             io::copy(&mut content, &mut io::sink()).map(|_| state)
         })
@@ -202,7 +193,7 @@ impl Nodes {
     }
 
     /// Asks for a snapshot, and starts again if `read` fails.
-    pub(super) fn download<T>(
+    pub(crate) fn download<T>(
         &self,
         Call { request, .. }: Call,
         mut read: impl FnMut(Response) -> io::Result<T>,

@@ -25,7 +25,9 @@ pub(super) fn request_snapshot(
     node: &Address,
     request: &Request,
 ) -> Result<Response, RequestError> {
-    send(node, request, SNAPSHOT_TIMEOUT, &|connection, head| connection.exchange(head, &[]))
+    send(node, request, SNAPSHOT_TIMEOUT, &|connection, head| {
+        connection.exchange(head, &request.body)
+    })
 }
 
 /// Like [`request::stream`], but fails before the timeout if the node is silent.

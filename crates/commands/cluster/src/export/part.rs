@@ -1,7 +1,7 @@
 //! Exports one application's znodes or etcd keys, in files from which the original servers start.
 
 use std::fs::{Metadata, Permissions};
-use std::io::{self, Cursor, Read, Write};
+use std::io::{self, Cursor, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -9,13 +9,12 @@ use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::terminal::printable;
-use quorate_contracts::{BadSnapshot, Progress, Snapshottable};
+use quorate_contracts::load::{Page, Subject};
+use quorate_contracts::{Malformed, Progress, Snapshottable};
 use quorate_etcd::db;
 use quorate_etcd::store::Store;
-use quorate_management::api;
 use quorate_zk::command::Identity;
 use quorate_zk::import::{ImportedTree, Owner, write_snapshot};
-use quorate_zk::tree::Tree;
 use ring::digest::{SHA256, digest};
 use rustix::process::geteuid;
 use serde_json::json;
@@ -23,8 +22,8 @@ use serde_json::json;
 use super::Written;
 use super::needs::{Need, Needs, Target};
 use super::output::Output;
-use crate::backup::{Cluster, explain};
-use crate::import::{ETCD, ZOOKEEPER, subtree_path};
+use crate::backup::Cluster;
+use crate::import::{ETCD, Service, ZOOKEEPER, subtree_path};
 
 /// The default of etcd's `--quota-backend-bytes`.
 const ETCD_QUOTA_BYTES: usize = 2 << 30;
@@ -77,13 +76,15 @@ pub(crate) struct Prefix {
     json: bool,
 }
 
-fn download<S: Default>(
-    service: &str,
+fn download<T>(
+    service: &Service,
     what: &str,
-    restore: impl Fn(&mut dyn Read) -> Result<S, BadSnapshot>,
-) -> Result<S, Failure> {
-    let state = Cluster::find(None)?.snapshot_with(api::SNAPSHOT.at(service), restore);
-    state.map_err(|fault| explain(what, fault))
+    top: &str,
+    decode: impl FnOnce(Page) -> Result<T, Malformed>,
+) -> Result<T, Failure> {
+    decode(service.read(&Cluster::find(None)?, what, top, Subject::Items)?).map_err(|error| {
+        Failure::new(Kind::Refused, what, error, "use the command of the cluster's build")
+    })
 }
 
 fn write(to: &Path, bytes: &[u8], mode: u32) -> Result<u64, Failure> {
@@ -108,11 +109,9 @@ impl Subtree {
             let cause = format!("{} belongs to another user", self.to.display());
             return Err(refused(&cause, "run the export as that user, or as root"));
         }
-        let tops = [self.znode.clone(), format!("/zookeeper/quota{}", self.znode)];
-        let saved = download("zookeeper", &what, |it| Tree::restore_subtrees(it, &tops))?;
-        let subtree = |top| saved.subtree(top).map_err(|cause| refused(&cause, "finish it first"));
-        let (mut tree, mut quotas) = (subtree(&tops[0])?, subtree(&tops[1])?);
-        tree.keep_subtree(&self.znode);
+        let top = &self.znode;
+        let [mut tree, mut quotas] =
+            download(&ZOOKEEPER, &what, top, |it| ImportedTree::of_pages(it, top))?;
         let znodes = tree.znodes.len();
         if znodes == 0 {
             return Err(refused("there is no such persistent znode", "check --znode"));
@@ -121,7 +120,7 @@ impl Subtree {
         tree.add_ancestors(&self.znode);
         if !quotas.znodes.is_empty() {
             tree.znodes.append(&mut quotas.znodes);
-            tree.add_ancestors(&tops[1]);
+            tree.add_ancestors(&format!("/zookeeper/quota{top}"));
         }
         // ZooKeeper skips a snapshot that it cannot read, and serves an empty tree. So the directory
         // protects the data, and a copy of the file alone is readable under any owner.
@@ -166,9 +165,7 @@ impl Prefix {
         let what = format!("export {}", self.prefix);
         let refused = |cause: &str, help| Failure::new(Kind::Refused, &what, cause, help);
         let prefix = self.prefix.as_bytes();
-        let part =
-            download("etcd", &what, |it| Store::restore_prefix(it, prefix, |_| ()))?.part(prefix);
-        let mut part = part.map_err(|cause| refused(&cause, "finish it first"))?;
+        let mut part = download(&ETCD, &what, &self.prefix, Store::of_pages)?;
         if part.keys() == 0 {
             return Err(refused("no key has this prefix", "check --prefix"));
         }

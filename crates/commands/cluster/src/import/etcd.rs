@@ -89,8 +89,9 @@ impl Etcd {
     fn load(&self, prefix: &str) -> Result<Done, Failure> {
         let cluster = Cluster::find(None)?;
         if self.part.abort {
-            self.part.check_history(&cluster, self.part.top(prefix))?;
-            return ETCD.abort(self.part.top(prefix), self.json);
+            let top = self.part.top(prefix);
+            return ETCD
+                .abort(&cluster, top, self.json, &|it| self.part.check_history(&cluster, top, it));
         }
         let keys = match &self.from {
             Some(from) => {

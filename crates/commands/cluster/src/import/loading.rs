@@ -1,5 +1,7 @@
 //! Sends an import or a partial restore to a running cluster (`quorate_contracts::load`).
 
+use std::io;
+use std::mem::discriminant;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -8,9 +10,10 @@ use quorate_backup::Fault;
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::terminal::{bytes, printable};
 use quorate_contracts::load::{
-    Action, Import, Merged, Next, Reply, Step, Verdict, batch, memory_bytes,
+    Action, Import, Merged, Next, Page, Read, Reply, Rest, Step, Subject, Verdict, batch,
+    memory_bytes,
 };
-use quorate_contracts::{Feature, WireFormat, WireReader};
+use quorate_contracts::{Feature, Items, WireFormat, WireReader};
 use quorate_management::api;
 use quorate_server::NodeStatus;
 use serde_json::json;
@@ -23,7 +26,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 const MORE_ROOM: &str = "delete data, or raise the limit that `quorate status --budgets` shows";
 /// A larger value does not fit into a step with the items before it.
 const VALUE_BYTES_MAX: usize = 31 << 20;
+/// How often a part is read before the command gives up, if it changes meanwhile.
+const READS_MAX: usize = 3;
 const ABORTED: &str = "it is aborted";
+
+/// Can stop an import before the first of its steps of each kind.
+type Guard<'a> = &'a dyn Fn(&Action) -> Result<(), Failure>;
 
 /// A service that takes loads.
 pub(crate) struct Service {
@@ -112,6 +120,17 @@ impl Sender<'_> {
     }
 }
 
+fn join_pages(response: &mut dyn io::Read) -> io::Result<Page> {
+    let (mut pages, mut items) = (Items::default(), Vec::new());
+    loop {
+        let mut page: Page = pages.next(response, |it| it.get()).map_err(io::Error::other)?;
+        items.append(&mut page.items);
+        if !matches!(page.rest, Rest::More(_)) {
+            return Ok(Page { items, ..page });
+        }
+    }
+}
+
 impl Service {
     /// Fails unless the items leave a tenth of the room. An import that has begun has passed this.
     pub(super) fn check_room(
@@ -136,13 +155,60 @@ impl Service {
         Err(Failure::new(Kind::Refused, format!("import into {top}"), cause, help))
     }
 
+    /// Reads all pages of a part from one node, and joins them.
+    pub(crate) fn read(
+        &self,
+        cluster: &Cluster,
+        what: &str,
+        top: &str,
+        subject: Subject,
+    ) -> Result<Page, Failure> {
+        let refused = |cause: &str, help| Err(Failure::new(Kind::Refused, what, cause, help));
+        let read = Read { top: top.into(), subject, cursor: Bytes::new() };
+        let mut cause = String::new();
+        for _ in 0..READS_MAX {
+            let call = api::PART.at(self.name).body(read.encoded());
+            let all = match cluster.members.download(call, |mut it| join_pages(&mut it)) {
+                // A node asks for the grant `admin` before it says that it lacks a route.
+                Err(Fault::Refused(status, why))
+                    if status == 404 || why.contains("the grant `admin`") =>
+                {
+                    let help = "upgrade the cluster first, or use the command of its build";
+                    return refused("a node runs an older build", help);
+                }
+                all => all.map_err(|fault| explain(what, fault))?,
+            };
+            match all.rest {
+                Rest::Changed(why) => cause = why,
+                Rest::Fenced(top) => {
+                    return refused(
+                        &format!("the import into {top} is unfinished"),
+                        "finish it first",
+                    );
+                }
+                _ => return Ok(all),
+            }
+        }
+        refused(&cause, "stop the application, and repeat the command")
+    }
+
     /// Returns why the import has failed, if nothing of it is left.
-    fn run(&self, cluster: &Cluster, mut import: Import) -> Result<Option<String>, Fault> {
+    fn run(
+        &self,
+        cluster: &Cluster,
+        what: &str,
+        mut import: Import,
+        guard: Guard<'_>,
+    ) -> Result<Option<String>, Failure> {
         let mut sender = Sender { cluster, service: self, full_since: None };
         let mut step = import.first();
+        guard(&step.action)?;
         loop {
-            match import.next(&sender.send(&step)?) {
-                Next::Send(next) => step = next,
+            match import.next(&sender.send(&step).map_err(|fault| explain(what, fault))?) {
+                Next::Send(next) if discriminant(&next.action) == discriminant(&step.action) => {
+                    step = next
+                }
+                Next::Send(next) => step = guard(&next.action).map(|()| next)?,
                 Next::Complete => return Ok(None),
                 Next::Failed(cause) => return Ok(Some(cause)),
             }
@@ -154,9 +220,10 @@ impl Service {
         cluster: &Cluster,
         top: &str,
         import: Import,
+        guard: Guard<'_>,
     ) -> Result<(), Failure> {
         let what = format!("import into {top}");
-        let failed = self.run(cluster, import).map_err(|fault| explain(&what, fault))?;
+        let failed = self.run(cluster, &what, import, guard)?;
         let Some(cause) = failed else { return Ok(()) };
         let help = match cause.starts_with("the lease") {
             true => "if it is the same lease, add --leases share, and else --leases renumber",
@@ -166,11 +233,16 @@ impl Service {
         Err(Failure::new(Kind::Refused, what, cause, help))
     }
 
-    pub(super) fn abort(&self, top: &str, as_json: bool) -> Result<Done, Failure> {
+    pub(super) fn abort(
+        &self,
+        cluster: &Cluster,
+        top: &str,
+        as_json: bool,
+        guard: Guard<'_>,
+    ) -> Result<Done, Failure> {
         let what = format!("abort the import into {top}");
-        let cluster = Cluster::find(None)?;
-        let ended = self.run(&cluster, Import::aborted(top, ABORTED));
-        if let Some(cause) = ended.map_err(|it| explain(&what, it))?.filter(|it| it != ABORTED) {
+        let ended = self.run(cluster, &what, Import::aborted(top, ABORTED), guard)?;
+        if let Some(cause) = ended.filter(|it| it != ABORTED) {
             return Err(Failure::new(Kind::Refused, what, cause, "name that one"));
         }
         print(as_json, &json!({ "aborted": top }), &format!("no import into {top} is unfinished"));

@@ -43,7 +43,7 @@ use subtree::Subtree;
 
 use crate::backup::Cluster;
 
-pub(crate) use loading::{ETCD, ZOOKEEPER};
+pub(crate) use loading::{ETCD, Service, ZOOKEEPER};
 pub(crate) use redis_data::{NAMED_KEYS_MAX, RedisData, count_keys, summary};
 pub(crate) use redis_follow::Destination;
 pub(crate) use report::NewCluster;
@@ -239,7 +239,8 @@ impl Zookeeper {
 
     fn load(&self, from: &str) -> Result<Done, Failure> {
         if self.part.abort {
-            return ZOOKEEPER.abort(self.part.top(from), self.json);
+            return ZOOKEEPER
+                .abort(&Cluster::find(None)?, self.part.top(from), self.json, &|_| Ok(()));
         }
         let cluster = Cluster::find(None)?;
         let (mut tree, report) = self.read()?;

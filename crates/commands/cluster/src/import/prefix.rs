@@ -10,15 +10,14 @@ use quorate_cli::terminal::{counted, printable};
 use quorate_client::kv::mvccpb::KeyValue;
 use quorate_client::kv::{pb, prefix_end};
 use quorate_contracts::Feature;
-use quorate_contracts::load::Import;
-use quorate_etcd::store::{Store, encode_item, sharing_lease};
-use quorate_management::api;
+use quorate_contracts::load::{Action, Import, Subject};
+use quorate_etcd::store::{encode_item, sharing_lease};
 use serde_json::json;
 
 use super::complete::MissingWrites;
 use super::etcd_files::Found;
 use super::loading::ETCD;
-use crate::backup::{Cluster, explain};
+use crate::backup::Cluster;
 
 #[derive(Args)]
 pub(super) struct Prefix {
@@ -93,28 +92,28 @@ impl Prefix {
     }
 
     /// Fails if the compaction that ends an import or an abort would delete values of other keys.
-    pub(super) fn check_history(&self, cluster: &Cluster, top: &str) -> Result<(), Failure> {
-        if self.discard_history {
-            return Ok(());
-        }
-        let read = cluster.snapshot_with(api::SNAPSHOT.at("etcd"), |content| {
-            let (mut count, mut first) = (0, None);
-            let store = Store::restore_prefix(content, top.as_bytes(), |key| {
-                count += 1;
-                first.get_or_insert_with(|| printable(key));
-            })?;
-            Ok((store, count, first))
-        });
-        let (store, count, first) = read.map_err(|fault| explain("read etcd's history", fault))?;
-        let compacts =
-            if self.abort { store.fence() == Some(top) } else { store.takes_import(top) };
-        let Some(first) = first.filter(|_| compacts) else { return Ok(()) };
+    pub(super) fn check_history(
+        &self,
+        cluster: &Cluster,
+        top: &str,
+        next: &Action,
+    ) -> Result<(), Failure> {
+        let (subject, state) = match next {
+            _ if self.discard_history => return Ok(()),
+            Action::Begin { .. } => (Subject::LostByImport, "nothing was changed"),
+            Action::End { .. } | Action::Clear => {
+                (Subject::LostByEnd, "the import stays unfinished")
+            }
+            _ => return Ok(()),
+        };
+        let found = ETCD.read(cluster, "read etcd's history", top, subject)?;
+        let Some(key) = found.items.first() else { return Ok(()) };
         let cause = format!(
-            "it compacts all of etcd's history, which deletes {} of other keys, such as {first}",
-            counted(count, "earlier value"),
+            "it compacts all of etcd's history, which deletes earlier values of other keys, such as {}",
+            printable(key),
         );
         let help =
-            "nothing was changed; if no application reads earlier revisions, add --discard-history";
+            format!("{state}; if no application reads earlier revisions, add --discard-history");
         let action = if self.abort { "abort the import" } else { "import" };
         Err(Failure::new(Kind::Refused, format!("{action} into {top}"), cause, help))
     }
@@ -150,8 +149,8 @@ impl Prefix {
             if shares && ttl.is_some() { sharing_lease(&item) } else { item }
         }));
         ETCD.check_room(cluster, top, &items)?;
-        self.check_history(cluster, top)?;
-        ETCD.import(cluster, top, Import::new(top, revision as u64, items, None))?;
+        let import = Import::new(top, revision as u64, items, None);
+        ETCD.import(cluster, top, import, &|next| self.check_history(cluster, top, next))?;
         let text = format!("imported {} into {top}, {leased} with leases", counted(count, "key"));
         print(as_json, &json!({ "prefix": top, "keys": count, "leased": leased }), &text);
         Ok(Done::Yes)

@@ -89,6 +89,7 @@ impl Subtree {
             cluster,
             top,
             Import::new(top, tree.last_zxid.0 as u64, items, Some(own)),
+            &|_| Ok(()),
         )?;
         let text = format!(
             "imported {} into {top}, and left out {}",

@@ -17,7 +17,7 @@ use super::index::Order;
 use super::lease::Lease;
 use super::txn::Transaction;
 use super::version::{Position, Version};
-use super::{Store, StoreBuilder, VersionId};
+use super::{Store, VersionId};
 use crate::command::Event;
 use crate::messages::mvccpb::KeyValue;
 use crate::{KeyRange, LeaseId, Limits, Revision, prefix_end};
@@ -101,7 +101,7 @@ impl Store {
     }
 
     /// The first keys with a prefix.
-    fn first_keys(&self, prefix: &[u8], count: usize) -> Vec<VersionId> {
+    pub(super) fn first_keys(&self, prefix: &[u8], count: usize) -> Vec<VersionId> {
         let mut found = Vec::new();
         self.mvcc.walk(KeyRange::of(prefix, &prefix_end(prefix)), None, Order::Ascending, |id| {
             found.push(id);
@@ -132,31 +132,10 @@ impl Store {
         Ok((items, leased))
     }
 
-    /// Whether an import into `top` would begin or go on, and so end with a compaction.
-    pub fn takes_import(&self, top: &str) -> bool {
-        match self.fence() {
-            Some(fence) => fence == top,
-            None => self.first_keys(top.as_bytes(), 1).is_empty(),
-        }
-    }
-
     /// The largest key with this prefix, and its size with its value.
     pub fn largest_key(&self, prefix: &[u8]) -> Option<(&[u8], usize)> {
         let keys = self.first_keys(prefix, usize::MAX).into_iter().map(|id| self.mvcc.get(id));
         keys.map(|it| (it.key, it.key.len() + it.value.len())).max_by_key(|it| it.1)
-    }
-
-    /// A store at the same revision with only the keys of a prefix and their leases. It has no history.
-    pub fn part(&self, prefix: &[u8]) -> Result<Self, String> {
-        let mut builder = StoreBuilder::default();
-        builder.compacted(self.revision());
-        let mut leases = std::collections::BTreeMap::new();
-        for version in self.all_keys(prefix)?.into_iter().map(|id| self.mvcc.get(id)) {
-            builder.version(&version);
-            leases.extend(self.lease(version.lease).map(|lease| (version.lease, lease.ttl)));
-        }
-        leases.into_iter().for_each(|(id, ttl)| builder.lease(id, ttl));
-        Ok(builder.finish())
     }
 
     pub(super) fn apply_load(&mut self, step: &Step, limits: &Limits, events: &mut Vec<Event>) {

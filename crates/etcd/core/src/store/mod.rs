@@ -17,6 +17,7 @@
 //! | `cached_reply`, `reply_summary` | the replies in a duplicate table, and summaries of large ones |
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
 //! | `load` | imports and restores into a running store |
+//! | `pages` | exports from a running store |
 //! | `prefixes` | the size of each application's keys |
 //! | `builder` | a store built from imported data |
 //!
@@ -37,6 +38,7 @@ mod leaf;
 mod lease;
 mod load;
 mod mvcc;
+mod pages;
 mod permits;
 mod prefixes;
 mod range;

@@ -24,7 +24,7 @@ use super::lease::LEASE_BYTES;
 use super::mvcc::Mvcc;
 use super::prefixes::Prefixes;
 use super::receivers::Receivers;
-use super::version::{Position, Version, decode};
+use super::version::Position;
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 
@@ -155,27 +155,6 @@ impl VersionReader {
 }
 
 impl Store {
-    /// Reads a snapshot without the keys that lack the prefix. For each of their earlier values that a
-    /// compaction would delete, `earlier` gets the key.
-    pub fn restore_prefix(
-        reader: &mut dyn Read,
-        prefix: &[u8],
-        mut earlier: impl FnMut(&[u8]),
-    ) -> Result<Self, BadSnapshot> {
-        let (mut store, mut versions) = VersionReader::begin(reader)?;
-        while let Some((key_bytes, data)) = versions.next(reader)? {
-            let Version { key, at, created, version, .. } =
-                decode(&data, key_bytes as usize).ok_or(UNREADABLE)?;
-            if key.starts_with(prefix) {
-                store.mvcc.restore(data, key_bytes).then_some(()).ok_or(UNREADABLE)?;
-            } else if at.revision > store.compacted() && (version == 0 || created < at.revision) {
-                earlier(key);
-            }
-        }
-        store.rebuild();
-        Ok(store)
-    }
-
     pub(super) fn restore_next(
         &mut self,
         reader: &mut dyn Read,

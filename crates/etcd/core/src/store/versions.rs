@@ -365,6 +365,22 @@ impl Versions {
         (self.chains.len() - self.free_chains.len()) as u64
     }
 
+    /// For each chain from `first` on: its key, if a value of it was replaced or deleted after `revision`.
+    pub(super) fn keys_replaced_after(
+        &self,
+        revision: Revision,
+        first: usize,
+    ) -> impl ExactSizeIterator<Item = Option<&[u8]>> {
+        let chains = self.chains.get(first..).filter(|_| self.chains() > 0).unwrap_or_default();
+        chains.iter().map(move |Chain { newest, older }| {
+            let successors = std::iter::once(newest).chain(older.iter().rev());
+            let pairs = older.iter().rev().zip(successors);
+            let mut recent =
+                pairs.take_while(|(_, next)| self.position(**next).revision > revision);
+            recent.any(|(id, _)| id.is_live()).then(|| self.key(*newest))
+        })
+    }
+
     /// A version's encoded size, without reading the archive.
     pub(super) fn size(&self, id: VersionId) -> usize {
         match &self.slot(id.slot()).data {

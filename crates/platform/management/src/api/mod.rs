@@ -80,6 +80,8 @@ admin_routes! {
     WHOLE_BACKUP = GET "/backup", Grant(BACKUP), Secret;
     /// A snapshot of one service, or 204 if it was never used.
     SNAPSHOT = GET "/backup/services/{name}", Grant(BACKUP), Secret;
+    /// One subtree of `zookeeper` or one prefix of `etcd`, in a binary format.
+    PART = POST "/backup/parts/{service}", Grant(BACKUP), Secret;
     /// The users and settings, in the format of backups.
     RECORDS = GET "/backup/records", Grant(BACKUP), Secret;
     /// Records that a backup into a repository begins, and sends the users and settings.

@@ -53,6 +53,11 @@ impl Query for load::Step {
     type Answer = load::Reply;
 }
 
+/// Reads a page of an export. It ignores access control lists, so it is not for the dashboard.
+impl Query for load::Read {
+    type Answer = load::Page;
+}
+
 /// Asks for the clients that are connected to this node.
 pub struct ListClients;
 

@@ -5,13 +5,15 @@
 //!
 //! Each step names the number of steps before it, and has no effect if that is wrong. So a step can
 //! be repeated or arrive late, and a command that starts again learns from the reply where to
-//! continue. `plan` is the command's side.
+//! continue. `plan` is the command's side, and `read` the way out.
 
 mod plan;
+mod read;
 
 use bytes::Bytes;
 
 pub use plan::{Import, Next, batch};
+pub use read::{Page, Read, Rest, Subject};
 
 use crate::{Progress, wire_format};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_contracts::load::{Destination, ITEMS_MAX, Merged, Reply, State, Step};
 use quorate_contracts::{Malformed, Progress, WireReader, WireWriter};
 
-use super::node::Kind;
+use super::node::{Kind, Node};
 use super::plan::{Planned, TTL_END_MS};
 use super::quota::Usage;
 use super::{CommandStamp, StartPosition, Tree, anyone, perms};
@@ -37,7 +37,7 @@ pub fn encode_item(path: &str, znode: &ImportedZnode) -> Bytes {
     out.finish_tight()
 }
 
-fn decode_item(item: &[u8]) -> Result<(&str, ImportedZnode), Malformed> {
+pub(super) fn decode_item(item: &[u8]) -> Result<(&str, ImportedZnode), Malformed> {
     let mut input = WireReader::from_slice(item);
     let path = input.str()?;
     let data = decode_data(&mut input)?.map(<[u8]>::to_vec);
@@ -106,22 +106,25 @@ impl Tree {
             open.pop().filter(|it| it.path() != "/zookeeper").or_else(|| open.pop())
         {
             open.extend(self.nodes.children(self.slot(node.path())));
-            let owner = match node.kind() {
-                Kind::Persistent => Owner::Nobody,
-                Kind::Ephemeral(session) => Owner::Session(session),
-                Kind::Container => Owner::Container,
-                Kind::Ttl(ttl) => Owner::Ttl(ttl),
-            };
-            let znode = ImportedZnode {
-                data: node.data().map(<[u8]>::to_vec),
-                acl: Some(self.acl(node.acl).clone()),
-                owner,
-                stat: node.stat(),
-                created: node.created(),
-            };
-            copy.insert(node.path().into(), znode);
+            copy.insert(node.path().into(), self.copy_of(node));
         }
         Ok(copy)
+    }
+
+    pub(super) fn copy_of(&self, node: &Node) -> ImportedZnode {
+        let owner = match node.kind() {
+            Kind::Persistent => Owner::Nobody,
+            Kind::Ephemeral(session) => Owner::Session(session),
+            Kind::Container => Owner::Container,
+            Kind::Ttl(ttl) => Owner::Ttl(ttl),
+        };
+        ImportedZnode {
+            data: node.data().map(<[u8]>::to_vec),
+            acl: Some(self.acl(node.acl).clone()),
+            owner,
+            stat: node.stat(),
+            created: node.created(),
+        }
     }
 
     pub(super) fn apply_load(

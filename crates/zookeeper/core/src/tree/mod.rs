@@ -11,6 +11,7 @@ mod bootstrap;
 mod cost;
 mod load;
 mod node;
+mod pages;
 mod perform;
 mod plan;
 mod quota;

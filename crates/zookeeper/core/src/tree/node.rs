@@ -521,6 +521,14 @@ impl Nodes {
         self.siblings_since(self.node(slot).first_child())
     }
 
+    /// The node after `slot` in a walk through the subtree at `top`. Parents come first.
+    pub(crate) fn next_below(&self, slot: Slot, top: Slot) -> Option<Slot> {
+        let upwards = std::iter::successors(Some(slot), |it| self.node(*it).parent.some());
+        let mut below_top = upwards.take_while(|it| *it != top);
+        let sibling = || below_top.find_map(|it| self.node(it).next_sibling.some());
+        self.node(slot).first_child().some().or_else(sibling)
+    }
+
     /// The siblings that are older than this node.
     pub(crate) fn older_siblings(&self, slot: Slot) -> impl Iterator<Item = &Node> {
         self.siblings_since(self.node(slot).next_sibling)

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::{Slot, Tree};
 use crate::path;
 
-const ROOT: &str = "/zookeeper/quota";
+pub(super) const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 

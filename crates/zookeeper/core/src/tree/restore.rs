@@ -29,8 +29,6 @@ pub(super) struct Restoring {
     /// The parent of the previous znode. It is cached because consecutive znodes usually have the
     /// same parent.
     parent: Option<Slot>,
-    /// If there are any, only these subtrees and their ancestors are read.
-    only: Vec<String>,
 }
 
 /// The section being read.
@@ -44,14 +42,6 @@ enum Part {
 }
 
 impl Tree {
-    /// Reads only some subtrees of a snapshot, with their ancestors.
-    pub fn restore_subtrees(reader: &mut dyn Read, tops: &[String]) -> Result<Self, BadSnapshot> {
-        let (mut tree, mut restoring) = begin(reader)?;
-        restoring.only = tops.to_vec();
-        while restoring.read_item(&mut tree, reader)? == Progress::More {}
-        Ok(tree)
-    }
-
     pub(super) fn restore_next(
         &mut self,
         reader: &mut dyn Read,
@@ -90,7 +80,7 @@ fn begin(reader: &mut dyn Read) -> Result<(Tree, Restoring), BadSnapshot> {
         tree.load = items.next(reader, |input| input.get())?;
     }
     let part = Part::Lists(items.next(reader, |input| input.u32())?);
-    Ok((tree, Restoring { items, part, waiting: BTreeMap::new(), parent: None, only: Vec::new() }))
+    Ok((tree, Restoring { items, part, waiting: BTreeMap::new(), parent: None }))
 }
 
 impl Restoring {
@@ -121,17 +111,11 @@ impl Restoring {
                 tree.add_session(id, session);
             }
             Part::Nodes => match self.items.next(reader, decode_node)? {
-                Some(node) if self.skips(node.path()) => {}
                 Some(node) => self.add(tree, node)?,
                 None => return self.end(reader),
             },
         }
         Ok(Progress::More)
-    }
-
-    fn skips(&self, path: &str) -> bool {
-        let is_near = |top: &String| path::is_below(path, top) || path::is_below(top, path);
-        !self.only.is_empty() && !self.only.iter().any(is_near)
     }
 
     fn add(&mut self, tree: &mut Tree, node: Node) -> Result<(), BadSnapshot> {

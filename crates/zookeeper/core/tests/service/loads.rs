@@ -1,7 +1,8 @@
 //! Imports a subtree into a running tree, and exports it.
 
+use bytes::Bytes;
 use quorate_contracts::Snapshottable;
-use quorate_contracts::load::{Import, Next, Verdict};
+use quorate_contracts::load::{Import, Next, Page, Read, Rest, Subject, Verdict};
 use quorate_zk::command::{CreateMode, Op, Zxid};
 use quorate_zk::import::{ImportedTree, compare, read_snapshot, write_snapshot};
 use quorate_zk::server::{ClientRequest, ConnectionId};
@@ -121,4 +122,42 @@ fn a_snapshot_of_level_14_opens() {
     let tree = Tree::restore(&mut std::fs::File::open(path).unwrap()).unwrap();
     assert_eq!(tree.fence(), Some("/app"));
     assert!(tree.znode("/app/box/n-0000000000").is_some());
+}
+
+#[test]
+fn the_pages_of_an_export_show_one_state_or_report_a_change() {
+    let source = source(2_000);
+    let set = |path| Op::SetData { path, data: Some(b"new"), version: -1 };
+    for (change, is_inside) in [
+        (create("/apple", CreateMode::Persistent), false),
+        (set("/app/1999"), true),
+        (create("/app/1999/child", CreateMode::Persistent), true),
+        (create("/app/mine", CreateMode::Ephemeral), true),
+        (Op::Delete { path: "/app/0", version: -1 }, true),
+    ] {
+        let mut bench = Bench::new(1);
+        let (client, _) = bench.client(0);
+        let mut read = Read { top: "/app".into(), subject: Subject::Items, cursor: Bytes::new() };
+        run(&mut bench, import_of(&source), 2);
+        assert_eq!(bench.tree(0).page(&read).rest, Rest::Fenced("/app".into()));
+        assert_eq!(run(&mut bench, import_of(&source), 9), Next::Complete);
+        let (mut all, mut change) = (Page::default(), Some(change));
+        loop {
+            let mut page = bench.tree(0).page(&read);
+            assert!(page.items.len() <= Page::BYTES / Page::VISIT_BYTES);
+            all.items.append(&mut page.items);
+            all = Page { items: all.items, ..page };
+            let Rest::More(cursor) = &all.rest else { break };
+            read.cursor = cursor.clone();
+            if all.items.len() == source.znodes.len() {
+                change.take().inspect(|op| drop(bench.run(client, 1, op)));
+            }
+        }
+        assert_eq!(matches!(all.rest, Rest::Changed(_)), is_inside);
+        if !is_inside {
+            let [copy, quotas] = ImportedTree::of_pages(all, "/app").unwrap();
+            assert_eq!(copy.items("/app", "/app"), source.items("/app", "/app"));
+            assert_eq!((copy.last_zxid, quotas.znodes.len()), (bench.tree(0).last_zxid(), 0));
+        }
+    }
 }

@@ -4,6 +4,7 @@ mod archive;
 mod db;
 mod errors;
 mod model;
+mod pages;
 mod script;
 mod snapshot;
 mod txn;

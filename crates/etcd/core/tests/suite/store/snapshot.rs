@@ -134,26 +134,3 @@ fn the_entry_of_a_recovery_at_level_15_jumps_to_the_time_or_by_its_minimum() {
         );
     }
 }
-
-#[test]
-fn a_snapshot_shows_the_earlier_values_that_an_import_would_delete() {
-    let history = |player: &mut Player| {
-        let mut keys = Vec::new();
-        let earlier = |key: &[u8]| keys.push(key.escape_ascii().to_string());
-        let bytes = snapshot(&mut player.store, 1000);
-        assert_eq!(Store::restore_prefix(&mut &bytes[..], b"own/", earlier).unwrap().keys(), 1);
-        keys.sort();
-        keys
-    };
-    let mut player = Player::default();
-    for key in ["changed", "deleted", "once", "own/a", "own/a", "changed"] {
-        player.apply(write(key));
-    }
-    player.apply(Body::DeleteRange(deletion("deleted", "")));
-    assert_eq!(history(&mut player), ["changed", "deleted"]);
-    player.apply(Body::Compact(compaction(player.store.revision().0)));
-    player.apply(write("deleted"));
-    assert!(history(&mut player).is_empty());
-    player.apply(write("once"));
-    assert_eq!(history(&mut player), ["once"]);
-}
