@@ -1,6 +1,7 @@
 //! Random changes to a hash with expiring fields, in both of its forms.
 
 use quorate_contracts::Random;
+use quorate_keyspace::{Dialect, Keyspace};
 
 use super::{below, for_seeds, snapshots};
 use crate::support::Session;
@@ -33,7 +34,9 @@ fn state(session: &Session) -> (u64, u64, Option<i64>) {
 #[test]
 fn fields_expire_in_the_released_order() {
     let results = [40, 2_000].map(|fields| {
-        let mut session = Session::new();
+        // The digest includes the dialect, so this is the released one.
+        let mut session = Session { keyspace: Keyspace::default(), ..Session::new() };
+        session.keyspace.upgrade_to(Dialect::Redis74);
         let mut random = Random::new(1);
         for _ in 0..60 {
             (0..fields / 8).for_each(|_| step(&mut session, &mut random, fields));
