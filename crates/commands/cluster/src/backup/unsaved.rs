@@ -1,6 +1,8 @@
 //! The data of a cluster that a backup in a single file lacks.
 
+use quorate_backup::RestoreTarget;
 use quorate_cli::terminal::counted;
+use quorate_namespace::{ChunkId, Namespace};
 use quorate_server::ServicesStatus;
 use serde::Serialize;
 
@@ -11,9 +13,9 @@ use super::nodes::Cluster;
 pub(super) struct Unsaved {
     #[serde(rename = "files_not_saved")]
     files: Option<u64>,
-    /// The trash and snapshots have chunks, but their files are not counted.
+    /// Whether there are no files, but data in the trash, in snapshots or in old versions.
     #[serde(skip)]
-    chunks: u64,
+    has_hidden_files: bool,
     #[serde(rename = "jobs_not_saved")]
     jobs: Option<u64>,
     #[serde(rename = "guests_not_saved")]
@@ -30,9 +32,12 @@ impl Unsaved {
             cluster.survey.nodes().map(|node| count(&node.services)).max()
         };
         let instances = cluster.instances().ok();
+        let files = most(|it| it.files.files);
+        let is_emptied = files == Some(0) && most(|it| it.files.directories) > Some(0);
         Self {
-            files: most(|it| it.files.files),
-            chunks: most(|it| it.files.chunks).unwrap_or(0),
+            files,
+            // The status counts chunks only from time to time.
+            has_hidden_files: is_emptied && cluster.namespace().ok().is_none_or(|it| has_data(&it)),
             jobs: most(|it| it.jobs.submitted),
             guests: most(|it| it.guests.all.len() as u64),
             instances: instances.map(|all| all.into_iter().map(|it| it.name).collect()),
@@ -49,7 +54,7 @@ impl Unsaved {
                 None => found.push(format!("the {noun}s that the cluster may have")),
             }
         }
-        if self.files == Some(0) && self.chunks > 0 {
+        if self.has_hidden_files {
             found.push("files in the trash, in snapshots or in old versions".into());
         }
         match &self.instances {
@@ -59,4 +64,8 @@ impl Unsaved {
         }
         found
     }
+}
+
+fn has_data(namespace: &Namespace) -> bool {
+    namespace.chunks_from(ChunkId(0)).any(|(_, chunk)| chunk.live_bytes > 0)
 }
