@@ -93,6 +93,8 @@ def test_the_table_has_every_route_that_changes_something():
 def lose_reply(operator, route, command, result):
     """Returns false if the cluster was not ready for the change."""
     done, status = operator.run(f"quorate {command}", route, HIDDEN_FIELDS.get(route, ""))
+    if not status and "has not started yet" in done.stderr:
+        return False
     assert status, f"the command has not sent the request: {done}"
     if status >= 300 and done.returncode == 2:
         return route in REFUSED
