@@ -104,11 +104,12 @@ def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
         cluster.wait_until_healthy()
 
 
-@pytest.mark.parametrize(("nodes", "commands"), [
-    pytest.param(LATEST.path, QUORATE, id="new-commands"),
-    pytest.param(QUORATE, LATEST.path, id="old-commands"),
+@pytest.mark.parametrize(("nodes", "commands", "refusals"), [
+    pytest.param(LATEST.path, QUORATE, {"--instance shop --as": "below level 15"}, id="new-commands"),
+    pytest.param(QUORATE, LATEST.path, {"export redis": "has format 3", "--instance shop --as": "has format 3"}, id="old-commands"),
 ])
-def test_commands_work_at_the_nodes_of_the_other_build(nodes, commands):
+def test_commands_work_at_the_nodes_of_the_other_build(nodes, commands, refusals):
+    """The changelog has an upgrade step for each refusal."""
     with Cluster(binary=nodes, prepare=expose_guests) as cluster:
         cluster.use_command(commands)
         cluster.join("worker")
@@ -116,6 +117,9 @@ def test_commands_work_at_the_nodes_of_the_other_build(nodes, commands):
         cluster.admin.shell("echo a-long-enough-password >password; echo some words | quorate fs put - /words")
         for command, code, text in ROWS:
             with step(command):
+                if causes := [cause for words, cause in refusals.items() if words in command]:
+                    cluster.admin.fails(f"quorate {command}", *causes)
+                    continue
                 done = cluster.admin.run(f"quorate {command}", code)
                 assert text in done.stdout + done.stderr, done
         eventually(lambda: cluster.quorate("authority abandon"))
