@@ -2,7 +2,7 @@
 //! with that of sequential writes to a plain file. Both cases overwrite existing files. Also
 //! measures the time and memory needed to open a 1 GiB log.
 //!
-//! `cargo run --release -p quorate-server --example log -- DIR [SECONDS [ROUNDS]]`
+//! `cargo run --release -p quorate-runtime --example log -- DIR [SECONDS [ROUNDS]]`
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 #![allow(clippy::print_stdout, reason = "figures are what it is for")]
 

@@ -2,7 +2,7 @@
 //!
 //! | trait | implemented by | driven by |
 //! | --- | --- | --- |
-//! | [`Process`] | a protocol participant (Raft, a replica) | `server` in production, `sim` in simulation |
+//! | [`Process`] | a protocol participant (Raft, a replica) | `runtime` in production, `sim` in simulation |
 //! | [`StateMachine`] | replicated state (the znode tree) | a replica, with committed commands in log order |
 //! | [`Service`] | the client-facing part of a server | the underlying replica |
 //!

@@ -1,6 +1,6 @@
 //! The sans-IO interface of a protocol participant, which turns inputs into outputs.
 //!
-//! Both drivers, `server` and `sim`, follow these rules:
+//! Both drivers, `runtime` and `sim`, follow these rules:
 //!
 //! 1. Deliver all pending messages before firing a timer, and read `now` after draining the inbox. This prevents
 //!    spurious timeouts when a paused server resumes.

@@ -9,7 +9,7 @@ use quorate_contracts::{
 use quorate_raft::{ChangeOutcome, Outage, Replica, ReplicaMessage, TransferOutcome};
 use quorate_roster::Roster;
 
-/// The I/O operations that a node's groups can use. The `server` crate implements them with real
+/// The I/O operations that a node's groups can use. The `runtime` crate implements them with real
 /// sockets and files, and the `sim` crate simulates them.
 pub trait Environment {
     /// Whether the driver itself holds a message until its write is durable. [`send`](Self::send) then

@@ -4,7 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `gated_process` | executes a process's outputs once the writes they depend on are durable |
-//! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
+//! | `group` | one Raft group: a replica behind its gate, and its client adapter |
 //! | `environment` | what a driver provides around a group |
 //! | `hosted` | what the node sees of a group |
 //! | `proxy` | stands for a group that runs on another thread, and notices when it stalls |
@@ -18,8 +18,8 @@
 //! | `rpc` | at-most-once calls between members, which bypass the log |
 //!
 //! ```text
-//!   messages, requests, storage events ──▶ Node ─▶ Group ─▶ Gated<Replica> ─▶ Environment: log, members
-//!                                            ▲                    └─▶ Front: clients
+//!   messages, requests, storage events ──▶ Node ─▶ Group ─▶ GatedProcess<Replica> ─▶ Environment: log, members
+//!                                            ▲                    └─▶ ClientAdapter: clients
 //!                                            └─ due timers  ◀─ Deadlines
 //! ```
 //!

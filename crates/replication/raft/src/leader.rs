@@ -2,7 +2,7 @@
 //!
 //! Each term starts with a new `Leader`, so state such as a pending transfer or read cannot leak into a later term.
 //!
-//! The rest of the leader's logic is in the modules `replication`, `sending` (snapshots),
+//! The rest of the leader's logic is in the modules `replication`, `snapshot_send`,
 //! `read_index`, `transfer`, `change` (membership) and `hibernate`.
 
 use std::collections::BTreeMap;

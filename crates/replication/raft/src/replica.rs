@@ -10,7 +10,7 @@
 //! Invariants: entries are applied in order and exactly once. The service is notified of each entry before the next is
 //! applied. Nothing is applied while a snapshot is loading.
 //!
-//! The `snapshot_progress` module creates local snapshots. Retries are left to the service, which knows which
+//! The `snapshot_create` module creates local snapshots. Retries are left to the service, which knows which
 //! commands are safe to propose twice.
 
 use crate::digests::Comparison;

@@ -3,7 +3,7 @@
 //!
 //! A single seed determines the whole run. Each component has its own random stream, so adding a
 //! fault to one component does not affect the others. The servers run the production
-//! `raft::Replica` code. Like `server`, [`World`] drives the replicas according to the rules of
+//! `raft::Replica` code. Like `runtime`, [`World`] drives the replicas according to the rules of
 //! `contracts::Process`. After each step, [`Safety`] checks Raft's five properties (Figure 3).
 //!
 //! Workloads, models and fault schedules are in `scenarios`.

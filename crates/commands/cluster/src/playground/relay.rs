@@ -1,7 +1,7 @@
 //! A proxy in front of each member port. It identifies the connecting member from its hello message
-//! (see `members/hello` in the `server` crate). While a link is cut, the proxy silently drops all
-//! traffic, as if a cable had been unplugged. When the link is restored, the proxy closes both ends
-//! of the old connections.
+//! (see `members/handshake.rs` in the `runtime` crate). While a link is cut, the proxy silently drops
+//! all traffic, as if a cable had been unplugged. When the link is restored, the proxy closes both
+//! ends of the old connections.
 
 use std::collections::BTreeSet;
 use std::future::Future;

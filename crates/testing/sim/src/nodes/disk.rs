@@ -2,7 +2,7 @@
 //! run out of space or descriptors, lose directory entries, flip bits and garble sectors. A sync can also fail, in which case the
 //! error is reported only once.
 //!
-//! The disk has two operation queues, called lanes, which model the disk threads of `server`. Each
+//! The disk has two operation queues, called lanes, which model the disk threads of `runtime`. Each
 //! lane runs its operations in submission order, and the driver decides when they run.
 //!
 //! [`Directory`] decides what a crash leaves. Its changes become durable the next time a file is

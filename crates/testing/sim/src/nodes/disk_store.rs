@@ -205,7 +205,7 @@ impl Cluster {
         for event in std::mem::take(&mut disk.events) {
             self.env.note_storage(id, &event);
             if let StorageEvent::Failed { .. } = event {
-                // The process exits, as it does in `server`.
+                // The process exits, as it does in `runtime`.
                 self.crash(id, true);
             } else {
                 self.deliver_storage_event(id, event)?;

@@ -38,7 +38,7 @@ impl Cluster {
         }
     }
 
-    /// Detects members that have stopped responding. As in `server`, the timeout is measured in
+    /// Detects members that have stopped responding. As in `runtime`, the timeout is measured in
     /// checks rather than elapsed time, so a long local pause counts as only one missed check.
     pub(crate) fn check_peers(&mut self, id: NodeId) -> Checked {
         let every = self.env.options.timing.election_min / LOOKS;

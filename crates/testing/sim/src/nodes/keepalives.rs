@@ -1,4 +1,4 @@
-//! Adaptive failure detection. As in `server`, each node sends keepalives to the others, and passes
+//! Adaptive failure detection. As in `runtime`, each node sends keepalives to the others, and passes
 //! those that it receives to `quorate_node::Detector`. Keepalives travel over TCP, so they are
 //! delayed by the network but lost only on a cut link.
 

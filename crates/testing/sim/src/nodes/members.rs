@@ -1,4 +1,4 @@
-//! Applies the system group's member list to the simulated servers. Like `server`, this module uses
+//! Applies the system group's member list to the simulated servers. Like `runtime`, this module uses
 //! `quorate_node::MembershipTracker`. The simulator does not reject connections from non-members, so
 //! removed servers can still communicate.
 
