@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import MIB, QUORATE, ROOT, Cluster, eventually, faults, step, tools, verdict, wait_until
+from tests.harness import MIB, QUORATE, Cluster, eventually, faults, step, tools, verdict, wait_until
 from tests.zookeeper.wire import four_letter_word
 
 from .services import GROUPS, LOADS, all_but, unharmed, use_every_service
 
-pytestmark = [pytest.mark.long, pytest.mark.needs(tools.GUESTS, tools.ETCDCTL, tools.Script(".ci/build-planted"))]
+PLANTED = tools.Planted("panics")
+pytestmark = [pytest.mark.long, pytest.mark.needs(tools.GUESTS, tools.ETCDCTL, PLANTED)]
 
-PLANTED = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "planted/release/quorate"
 MARKER = "planted-panic"
 POISONS = {
     "zookeeper": f"quorate zk create /{MARKER}-zookeeper",
@@ -46,7 +46,7 @@ def cluster(tmp_path, monkeypatch):
     verdict.expect_error("a planted panic", "the replica cannot apply an entry")
     monkeypatch.setenv("PLANTED_PANIC_VIEWS", str(tmp_path / "views"))
     (tmp_path / "quorate-guest").symlink_to(QUORATE.with_name("quorate-guest"))
-    with Cluster(binary=Path(shutil.copy(PLANTED, tmp_path))) as cluster:
+    with Cluster(binary=Path(shutil.copy(PLANTED.path, tmp_path))) as cluster:
         yield cluster
     cluster.binary.unlink()
 

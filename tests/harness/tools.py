@@ -91,6 +91,20 @@ class Release(Tool):
 
 
 @dataclass(frozen=True)
+class Planted(Tool):
+    """A `quorate` with a bug that .ci/build-planted knows by this name."""
+
+    bug: str
+
+    @property
+    def path(self) -> Path:
+        return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "planted" / self.bug / "release/quorate"
+
+    def install(self) -> None:
+        shell(f".ci/build-planted {self.bug} >/dev/null")
+
+
+@dataclass(frozen=True)
 class Outside(Tool):
     """Other people's files, in the folder `shared` beside the checkout."""
 

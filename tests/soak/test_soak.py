@@ -1,18 +1,17 @@
-"""The soak: with a fresh seed, with recorded schedules, and against a release whose fault it must find."""
+"""The soak: with a fresh seed, with recorded schedules, and against a planted bug that it must find."""
 
 from pathlib import Path
 
 import pytest
 
 from tests.harness import tools
-from tests.upgrade.builds import release_with_level
 
 from .schedule import draw
 from .soak import soak
 
 SCHEDULES = Path(__file__).with_name("schedules")
 SILENT_VOTER = SCHEDULES / "removal-beside-a-silent-voter.txt"
-FAULTY_RELEASE = release_with_level(13, "guest")
+UNGUARDED_REMOVAL = tools.Planted("removal")
 pytestmark = pytest.mark.needs(tools.GUESTS)
 
 
@@ -28,7 +27,8 @@ def test_recorded_schedule(file):
 
 
 @pytest.mark.long
-@pytest.mark.needs(FAULTY_RELEASE)
-def test_it_finds_that_a_removal_stops_an_old_release():
+@pytest.mark.needs(UNGUARDED_REMOVAL)
+def test_it_finds_that_an_unguarded_removal_stops_the_cluster():
+    """Neither the controller nor the groups notice that the remaining voters need the silent one."""
     with pytest.raises(AssertionError, match="no progress in zookeeper"):
-        soak(SILENT_VOTER.read_text(), FAULTY_RELEASE.path, patience_s=60)
+        soak(SILENT_VOTER.read_text(), UNGUARDED_REMOVAL.path, patience_s=60)
