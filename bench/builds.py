@@ -3,8 +3,8 @@
 
     builds.py previous target/release/quorate [SERVICE...]
 
-`previous` builds the release before this one in docs/reference/releases.md. For another, give "$(.ci/build-commit COMMIT guest wordcount)".
-Both should have the same profile, and `quorate init`. The newer build generates the load for both, but each runs its own job in Rust,
+`previous` builds the release before this one in docs/reference/releases.md. For a later commit, give "$(.ci/build-commit COMMIT guest wordcount)".
+Both should have the same profile. The newer build generates the load for both, but each runs its own job in Rust,
 and its own generator in the rows with steady uploads or a steady load.
 """
 

@@ -12,7 +12,7 @@ def admin_at(node: Node) -> User:
 
 
 def lead(node: Node) -> None:
-    """Makes the node the leader of every group. Older builds give the same words as a refusal."""
+    """Makes the node the leader of every group."""
     wait_until(f"the lead of {node}", lambda: "leads every group" in node.cluster.admin.request("POST", f"/lead/{node.id}", at=node).text)
 
 

@@ -76,5 +76,4 @@ def restart_under_load(cluster: Nodes, restart: Callable[[Node], object] = Node.
 
 
 def leads(node: Node) -> bool:
-    """Every build answers this."""
     return "Mode: leader" in four_letter_word(node.cluster.admin, node, "srvr")

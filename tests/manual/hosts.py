@@ -151,8 +151,6 @@ class PackagedCluster(Nodes):
             shutil.copy(ROOT / "packaging" / name, self.dir)
         self.typed: set[str] = set()
         self.subnet = "10.0.0"
-        # A release before the hosts' own administrators needs `--cluster`.
-        self.admin_flag = ""
         self.workstation = self.add_host(254)
 
     def __getitem__(self, id: int) -> Machine:
@@ -192,11 +190,11 @@ class PackagedCluster(Nodes):
             self.forget(node)
 
     def quorate(self, arguments: str, **options: Any) -> str:
-        return self.seat.type(f"sudo quorate {arguments}{self.admin_flag}", **options)
+        return self.seat.type(f"sudo quorate {arguments}", **options)
 
     def ask(self, arguments: str, code: int | None = None) -> processes.Done:
         """Like `quorate`, for polling."""
-        return self.seat.run(f"sudo quorate {arguments}{self.admin_flag}", code)
+        return self.seat.run(f"sudo quorate {arguments}", code)
 
     def statuses(self) -> dict[int, Any]:
         """Fails unless exactly the expected nodes answer."""
@@ -212,7 +210,7 @@ class PackagedCluster(Nodes):
     def wait_until_healthy(self, seconds: float = RECOVERY_S) -> None:
         eventually(self.check_voters, seconds=seconds)
         eventually(lambda: self.ask("status --strict", 0), seconds=seconds)
-        self.admin = self.admin.with_folder(self.seat.path(f"{STATE}/{'admin' if self.admin_flag else 'local'}"))
+        self.admin = self.admin.with_folder(self.seat.path(f"{STATE}/local"))
 
     def finish(self) -> None:
         assert digests.replicas(self.nodes), "no replicas can be compared"

@@ -1,7 +1,7 @@
 """Three nodes are upgraded one at a time, while ZooKeeper, etcd, Redis, files, jobs and a guest are in use.
 
 Each mixed cluster is checked twice: an old node and then a new one leads the groups, heads the Redis chain and runs the guest's primary.
-The nodes are set up by hand, and the commands name their ports, because the older build has neither `init` nor `--cluster`.
+The nodes are set up by hand, and start with the latest release. test_latest_release.py upgrades a cluster from `init`.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from tests.workloads import EtcdLoad, FilesLoad, Loads, RedisLoad, ZooKeeperLoad
 from tests.workloads.guests import GuestLoad
 from tests.zookeeper.recipes import Recipes
 
-from .builds import BEFORE_INIT, RELEASED
+from .builds import LATEST
 
 MAPS, REDUCES, WORDS = 6, 3, 20
 EDGE_PORT = 15_990
@@ -29,7 +29,7 @@ EDGE_PORT = 15_990
 
 class Guest(GuestLoad):
     def prepare(self):
-        self.user.quorate(f"guest run --admin {self.cluster.addresses('admin')} kv {MODULES}/kv.wasm --port {self.port}")
+        self.user.quorate(f"guest run kv {MODULES}/kv.wasm --port {self.port}")
 
 
 class Jobs:
@@ -42,7 +42,7 @@ class Jobs:
 
     def submit(self, node):
         output = f"/output/{len(self.outputs)}"
-        places = f"--admin {node.address('admin')} --servers {node.address('webhdfs')} --input /input --output {output}"
+        places = f"--cluster {node.address('admin')} --input /input --output {output}"
         job = int(self.cluster.quorate(f"mr run --mapper 'sleep 1; cat' --reducer builtin:sum --reduces {REDUCES} --detach {places}"))
         self.outputs[job] = output
         return job
@@ -92,16 +92,12 @@ def add_services(node):
     use_build(node, node.binary)
 
 
-def wait_until_healthy(cluster):
-    eventually(lambda: cluster.quorate(f"status --strict --admin {cluster.addresses('admin')}"))
-
-
 def upgrade_during_a_task(node, jobs):
     job = jobs.submit(node)
     wait_until(f"a task on {node}", lambda: any(it["node"] == node.id for it in jobs.ask(node, f"{job}/attempts")))
     use_build(node, QUORATE)
     node.restart()
-    wait_until_healthy(node.cluster)
+    node.cluster.wait_until_healthy()
     jobs.check(node, job)
 
 
@@ -112,9 +108,9 @@ def give_all_roles_to(cluster, binary):
         if (head := wait_for_chain(cluster)[0]).binary == binary:
             break
         head.restart()
-        wait_until_healthy(cluster)
+        cluster.wait_until_healthy()
     assert head.binary == binary
-    cluster.quorate(f"guest move --admin {cluster.addresses('admin')} kv --to {head.id}")
+    cluster.quorate(f"guest move kv --to {head.id}")
     lead(head)
     assert protected(cluster, "kv")["primary"] == head.id
     return head
@@ -129,15 +125,12 @@ def check_services(leader, loads, jobs):
     assert jobs.check(leader, job) == {node.binary for node in leader.cluster}, "only one build has run the job's tasks"
 
 
-@pytest.mark.needs(tools.GUESTS)
-@pytest.mark.parametrize("old", [
-    pytest.param(BEFORE_INIT, marks=[pytest.mark.long, pytest.mark.needs(BEFORE_INIT)], id="before-init"),
-    pytest.param(RELEASED, marks=[pytest.mark.release, pytest.mark.needs(RELEASED)], id="released"),
-])
-def test_every_service_works_with_either_build_in_the_lead(old):
+@pytest.mark.release
+@pytest.mark.needs(LATEST, tools.GUESTS)
+def test_every_service_works_with_either_build_in_the_lead():
     kinds = [Guest, ZooKeeperLoad, EtcdLoad, RedisLoad, functools.partial(FilesLoad, large_bytes=100_000), functools.partial(Recipes, session_s=30), KeptAlive]
-    with ManualCluster(binary=old.path, prepare=add_services, compare_digests=old != BEFORE_INIT) as cluster:
-        wait_until_healthy(cluster)
+    with ManualCluster(binary=LATEST.path, prepare=add_services) as cluster:
+        cluster.wait_until_healthy()
         jobs = Jobs(cluster)
         with Loads(cluster, kinds, pause_s=1) as loads, counting_over_one_connection(cluster):
             for node in cluster:
@@ -149,6 +142,6 @@ def test_every_service_works_with_either_build_in_the_lead(old):
                         check_services(give_all_roles_to(cluster, binary), loads, jobs)
         for node, job in itertools.product(cluster, jobs.outputs):
             jobs.check(node, job)
-        wait_until_healthy(cluster)
+        cluster.wait_until_healthy()
         assert protected(cluster, "kv")["restarts"] == 0
         assert_no_divergence(cluster)

@@ -134,7 +134,7 @@ def test_an_export_of_a_part_names_the_older_build():
 
 
 def test_large_values_reach_the_members_of_the_other_build():
-    """The old build refuses a group's own connection, so the entries stay on the control connection."""
+    """They make the group busy, so that it gets a connection of its own."""
 
     def mix(node):
         node.binary = QUORATE if node.id == 3 else LATEST.path
@@ -142,7 +142,7 @@ def test_large_values_reach_the_members_of_the_other_build():
     with Cluster(binary=LATEST.path, prepare=mix) as cluster:
         for leader in 3, 1:
             eventually(lambda leader=leader: cluster.quorate(f"node lead {leader}"))
-            report = cluster.admin.json("bench kv --clients 3 --size 256K --keys 1 --rate 10 --warmup 0 --seconds 5")
+            report = cluster.admin.json("bench kv --clients 3 --size 256K --keys 1 --rate 10 --warmup 0 --duration 5s")
             assert report["operations"] and not report["errors"]
             assert cluster.leader("kv").id == leader
             wait_until("equal logs", lambda: len({node.groups()["kv"]["applied"] for node in cluster}) == 1)

@@ -1,9 +1,5 @@
-"""This build reads the data of the previous release, and replaces its nodes under load. QUORATE_TEST_UPGRADE_FROM names another commit.
+"""A cluster of `quorate up` from the latest release is upgraded: all nodes at once, and one at a time under load."""
 
-The oldest builds have no `init`, and compare no digests.
-"""
-
-import functools
 import os
 import re
 
@@ -14,16 +10,16 @@ from tests.etcd.leases import Holders, KeptAlive
 from tests.harness import QUORATE, LocalCluster, Refused, b64, eventually, run, wait_until
 from tests.workloads import EtcdLoad, Loads
 
-from .builds import PREVIOUS, lease_early_s
+from .builds import LATEST
 
-pytestmark = [pytest.mark.long, pytest.mark.needs(PREVIOUS)]
+pytestmark = [pytest.mark.long, pytest.mark.needs(LATEST)]
 ALL = {"key": b64("\0"), "range_end": b64("\0")}
 UNKNOWN_OUTCOME = 2
 
 
 @pytest.fixture
-def cluster():
-    with LocalCluster(binary=PREVIOUS.path, compare_digests=False) as cluster:
+def cluster(request):
+    with LocalCluster(binary=LATEST.path, compare_digests=not request.node.get_closest_marker("timed")) as cluster:
         eventually(lambda: cluster.admin.etcd().get("key"))
         cluster.use_command(QUORATE)
         yield cluster
@@ -77,7 +73,7 @@ class CountedCalls(EtcdLoad):
 
     def compete(self, client):
         super().compete(client)
-        self.codes.append(run(PREVIOUS.path, "kv", "put", "--servers", self.cluster.addresses("etcd"), "counted", "x", code=None).returncode)
+        self.codes.append(run(LATEST.path, "kv", "put", "--servers", self.cluster.addresses("etcd"), "counted", "x", code=None).returncode)
 
     def verify(self):
         super().verify()
@@ -94,7 +90,7 @@ def test_a_rolling_upgrade_keeps_sessions_and_leases_and_applies_each_write_once
         node.start()
         loads.wait_for_progress()
 
-    with Loads(cluster, [CountedCalls, KeptAlive, functools.partial(Holders, early_s=lease_early_s(PREVIOUS))], roaming=True, pause_s=0.05) as loads:
+    with Loads(cluster, [CountedCalls, KeptAlive, Holders], roaming=True, pause_s=0.05) as loads:
         assert restart_under_load(cluster, upgrade) < float(os.environ.get("E2E_GAP_MAX_S", "3"))
     assert all(QUORATE.samefile(f"/proc/{node.pid}/exe") for node in cluster)
     wait_until("the same keys everywhere", lambda: len({it["kv"]["digest"] for it in cluster.status()["nodes"]}) == 1)

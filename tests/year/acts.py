@@ -38,7 +38,7 @@ def upgrade(cluster: PackagedCluster, shop: Shop) -> None:
             assert levels("cluster") == {old_level}, "the level was not held"
     cluster.quorate("upgrade --finish")
     wait_until("the new level", lambda: levels("cluster") == levels("build"))
-    cluster.binary, cluster.admin_flag = QUORATE, ""
+    cluster.binary = QUORATE
     cluster.workstation.install()
     eventually(lambda: [cluster[node.id].run("sudo quorate user list", 0) for node in cluster.voters])
 

@@ -10,14 +10,13 @@ from unittest import mock
 import pytest
 
 from tests.harness import expect_error, faults, step, verdict
-from tests.manual.hosts import STATE, PackagedCluster
+from tests.manual.hosts import PackagedCluster
 from tests.manual.pages import DOCS
-from tests.upgrade.builds import release_with_level
+from tests.upgrade.builds import LATEST
 
 from . import acts, certificates
 from .shop import NEEDS, Shop
 
-OLD = release_with_level(4)
 ACTS = (acts.upgrade, acts.lose_first_host, acts.renumber_host, acts.renumber_site, acts.add_name, certificates.rotate_authority,
         certificates.pass_400_days, acts.drain_worker, acts.lose_majority)
 # The next word after these is part of the verb.
@@ -42,9 +41,8 @@ def check_the_manual_shows(lines):
 
 def live_through_the_year(evidence_dir):
     verdict.evidence_dir = evidence_dir
-    with verdict.judged(), PackagedCluster(binary=OLD.path) as cluster:
+    with verdict.judged(), PackagedCluster(binary=LATEST.path) as cluster:
         expect_error("the cluster's time has jumped")
-        cluster.admin_flag = f" --cluster {STATE}/admin"
         cluster.workstation.install()
         cluster.create(*map(cluster.add_host, range(1, 6)))
         with Shop(cluster) as shop:
@@ -58,7 +56,7 @@ def live_through_the_year(evidence_dir):
 
 
 @pytest.mark.release
-@pytest.mark.needs(OLD, *NEEDS)
+@pytest.mark.needs(LATEST, *NEEDS)
 def test_no_operation_of_the_first_year_loses_a_write():
     """The clients must share the hosts' time of day, so the year runs in a process that starts with their clock."""
     year = multiprocessing.get_context("spawn").Process(target=live_through_the_year, args=[verdict.evidence_dir])
