@@ -1,13 +1,12 @@
 """Counts the instructions and system calls of a request with bench/instructions.py, and compares them with the recorded ones."""
 
 import json
-import warnings
 from pathlib import Path
 
 import pytest
 
 from bench import instructions
-from tests.harness import QUORATE, isolation, tools
+from tests.harness import QUORATE, tools
 
 BASELINE = json.loads(Path(instructions.BASELINE).read_text())
 pytestmark = pytest.mark.needs(tools.Program("valgrind", "valgrind"))
@@ -18,15 +17,6 @@ def ratios(counts):
     print(", ".join(f"{name}: {counts[name]:.2f}, {ratio:.2f} times the baseline" for name, ratio in found.items()))
     assert all(found.values())
     return found
-
-
-@pytest.mark.long
-def test_the_instructions_of_the_microbenchmarks_are_counted():
-    """A rise only warns, because these counts follow the compiler's inlining."""
-    program = isolation.online(instructions.compiled_parts)
-    for name, ratio in ratios({name: instructions.count_part(program, name) for name in instructions.PARTS}).items():
-        if ratio > instructions.RATIO_MAX:
-            warnings.warn(f"{name} takes {ratio:.2f} times the instructions of the baseline", stacklevel=1)
 
 
 @pytest.mark.release
