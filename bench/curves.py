@@ -10,7 +10,6 @@ Three nodes with fsync serve the same open-loop rate at every size. Each point r
 
 import argparse
 import json
-import math
 import os
 import statistics
 import subprocess
@@ -18,11 +17,10 @@ import sys
 
 from tests.harness import verdict
 
-from . import setups
+from . import charts, setups
 from .generators import run
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-COLOURS = ["#2b7a78", "#b23a48", "#3d5a98", "#8a6d1f"]
 
 
 def arguments():
@@ -140,34 +138,15 @@ def say(thing, name, point):
 
 
 def plot(curves):
-    """A small plot for each curve, side by side, all on the same axes."""
-    top = max(seen["cpu_us"] for lines in curves.values() for line in lines.values() for _, seen in line) * 1.15
-    width, height, left, gap = 210, 180, 46, 34
-    out = ['<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="11">' % (left + (width + gap) * len(curves), height + 78),
-           '<rect width="100%" height="100%" fill="#fff"/>']
-    for number, (thing, lines) in enumerate(curves.items()):
-        x0, y0 = left + number * (width + gap), 30
-        most = max(size for line in lines.values() for size, _ in line)
-        least = min(size for line in lines.values() for size, _ in line)
-        span = math.log10(most / least) or 1
-
-        def at(size, value, x0=x0, least=least, span=span):
-            return x0 + (math.log10(size) - math.log10(least)) / span * (width - 20), y0 + height * (1 - value / top)
-
-        out.append('<text x="%d" y="18" font-size="12">%s</text>' % (x0, thing))
-        out.append('<path d="M%d %d V%d H%d" fill="none" stroke="#888"/>' % (x0, y0, y0 + height, x0 + width - 10))
-        for tick in range(0, int(top) + 1, max(int(top / 4) // 5 * 5, 5)):
-            y = at(least, tick)[1]
-            out.append('<text x="%d" y="%.1f" text-anchor="end">%d</text>' % (x0 - 4, y + 4, tick))
-        for size in (size for size in sizes(1, most) if size >= least):
-            out.append('<text x="%.1f" y="%d" text-anchor="middle">%s</text>' % (at(size, 0)[0], y0 + height + 14, "{:,}".format(size)))
-        for colour, (name, line) in zip(COLOURS, lines.items()):
-            points = [at(size, seen["cpu_us"]) for size, seen in line]
-            out.append('<polyline points="%s" fill="none" stroke="%s" stroke-width="2"/>' % (" ".join("%.1f,%.1f" % p for p in points), colour))
-            out += ['<circle cx="%.1f" cy="%.1f" r="3" fill="%s"/>' % (*p, colour) for p in points]
-            out.append('<text x="%.1f" y="%.1f" text-anchor="end" fill="%s">%s</text>' % (points[-1][0], points[-1][1] - 7, colour, name))
-    out.append('<text x="%d" y="%d">total server CPU microseconds per operation</text>' % (left, height + 66))
-    return "\n".join(out + ["</svg>", ""])
+    """A small plot for each curve, side by side, all on the same vertical axis."""
+    panels = charts.panels([""] * len(curves), width=1 + 1.9 * len(curves), height=3.3, share_y=True)
+    for axes, lines in zip(panels, curves.values()):
+        for name, line in lines.items():
+            axes.plot([size for size, _ in line], [seen["cpu_us"] for _, seen in line], "o-", label=name)
+    for axes, thing in zip(panels, curves):
+        charts.finish_sizes(axes, thing)
+    panels[0].set_ylabel("CPU µs of all servers per operation")
+    return charts.svg(panels[0])
 
 
 def main():

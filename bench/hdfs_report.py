@@ -1,6 +1,6 @@
 """The table and the plot of `bench/compare hdfs`."""
 
-from . import report
+from . import charts, report
 from .redis_report import Rounds, median, ratio
 
 # The row of hdfs_compare.py, the figure's name, the rival and the title.
@@ -38,23 +38,13 @@ def table(rows: dict[str, Rounds], versions: str) -> str:
 
 
 def plot(seen: dict[str, float]) -> str:
-    width, height = 420, 200
-    lines = {"create": ("create 1 KiB", "#1565c0"), "open": ("read 1 KiB", "#c75b00"), "stat": ("status", "#2e7d32")}
+    [axes] = charts.panels(["CPU microseconds of all nodes per operation, 16 clients"], width=5.5, height=3.4)
     sizes = [int(name.split()[1]) for name in seen if name.startswith("stat ")]
-    xs = {size: 30 + (width - 60) * at // max(len(sizes) - 1, 1) for at, size in enumerate(sizes)}
-    top = 1.15 * max(seen[f"{verb} {size}"] for verb in lines for size in sizes)
-    parts = [f'<text x="{x}" y="{height + 18}">{size:,} files</text>' for size, x in xs.items()]
-    for verb, (label, colour) in lines.items():
-        points = [(x, round(height * (1 - seen[f"{verb} {size}"] / top)), seen[f"{verb} {size}"]) for size, x in xs.items()]
-        path = " ".join(f"{x},{y}" for x, y, _ in points)
-        parts.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
-        parts += [f'<text x="{x}" y="{y - 5}" fill="{colour}">{cost:.0f}</text>' for x, y, cost in points]
-        parts.append(f'<text x="{width - 10}" y="{points[-1][1] + 4}" fill="{colour}" text-anchor="start">{label}</text>')
-    body = "\n".join(parts)
-    return f"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="-20 -40 530 270" font-family="sans-serif" font-size="12" text-anchor="middle">
-<rect x="-20" y="-40" width="530" height="270" fill="white"/>
-<text x="{width // 2}" y="-18" font-weight="bold">CPU microseconds of all nodes per operation, 16 clients</text>
-<path d="M0 0V{height}H{width}" fill="none" stroke="gray"/>
-{body}
-</svg>
-"""
+    for verb, label in {"create": "create 1 KiB", "open": "read 1 KiB", "stat": "status"}.items():
+        costs = [seen[f"{verb} {size}"] for size in sizes]
+        axes.plot(sizes, costs, "o-", label=label)
+        for point in zip(sizes, costs, strict=True):
+            axes.annotate(f"{point[1]:.0f}", point, (0, 4), textcoords="offset points", ha="center")
+    axes.margins(y=0.15)
+    charts.finish_sizes(axes, "files")
+    return charts.svg(axes)

@@ -1,9 +1,9 @@
 """The table and the plot of `neighbours.py`. Every figure is the median over the rounds."""
 
-import math
 from statistics import median
 from typing import Any
 
+from . import charts
 from .headline_report import rounded, spread, table
 
 # The neighbour's `mb_per_second`, and the latencies of the `probes`.
@@ -12,9 +12,7 @@ Result = dict[str, Any]
 Round = dict[str, dict[str, Result]]
 OURS, APART, RIVALS = "Quorate", "Quorate, logs on their own device", "etcd, Redis and MinIO"
 PROBES = {"zk": "ZooKeeper write", "kv": "etcd put", "redis": "Redis SET", "s3": "small S3 GET", "disk": "plain `fdatasync`"}
-COLOURS = {OURS: "#2a6fdb", APART: "#7fb0f5", RIVALS: "#999"}
-# The plot has a logarithmic axis from 1 ms on.
-LEFT, DECADE, DECADES, BAR = 110, 170, 3, 14
+COLOURS = {OURS: charts.BLUE, APART: charts.LIGHT_BLUE, RIVALS: charts.GREY}
 
 
 def latency(rounds: list[Round], setup: str, neighbour: str, probe: str) -> list[float]:
@@ -58,27 +56,14 @@ def part(facts: dict[str, Any]) -> str:
 
 
 def plot(rounds: list[Round]) -> str:
-    def x(ms: float) -> float:
-        return round(LEFT + DECADE * min(max(math.log10(ms), 0), DECADES), 1)
-
-    bars, top = [], 34
-    for probe in ("zk", "kv", "redis", "s3"):
-        bars.append(f'<text x="{LEFT - 8}" y="{top + 11}" text-anchor="end">{PROBES[probe]}</text>')
-        for setup, colour in COLOURS.items():
-            if seen := latency(rounds, setup, "uploads", probe):
-                p50, p99 = seen
-                bars.append(f'<rect x="{LEFT}" y="{top}" width="{x(p99) - LEFT:.1f}" height="{BAR}" fill="{colour}" opacity="0.35"/>')
-                bars.append(f'<rect x="{LEFT}" y="{top}" width="{x(p50) - LEFT:.1f}" height="{BAR}" fill="{colour}"/>')
-                bars.append(f'<text x="{x(p99) + 5}" y="{top + 11}">{p50:.0f} / {p99:.0f}</text>')
-                top += BAR + 2
-        top += 12
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {LEFT + DECADES * DECADE + 70} {top + 44}" font-family="sans-serif" font-size="11">',
-        '<rect width="100%" height="100%" fill="#fff"/>',
-        f'<text x="{LEFT}" y="16" font-size="12">Small requests beside uploads: median (dark) and p99 (light), in ms</text>',
-    ]
-    for ms in (10**power for power in range(DECADES + 1)):
-        parts += [f'<path d="M{x(ms)} 28 V{top - 6}" stroke="#ddd"/>', f'<text x="{x(ms)}" y="{top + 8}" text-anchor="middle">{ms:,}</text>']
-    for left, (setup, colour) in zip((LEFT, LEFT + 90, LEFT + 320), COLOURS.items(), strict=True):
-        parts += [f'<rect x="{left}" y="{top + 22}" width="10" height="10" fill="{colour}"/>', f'<text x="{left + 15}" y="{top + 31}">{setup}</text>']
-    return "\n".join([*parts, *bars, "</svg>", ""])
+    [axes] = charts.panels(["Small requests beside uploads: median (dark) and p99 (light), in ms"], width=7.5, height=3.4)
+    probes = ("zk", "kv", "redis", "s3")
+    for number, (setup, colour) in enumerate(COLOURS.items()):
+        bars = {row + (number - 1) * 0.28: seen for row, probe in enumerate(probes) if (seen := latency(rounds, setup, "uploads", probe))}
+        light = axes.barh(list(bars), [p99 for _, p99 in bars.values()], 0.25, color=colour, alpha=0.35)
+        axes.barh(list(bars), [p50 for p50, _ in bars.values()], 0.25, color=colour, label=setup)
+        axes.bar_label(light, [f"{p50:.0f} / {p99:.0f}" for p50, p99 in bars.values()], padding=4)
+    axes.set(xscale="log", xlim=(1, None), yticks=range(len(probes)), yticklabels=[PROBES[it] for it in probes], yinverted=True)
+    axes.xaxis.set_major_formatter("{x:,.0f}")
+    axes.figure.legend(loc="outside lower center", ncols=len(COLOURS))
+    return charts.svg(axes)

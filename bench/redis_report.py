@@ -4,7 +4,7 @@ import argparse
 import statistics
 from collections.abc import Sequence
 
-from . import report
+from . import charts, report
 
 Rounds = list[dict[str, float]]
 
@@ -35,26 +35,12 @@ with {sum(seen["elections"] for seen in rounds):.0f} elections.
 """
 
 
-def panel(rounds: Rounds, rates: Sequence[int], figure: str, title: str) -> str:
-    width, height = 300, 180
-    lines = {where: [median(rounds, f"{where} {figure} {rate}") for rate in rates] for where in ("all", "tail")}
-    top = max(max(values) for values in lines.values())
-    xs = [width * rate / rates[-1] for rate in rates]
-    parts = [f'<text y="-20" font-weight="bold">{title}</text><path d="M0 0V{height}H{width}" fill="none" stroke="gray"/>']
-    for share in (0, 0.5, 1):
-        parts.append(f'<text x="-6" y="{height * (1 - share) + 4}" text-anchor="end">{top * share / 1000:,.0f}k</text>')
-        parts.append(f'<text x="{width * share}" y="{height + 18}" text-anchor="middle">{rates[-1] * share:,.0f} writes/s</text>')
-    for at, (where, label, colour) in enumerate((("all", "at all nodes", "#1565c0"), ("tail", "at the tail only", "#c75b00"))):
-        points = " ".join(f"{x:.0f},{height * (1 - value / top):.0f}" for x, value in zip(xs, lines[where], strict=True))
-        parts.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>')
-        parts.append(f'<text x="{40 + 120 * at}" y="{height + 44}" fill="{colour}">{label}</text>')
-    return "\n".join(parts)
-
-
 def plot(rounds: Rounds, rates: Sequence[int]) -> str:
-    return f"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 840 280" font-family="sans-serif" font-size="12">
-<rect width="840" height="280" fill="white"/>
-<g transform="translate(60 40)">{panel(rounds, rates, "reads", "Reads per second")}</g>
-<g transform="translate(470 40)">{panel(rounds, rates, "capacity", "Reads per CPU second of the busiest node")}</g>
-</svg>
-"""
+    panels = charts.panels(["Reads per second", "Reads per CPU second of the busiest node"])
+    for axes, figure in zip(panels, ("reads", "capacity"), strict=True):
+        for where, label in (("all", "at all nodes"), ("tail", "at the tail only")):
+            axes.plot(rates, [median(rounds, f"{where} {figure} {rate}") for rate in rates], "o-", label=label)
+        axes.set(xlabel="writes per second", ylim=(0, None))
+        axes.yaxis.set_major_formatter("{x:,.0f}")
+        axes.legend()
+    return charts.svg(panels[0])

@@ -3,7 +3,7 @@
 import platform
 import statistics
 
-from . import limits
+from . import charts, limits
 
 OURS = "quorate"
 TITLES = {"zookeeper": "Apache ZooKeeper", "etcd": "etcd"}
@@ -97,21 +97,11 @@ def plot(facts, chosen):
             values = ratios(facts, row.name, name, more)
             if values:
                 bars.append(("%s · %s" % (row.title, words), values))
-    top = max([max(values) for _, values in bars] + [1.0])
-    left, width, step = 300, 560, 26
-    scale = width / top
-    height = 60 + step * len(bars)
-    out = [
-        '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">' % (left + width + 70, height),
-        '<rect width="100%" height="100%" fill="#fff"/>',
-        '<text x="%d" y="22" font-size="14">times better than %s (median; line: worst to best pair)</text>' % (left, TITLES[facts["rival"]]),
-    ]
-    for at, (title, values) in enumerate(bars):
-        y, middle = 40 + at * step, statistics.median(values)
-        out.append('<text x="%d" y="%d" text-anchor="end">%s</text>' % (left - 8, y + 13, title))
-        out.append('<rect x="%d" y="%d" width="%.1f" height="16" fill="%s"/>' % (left, y, middle * scale, "#2b7a78" if middle >= 1 else "#b23a48"))
-        out.append('<line x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke="#222"/>' % (left + min(values) * scale, y + 8, left + max(values) * scale, y + 8))
-        out.append('<text x="%.1f" y="%d">%.1f</text>' % (left + max(values) * scale + 6, y + 13, middle))
-    one = left + scale
-    out.append('<line x1="%.1f" y1="34" x2="%.1f" y2="%d" stroke="#888" stroke-dasharray="4 3"/>' % (one, one, height - 16))
-    return "\n".join(out + ["</svg>", ""])
+    [axes] = charts.panels(["Times better than %s (median; line: worst to best pair)" % TITLES[facts["rival"]]], width=10, height=0.7 + 0.26 * len(bars))
+    for at, (_, values) in enumerate(bars):
+        middle = statistics.median(values)
+        bar = axes.barh(at, middle, 0.65, xerr=[[middle - min(values)], [max(values) - middle]], color=charts.GREEN if middle >= 1 else charts.RED)
+        axes.bar_label(bar, ["%.1f" % middle], padding=4)
+    axes.axvline(1, color=charts.GREY, linestyle="--")
+    axes.set(yticks=range(len(bars)), yticklabels=[title for title, _ in bars], ylim=(len(bars) - 0.4, -0.6))
+    return charts.svg(axes)
