@@ -43,9 +43,7 @@ def page(browser):
 
 def open_dashboard(page, node):
     """Unlike a session, a token outlasts the node's restart."""
-    page.call("Security.setIgnoreCertificateErrors", ignore=True)
-    page.call("Network.enable")
-    page.call("Network.setExtraHTTPHeaders", headers={"Authorization": f"Bearer {node.cluster.admin.token}"})
+    page.tab.set_extra_http_headers({"Authorization": f"Bearer {node.cluster.admin.token}"})
     page.go(node.cluster.admin.url("admin", node))
     page.wait("the page", "document.querySelector('#nodes .pill')")
 

@@ -4,9 +4,11 @@ import json
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from playwright import sync_api
+
 from tests.access.probes import audit_log
 from tests.harness import Cluster, User, wait_until
-from tests.harness.browser import FAINT, Browser, Message, Page
+from tests.harness.browser import FAINT, Browser, Page
 
 from .pages import allow_failed_requests
 
@@ -20,7 +22,7 @@ class Request(NamedTuple):
 
 
 class Console(Page):
-    """A tab at node 1. Its downloads and its user's shell are in `home`."""
+    """A tab at node 1. Its user's shell is in `home`."""
 
     def __init__(self, browser: Browser, cluster: Cluster, home: Path) -> None:
         super().__init__(browser, 1440, 900, dark=False)
@@ -29,17 +31,13 @@ class Console(Page):
         self.uses_shell = False
         # The changes that the pages have sent.
         self.changes: list[Request] = []
-        self.call("Network.enable")
-        browser.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(home))
+        self.tab.on("request", self._note_change)
         self.become(cluster.admin)
 
-    def hear(self, message: Message) -> None:
-        super().hear(message)
-        if message.get("method") == "Network.requestWillBeSent":
-            request = message["params"]["request"]
-            path = request["url"].removeprefix(self.site)
-            if request["method"] not in ("GET", "HEAD", "OPTIONS") and path != "/dashboard/session":
-                self.changes.append(Request(request["method"], path, request.get("postData", "")))
+    def _note_change(self, request: sync_api.Request) -> None:
+        path = request.url.removeprefix(self.site)
+        if request.method not in ("GET", "HEAD", "OPTIONS") and path != "/dashboard/session":
+            self.changes.append(Request(request.method, path, (request.post_data_buffer or b"").decode(errors="replace")))
 
     def become(self, user: User) -> None:
         self.user = user.but(home=self.home, variables={"AWS_DEFAULT_REGION": "us-east-1"})

@@ -40,7 +40,7 @@ def _fetch(console: Console, requests: list[Request], **options: object) -> list
 
 def _with_half_a_session(console: Console, requests: list[Request]) -> None:
     """A whole session is also refused from another origin, for a backup's data, and for a further session."""
-    [stored] = console.call("Network.getCookies", urls=[console.site])["cookies"]
+    [stored] = console.tab.context.cookies(console.site)
     cookie, key = {"Cookie": f"{stored['name']}={stored['value']}"}, _key(console)
     attempts = (cookie, key, cookie | {KEY_HEADER: "wrong"}, cookie | key | {"Origin": f"https://{console.cluster[1].host.address}:1"})
     with with_token(console.cluster).http() as connection:

@@ -1,5 +1,6 @@
 """The S3 page, checked against boto3 on the S3 port."""
 
+import json
 import random
 import re
 import urllib.parse
@@ -8,7 +9,7 @@ import pytest
 
 from tests.access.authority import OPENSSL
 from tests.access.probes import with_token
-from tests.harness import tools, wait_until
+from tests.harness import tools
 from tests.s3.objects import CLIENTS, INSTALLED
 
 from .guards import replay_changes
@@ -43,14 +44,13 @@ def local_file(console, name, content):
 
 
 def download(console, key):
+    if not console.uses_shell:
+        with console.tab.expect_download() as started:
+            console.act(f"Download {key}")
+        return started.value.path().read_bytes()
     before = set(console.home.iterdir())
-
-    def saved():
-        return [it for it in set(console.home.iterdir()) - before if it.suffix != ".crdownload" and not it.name.startswith(".")]
-
     console.act(f"Download {key}")
-    wait_until("the download", saved)
-    [file] = saved()
+    [file] = [it for it in set(console.home.iterdir()) - before if not it.name.startswith(".")]
     content = file.read_bytes()
     file.unlink()
     return content
@@ -147,11 +147,10 @@ def test_bad_input_is_explained(console, s3):
 def test_a_stored_page_is_saved_and_not_shown(console):
     console.open("s3")
     for query in ("", "?response-content-type=text/html&response-content-disposition=inline"):
-        console.go(console.site + console.run(f"import('/dashboard/session.js').then((it) => it.withTicket('/dashboard/s3/many%2Fpage.html{query}'))"))
-        file = console.home / "page.html"
-        wait_until("the download", file.exists)
-        assert file.read_bytes() == PAGE
-        file.unlink()
+        path = console.run(f"import('/dashboard/session.js').then((it) => it.withTicket('/dashboard/s3/many%2Fpage.html{query}'))")
+        with console.tab.expect_download() as started:
+            console.run(f"location.assign({json.dumps(path)})")
+        assert (started.value.suggested_filename, started.value.path().read_bytes()) == ("page.html", PAGE)
         assert console.run("location.href") == f"{console.site}/#s3"
 
 

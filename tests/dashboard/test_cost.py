@@ -85,7 +85,7 @@ def test_the_pages_of_a_large_cluster_with_a_large_bucket(scaled, tmp_path):
         cluster.quorate(f"bench s3 --bucket events --keys {objects} --size 0 --fill --clients 64 --reads 100 --warmup 0 --seconds 1", timeout=7200)
         cluster.add_user("shop", "s3:events")
         with Browser() as browser, Console(browser, cluster, tmp_path) as console:
-            console.call("Page.addScriptToEvaluateOnNewDocument", source=STOPWATCH)
+            console.tab.add_init_script(STOPWATCH)
             times = [time_the_overview(console) for _ in range(5)]
             print(f"loading the first page: median {statistics.median(times):.0f} ms, at most {max(times):.0f} ms")
             console.sees("#events", "admin")

@@ -78,7 +78,7 @@ def check_on_a_phone(ground):
     with step("a violation would be explained"):
         state = ground.ask("/state").json()
         state["tally"]["broken"] = {"why": ["key 7/r1: a read of 1 is behind a write of 2"], "file": "/somewhere/playground-7.jsonl"}
-        page.run(f"window.fetch = async () => Response.json({json.dumps(state)})")
+        page.run(f"void (window.fetch = async () => Response.json({json.dumps(state)}))")
         page.sees("#answer", "Not linearizable")
         page.sees("#why", "a read of 1 is behind a write of 2")
         page.sees("#why", "playground-7.jsonl")

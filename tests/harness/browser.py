@@ -1,4 +1,4 @@
-"""A headless Chromium, driven through the DevTools protocol over a pipe.
+"""The system's Chromium, headless and driven by Playwright.
 
     with Browser() as browser, browser.page() as page:
         page.log_in(cluster.admin, "files")
@@ -9,29 +9,19 @@ Start it after the cluster: Chromium aborts its requests when the host's address
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import itertools
 import json
-import os
-import select
 import shutil
-import subprocess
-import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
-from . import processes
+from playwright.sync_api import ConsoleMessage, Error, sync_playwright
+
 from .waiting import PATIENCE_S, wait_until
 
 if TYPE_CHECKING:
     from .user import At, User
 
-Message = dict[str, Any]
-FLAGS = ("--headless=new --no-sandbox --disable-gpu --hide-scrollbars --no-first-run --disable-extensions --disable-background-networking "
-         "--disable-component-update --remote-debugging-pipe")
 # Lists the texts whose contrast is below 4.5, as WCAG 2 defines it (1.4.3). Disabled controls are exempt.
 FAINT = """(() => {
   const parts = (colour) => colour.match(/[\\d.]+/g).map(Number);
@@ -48,8 +38,6 @@ FAINT = """(() => {
   const faint = [...document.body.querySelectorAll("*")].filter((e) => says(e) && !e.closest(":disabled") && contrast(e) < 4.5);
   return [...new Set(faint.map((e) => `${e.tagName} .${e.className}: ${e.textContent.slice(0, 30)}: ${contrast(e).toFixed(2)}`))].slice(0, 9);
 })()"""
-# How Chromium answers a command whose page was replaced before the reply.
-NAVIGATED = ("Inspected target navigated or closed", "Execution context was destroyed.", "Cannot find default execution context")
 
 
 class Navigated(AssertionError):
@@ -62,100 +50,53 @@ def element(selector: str) -> str:
 
 
 class Browser:
+    """A thread can have only one at a time."""
+
     def __enter__(self) -> Self:
-        self.profile = tempfile.mkdtemp(prefix="browser-")
-        (commands, self._commands), (self._replies, replies) = os.pipe(), os.pipe()
-        # Chromium reads from descriptor 3 and writes to 4.
-        line = f"exec chromium --user-data-dir={self.profile} {FLAGS} about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1"
-        self.process = subprocess.Popen(["sh", "-c", line], stdin=commands, stdout=replies)
-        os.close(commands)
-        os.close(replies)
-        self._ids, self._unread = itertools.count(1), b""
-        # What receives the events of each session.
-        self.listeners: dict[str, Callable[[Message], None]] = {}
+        with contextlib.ExitStack() as cleanup:
+            playwright = cleanup.enter_context(sync_playwright())
+            self.chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--disable-gpu"])
+            cleanup.callback(self.chromium.close)
+            self._cleanup = cleanup.pop_all()
         return self
 
     def __exit__(self, *_: object) -> None:
-        processes.kill(self.process.pid, *processes.descendants(self.process.pid))
-        self.process.wait()
-        os.close(self._commands)
-        os.close(self._replies)
-        shutil.rmtree(self.profile, ignore_errors=True)
+        self._cleanup.close()
 
     def page(self, width: int = 1280, height: int = 900, dark: bool = False) -> Page:
         return Page(self, width, height, dark)
 
-    def call(self, method: str, session: str | None = None, **params: Any) -> Any:
-        request = {"id": next(self._ids), "method": method, "params": params, **({"sessionId": session} if session else {})}
-        os.write(self._commands, json.dumps(request).encode() + b"\0")
-        end = time.monotonic() + PATIENCE_S
-        while time.monotonic() < end:
-            for reply in self.read(0.5):
-                if reply.get("id") == request["id"]:
-                    if reply.get("error", {}).get("message") in NAVIGATED:
-                        raise Navigated(f"{method}: {reply['error']}")
-                    assert "error" not in reply, f"{method}: {reply['error']}"
-                    return reply["result"]
-        raise AssertionError(f"the browser does not answer {method}")
-
-    def read(self, timeout: float) -> list[Message]:
-        """Returns the messages that have arrived, and passes each to its listener."""
-        if not select.select([self._replies], [], [], timeout)[0]:
-            return []
-        received = os.read(self._replies, 1 << 20)
-        assert received, "the browser has ended"
-        *whole, self._unread = (self._unread + received).split(b"\0")
-        messages = [json.loads(it) for it in whole]
-        for message in messages:
-            if listener := self.listeners.get(message.get("sessionId")):
-                listener(message)
-        return messages
-
 
 class Page:
-    """A tab. `problems` collects the errors of its console."""
+    """A tab with cookies of its own. `tab` is Playwright's page, and `problems` collects the errors of its console."""
 
     def __init__(self, browser: Browser, width: int, height: int, dark: bool) -> None:
-        self.browser = browser
         self.problems: list[str] = []
-        self.target = browser.call("Target.createTarget", url="about:blank")["targetId"]
-        self.session = browser.call("Target.attachToTarget", targetId=self.target, flatten=True)["sessionId"]
-        browser.listeners[self.session] = self.hear
-        for domain in ("Runtime", "Log", "Page", "DOM"):
-            self.call(f"{domain}.enable")
         # Each test cluster has its own CA.
-        self.call("Security.setIgnoreCertificateErrors", ignore=True)
-        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}])
-        self.resize(width, height)
+        self.tab = browser.chromium.new_page(ignore_https_errors=True, viewport={"width": width, "height": height}, is_mobile=width < 600,
+                                             color_scheme="dark" if dark else "light")
+        self.tab.set_default_timeout(PATIENCE_S * 1000)
+        self.tab.on("pageerror", lambda error: self.problems.append(error.stack or error.message))
+        self.tab.on("console", self._note_error)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.browser.listeners.pop(self.session)
-        self.browser.call("Target.closeTarget", targetId=self.target)
+        self.tab.close()
 
-    def call(self, method: str, **params: Any) -> Any:
-        return self.browser.call(method, self.session, **params)
-
-    def hear(self, message: Message) -> None:
-        method, params = message.get("method"), message.get("params", {})
-        if method == "Runtime.exceptionThrown":
-            details = params["exceptionDetails"]
-            self.problems.append(details.get("exception", {}).get("description", details["text"]))
-        elif method == "Log.entryAdded" and params["entry"]["level"] == "error":
-            self.problems.append(f"{params['entry']['text']} {params['entry'].get('url', '')}")
-        elif method == "Runtime.consoleAPICalled" and params["type"] == "error":
-            self.problems.append(str([argument.get("value") for argument in params["args"]]))
+    def _note_error(self, message: ConsoleMessage) -> None:
+        if message.type == "error":
+            self.problems.append(f"{message.text} {message.location['url']}")
 
     def resize(self, width: int, height: int) -> None:
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 600)
+        self.tab.set_viewport_size({"width": width, "height": height})
 
     def go(self, url: str) -> None:
-        self.call("Page.navigate", url=url)
+        self.tab.goto(url, wait_until="commit")
 
     def log_in(self, user: User, fragment: str = "", at: At = None) -> None:
-        """Opens a page of a node's dashboard. All tabs share the session, which ends when the node does."""
+        """Opens a page of a node's dashboard. The session ends when the node does."""
         site = user.url("admin", at)
         if user.token:
             self.go(f"{site}/dashboard/login")
@@ -167,10 +108,11 @@ class Page:
             self.go(f"{site}/#{fragment}")
 
     def run(self, script: str) -> Any:
-        """The value of an expression."""
-        result = self.call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
-        assert "exceptionDetails" not in result, f"{script}: {result['exceptionDetails'].get('exception', {}).get('description')}"
-        return result["result"].get("value")
+        """The value of an expression. Playwright calls a value that is a function."""
+        try:
+            return self.tab.evaluate(script)
+        except Error as error:
+            raise (Navigated if "Execution context was destroyed" in error.message else AssertionError)(f"{script}: {error.message}") from None
 
     def wait(self, what: str, script: str, seconds: float = PATIENCE_S) -> Any:
         """Returns the first true value of an expression."""
@@ -188,7 +130,7 @@ class Page:
             raise
 
     def text(self, selector: str) -> str:
-        return str(self.run(f"{element(selector)}.innerText"))
+        return self.tab.inner_text(selector)
 
     def sees(self, selector: str, text: str, is_there: bool = True) -> None:
         """Waits until an element has been filled, and has or lacks a text."""
@@ -210,12 +152,10 @@ class Page:
             self.run(f"((it) => {{ it.value = {json.dumps(value)}; it.form.requestSubmit(); }})({element(selector)})")
 
     def choose_files(self, selector: str, *files: Path) -> None:
-        chooser = self.call("Runtime.evaluate", expression=element(selector))["result"]["objectId"]
-        self.call("DOM.setFileInputFiles", files=[str(file) for file in files], objectId=chooser)
+        self.tab.set_input_files(selector, files)
 
     def press(self, key: str) -> None:
-        for kind in ("keyDown", "keyUp"):
-            self.call("Input.dispatchKeyEvent", type=kind, key=key, text=key if len(key) == 1 else "")
+        self.tab.keyboard.press(key)
 
     def screenshot(self, file: Path) -> None:
-        file.write_bytes(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
+        self.tab.screenshot(path=file)

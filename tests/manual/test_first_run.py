@@ -133,7 +133,7 @@ def test_the_dashboard_shows_what_matters(terminal):
         terminal.quorate("kv put greeting hello")
         page.wait("the busy group", "document.querySelector('#groups-shown [aria-pressed=true]').textContent === 'etcd'")
         for width in (360, 800, 1024, 1200):
-            page.call("Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False)
+            page.resize(width, 900)
             assert not page.run(CLIPPED), f"figures are clipped at {width} pixels"
         page.run("location.hash = '#cluster'")
         for part in ("127.0.0.1:2181", "127.0.0.1:2379", leader.status()["version"], " elections.", f"{victim} does not answer"):
