@@ -58,12 +58,14 @@ pub(super) struct Consent {
 
 impl Consent {
     fn of(query: &str) -> Self {
-        let has = |wanted| query.split('&').any(|it| it == wanted);
+        let has = |key: &str, value: &str| {
+            form_urlencoded::parse(query.as_bytes()).any(|it| it.0 == key && it.1 == value)
+        };
         Self {
-            discards_files: has(routes::DISCARD_FILES),
-            keeps_upstream: has("upstream=keep"),
-            drops_upstream: has("upstream=none"),
-            drops_durability: has("durability=memory"),
+            discards_files: has(routes::DISCARD_FILES, ""),
+            keeps_upstream: has("upstream", "keep"),
+            drops_upstream: has("upstream", "none"),
+            drops_durability: has("durability", "memory"),
         }
     }
 }
