@@ -1,19 +1,16 @@
 //! Parsing and formatting of timestamps and counts.
 
+use quorate_runtime::config::units::Unit;
 use quorate_runtime::os::unix_ms;
 use quorate_s3::parse_zoned;
-use time::{Date, Month, OffsetDateTime};
+use time::macros::{format_description, time};
+use time::{Date, OffsetDateTime};
 
 /// Parses a date such as `2026-01-13`, and returns its noon in UTC, in Unix milliseconds.
 pub fn parse_noon(text: &str) -> Result<i64, &'static str> {
-    let parse = || {
-        let (year, rest) = text.split_once('-')?;
-        let (month, day) = rest.split_once('-')?;
-        let month = Month::try_from(month.parse::<u8>().ok()?).ok()?;
-        let date = Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()?;
-        Some(date.with_hms(12, 0, 0).ok()?.assume_utc().unix_timestamp() * 1_000)
-    };
-    parse().ok_or("expected a date such as 2026-01-13")
+    let format = format_description!("[year]-[month padding:none]-[day padding:none]");
+    let date = Date::parse(text, format).map_err(|_| "expected a date such as 2026-01-13")?;
+    Ok(date.with_time(time!(12:00)).assume_utc().unix_timestamp() * 1_000)
 }
 
 /// Parses a time of RFC 3339, one in UTC as [`minute`] and [`second`] write it, or an age such as
@@ -32,12 +29,10 @@ pub fn parse_past(text: &str) -> Result<i64, &'static str> {
 }
 
 fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
-    let units =
-        [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000), ('w', 604_800_000)];
-    if let Some((count, unit_ms)) =
-        units.iter().find_map(|it| Some((text.strip_suffix(it.0)?, it.1)))
+    if text.ends_with(char::is_alphabetic)
+        && let Ok(age_ms) = Unit::Milliseconds.parse(text)
     {
-        return Some(now_ms - i64::from(count.parse::<u32>().ok()?) * unit_ms);
+        return now_ms.checked_sub_unsigned(age_ms);
     }
     let text = text.replacen(' ', "T", 1);
     ["", "Z", ":00Z"].iter().find_map(|rest| parse_zoned(&format!("{text}{rest}")))
@@ -74,10 +69,12 @@ mod tests {
             ("2026-01-13 12:00:01", Some(NOON_MS + 1_000)),
             ("2026-01-13 12:00", Some(NOON_MS)),
             ("90m", Some(NOON_MS - 5_400_000)),
+            ("2w", Some(NOON_MS - 1_209_600_000)),
             ("2026-01-13", None),
             ("2026-01-13T25:00:00Z", None),
             ("-5m", None),
             ("90", None),
+            ("10M", None),
         ] {
             assert_eq!(parse_time(text, NOON_MS), expected, "{text}");
         }
@@ -87,6 +84,7 @@ mod tests {
     fn times_are_in_utc() {
         assert_eq!(second(1_709_210_096_789), "2024-02-29 12:34:56");
         assert_eq!(parse_noon("2024-02-29"), Ok(1_709_208_000_000));
+        assert_eq!(parse_noon("2024-2-9"), parse_noon("2024-02-09"));
         for text in ["", "today", "2023-02-29", "2024-13-01", "2024-02"] {
             assert!(parse_noon(text).is_err(), "{text}");
         }
