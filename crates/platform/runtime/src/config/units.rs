@@ -1,4 +1,7 @@
 //! Reads and writes values with units, such as `512MiB` or `7d`.
+//!
+//! Configuration files may hold `.5G` or `0.001h`, which `parse-size` and `humantime` refuse. Those
+//! crates also round `1.5` to 2 bytes, and read `1 2s` as 12 s and `10M` as months.
 
 /// The bytes in a KiB.
 pub const KIB: u64 = 1 << 10;
@@ -146,11 +149,13 @@ mod tests {
             (Bytes, "512MiB", 512 << 20),
             (Bytes, "512m", 512 << 20),
             (Bytes, "1.5 Ki", 1536),
+            (Bytes, ".5G", 1 << 29),
             (BytesPerSecond, "50M", 50 << 20),
             (BytesPerSecond, "50MiB/s", 50 << 20),
             (Milliseconds, "250", 250),
             (Milliseconds, "250MS", 250),
             (Milliseconds, "0.5s", 500),
+            (Milliseconds, "0.001h", 3_600),
             (Milliseconds, "10m", 600_000),
             (Milliseconds, "7D", 604_800_000),
             (Seconds, "90", 90),
@@ -170,12 +175,14 @@ mod tests {
             (Bytes, "1BB", "unknown unit"),
             (Bytes, "1é", "unknown unit"),
             (Bytes, "0.1K", "not a whole number of bytes"),
+            (Bytes, "1.5", "not a whole number of bytes"),
             (Bytes, "16384P", "too large"),
             (Bytes, "-1", "not valid"),
             (Bytes, "1.2.3G", "not valid"),
             (Bytes, "", "not valid"),
             (Milliseconds, "1G", "is a size; expected a duration"),
             (Milliseconds, "1M", "is a size; expected a duration"),
+            (Seconds, "1 2s", "unknown unit"),
             (Seconds, "500ms", "not a whole number of seconds"),
             (Count, "1K", "expected a plain number"),
         ] {
