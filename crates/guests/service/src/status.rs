@@ -107,8 +107,7 @@ impl ServiceStatus for Status {
 
     fn add_metrics(&self, metrics: &mut Metrics) {
         if !self.all.is_empty() {
-            let guests = self.all.iter().map(|it| (format!("guest=\"{}\"", it.name), it));
-            metrics.table(&METRICS, guests);
+            metrics.table(&METRICS, self.all.iter().map(|it| ([("guest", &it.name)], it)));
         }
     }
 }

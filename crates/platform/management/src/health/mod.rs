@@ -115,8 +115,8 @@ impl Health {
         metrics.head("quorate_findings", "findings with this name in the whole cluster", "gauge");
         for name in Name::ALL {
             let count = self.findings.iter().filter(|it| it.name == *name).count();
-            let labels = format!("finding=\"{name}\",severity=\"{}\"", name.severity());
-            metrics.plain(&format!("quorate_findings{{{labels}}}"), count);
+            let labels = [("finding", name.to_string()), ("severity", name.severity().to_string())];
+            metrics.sample("quorate_findings", &labels, count);
         }
         let hosts = self.tolerance.as_ref().map_or(0, |it| it.hosts);
         metrics.gauge("quorate_hosts_may_fail", "hosts that may fail without an outage", hosts);

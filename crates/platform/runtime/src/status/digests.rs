@@ -54,7 +54,7 @@ pub(super) fn add_metrics(metrics: &mut Metrics, status: &NodeStatus<impl Servic
             it.differences
         }),
     ];
-    metrics.table(&columns, status.digests().map(|(name, it)| (format!("group=\"{name}\""), it)));
+    metrics.table(&columns, status.digests().map(|(name, it)| ([("group", name)], it)));
 }
 
 /// Logs that the alarm of a group or a chain has changed.

@@ -72,11 +72,7 @@ impl Metrics {
             "gauge",
         );
         for Expiry { kind, name, until_unix_s, .. } in expiries {
-            let name = name.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-            self.plain(
-                &format!("{NAME}{{kind=\"{}\",name=\"{name}\"}}", kind.word()),
-                until_unix_s,
-            );
+            self.sample(NAME, &[("kind", kind.word()), ("name", name)], until_unix_s);
         }
     }
 }

@@ -16,5 +16,5 @@ pub(super) fn add_metrics(metrics: &mut Metrics, failures: &[FailureStatus], pan
             |it| it.unix_ms / 1_000,
         ),
     ];
-    metrics.table(&columns, failures.iter().map(|it| (format!("component=\"{}\"", it.name), it)));
+    metrics.table(&columns, failures.iter().map(|it| ([("component", &it.name)], it)));
 }

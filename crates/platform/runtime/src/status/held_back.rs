@@ -41,5 +41,5 @@ pub(super) fn add_metrics(metrics: &mut Metrics, all: &[BulkWaits]) {
             it.waited_ms as f64 / 1e3
         }),
     ];
-    metrics.table(&columns, all.iter().map(|it| (format!("resource=\"{}\"", it.resource), it)));
+    metrics.table(&columns, all.iter().map(|it| ([("resource", &it.resource)], it)));
 }

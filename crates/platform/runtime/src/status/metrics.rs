@@ -1,4 +1,6 @@
 //! Prometheus metrics for the node, Raft and the log. Each service adds its own metrics.
+//!
+//! `prometheus-client` cannot write these: it has no summaries, which ZooKeeper's metrics need.
 
 use std::fmt::{self, Display, Write};
 
@@ -25,12 +27,11 @@ fn durations(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
     let name = "quorate_answer_seconds";
     metrics.head(name, "how long clients waited for their answers", "histogram");
     for (service, clients) in status.clients() {
-        let label = format!("service=\"{service}\"");
-        metrics.buckets(name, &label, &clients.answers_us, clients.answers_sum_us);
+        metrics.buckets(name, ("service", service), &clients.answers_us, clients.answers_sum_us);
     }
     let name = "quorate_log_fdatasync_seconds";
     metrics.head(name, "how long the fdatasyncs of the log took", "histogram");
-    metrics.buckets(name, "disk=\"log\"", &status.syncs_us, status.syncs_sum_us);
+    metrics.buckets(name, ("disk", "log"), &status.syncs_us, status.syncs_sum_us);
 }
 
 fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
@@ -49,7 +50,7 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
             |certificate| u64::from(certificate.refused.is_some()),
         ),
     ];
-    metrics.table(&columns, certificates.iter().map(|it| (format!("table=\"{}\"", it.table), it)));
+    metrics.table(&columns, certificates.iter().map(|it| ([("table", &it.table)], it)));
 }
 
 fn budgets(metrics: &mut Metrics, meters: &[MeterStatus]) {
@@ -58,8 +59,8 @@ fn budgets(metrics: &mut Metrics, meters: &[MeterStatus]) {
         ("quorate_budget_limit", "the limit of a budget", |it| it.limit),
         ("quorate_budget_refusals_total", "refusals that a budget caused", |it| it.refusals),
     ];
-    let labels = |it: &MeterStatus| format!("service=\"{}\",budget=\"{}\"", it.service, it.name);
-    metrics.table(&columns, meters.iter().map(|it| (labels(it), it)));
+    let rows = meters.iter().map(|it| ([("service", &it.service), ("budget", &it.name)], it));
+    metrics.table(&columns, rows);
 }
 
 fn writes(metrics: &mut Metrics, services: &[WritesStatus]) {
@@ -84,7 +85,7 @@ fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
             u64::from(group.missing.is_some())
         }),
     ];
-    metrics.table(&columns, groups.iter().map(|it| (format!("group=\"{}\"", it.name), it)));
+    metrics.table(&columns, groups.iter().map(|it| ([("group", &it.name)], it)));
 }
 
 /// A metric's name, its help, and its value in a row. The name of a counter ends in `_total`.
@@ -156,20 +157,18 @@ impl Metrics {
 
     /// Writes a histogram of durations in seconds. `label` distinguishes histograms that have the
     /// same name.
-    fn buckets(&mut self, name: &str, label: &str, counts: &[(u64, u64)], sum_us: u64) {
+    fn buckets(&mut self, name: &str, label: (&str, &str), counts: &[(u64, u64)], sum_us: u64) {
         let up_to = |bound: u64| -> u64 {
             counts.iter().filter(|(end, _)| *end <= bound).map(|(_, count)| count).sum()
         };
+        let bucket = format!("{name}_bucket");
         for bound_us in BOUNDS_US.map(|power| 1_u64 << power) {
-            let bound = bound_us as f64 / 1e6;
-            let count = up_to(bound_us);
-            let _ = writeln!(self.text, "{name}_bucket{{{label},le=\"{bound}\"}} {count}");
+            let bound = (bound_us as f64 / 1e6).to_string();
+            self.sample(&bucket, &[label, ("le", &bound)], up_to(bound_us));
         }
-        let count = up_to(u64::MAX);
-        let sum = sum_us as f64 / 1e6;
-        let _ = writeln!(self.text, "{name}_bucket{{{label},le=\"+Inf\"}} {count}");
-        let _ = writeln!(self.text, "{name}_sum{{{label}}} {sum}");
-        let _ = writeln!(self.text, "{name}_count{{{label}}} {count}");
+        self.sample(&bucket, &[label, ("le", "+Inf")], up_to(u64::MAX));
+        self.sample(&format!("{name}_sum"), &[label], sum_us as f64 / 1e6);
+        self.sample(&format!("{name}_count"), &[label], up_to(u64::MAX));
     }
 
     /// Writes a counter.
@@ -179,16 +178,16 @@ impl Metrics {
     }
 
     /// Writes a metric for each column, with a sample for each row. A row comes with its labels.
-    pub fn table<'a, T: 'a, V: Display>(
+    pub fn table<'a, T: 'a, V: Display, L: Display, const N: usize>(
         &mut self,
         columns: &[Column<T, V>],
-        rows: impl Iterator<Item = (String, &'a T)>,
+        rows: impl Iterator<Item = ([(&'static str, L); N], &'a T)>,
     ) {
         let rows = Vec::from_iter(rows);
         for (name, help, value) in columns {
             self.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
             for (labels, row) in &rows {
-                self.plain(&format!("{name}{{{labels}}}"), value(row));
+                self.sample(name, labels, value(row));
             }
         }
     }
@@ -200,7 +199,16 @@ impl Metrics {
 
     /// Writes a sample with one label.
     pub fn labelled(&mut self, name: &str, label: &str, of: &str, value: impl Display) {
-        let _ = writeln!(self.text, "{name}{{{label}=\"{of}\"}} {value}");
+        self.sample(name, &[(label, of)], value);
+    }
+
+    /// Writes a sample, and escapes the values of its labels.
+    pub fn sample(&mut self, name: &str, labels: &[(&str, impl Display)], value: impl Display) {
+        let labels = labels.iter().map(|(label, of)| {
+            let of = of.to_string().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+            format!("{label}=\"{of}\"")
+        });
+        let _ = writeln!(self.text, "{name}{{{}}} {value}", Vec::from_iter(labels).join(","));
     }
 
     /// Writes a sample without labels.
@@ -228,6 +236,13 @@ mod tests {
         assert!(text(&status).contains("\nquorate_serving 0\n"));
         status.services[1].1.serving = true;
         assert!(text(&status).contains("\nquorate_serving 1\n"));
+    }
+
+    #[test]
+    fn the_values_of_labels_are_escaped() {
+        let mut metrics = Metrics::default();
+        metrics.sample("m", &[("a", "\"} 1\nforged \\"), ("b", "é")], 2);
+        assert_eq!(metrics.text, concat!(r#"m{a="\"} 1\nforged \\",b="é"} 2"#, "\n"));
     }
 
     /// Histogram buckets are cumulative.

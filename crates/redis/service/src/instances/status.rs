@@ -152,8 +152,8 @@ pub(crate) fn add_metrics(replicas: &[InstanceStatus], metrics: &mut Metrics) {
         let name = format!("quorate_redis_instance_{name}");
         metrics.head(&name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
         for replica @ InstanceStatus { instance, shard, .. } in replicas {
-            metrics
-                .plain(&format!("{name}{{name=\"{instance}\",shard=\"{shard}\"}}"), value(replica));
+            let labels = [("name", instance.to_string()), ("shard", shard.to_string())];
+            metrics.sample(&name, &labels, value(replica));
         }
     }
 }

@@ -56,10 +56,8 @@ impl Requests {
             let name = format!("quorate_s3_{name}_total");
             metrics.head(&name, help, "counter");
             for (Served { operation, bucket }, values) in &self.0 {
-                metrics.plain(
-                    &format!("{name}{{operation=\"{operation}\",bucket=\"{bucket}\"}}"),
-                    values[at],
-                );
+                let labels = [("operation", operation.to_string()), ("bucket", bucket.to_string())];
+                metrics.sample(&name, &labels, values[at]);
             }
         }
     }
