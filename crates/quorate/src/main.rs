@@ -321,7 +321,7 @@ fn slow_build_note() -> Option<&'static str> {
 /// Sets up logging. `QUORATE_LOG` selects the level.
 fn start_log<W>(format: LogFormat, to: fn() -> W)
 where
-    W: std::io::Write + std::io::IsTerminal + 'static,
+    W: terminal::RawStream + 'static,
 {
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));

@@ -222,7 +222,8 @@ kv     n1    leader       3   20120    20120      0  n1
        n2    follower     3   20120        7  20113  n1";
         assert_eq!(shown(true, false), format!("{expected}\n\n{indexes}"));
         let painted = shown(true, true);
-        for seen in ["\x1b[32mleader\x1b[0m", "\x1b[33m20113\x1b[0m", "\x1b[1;31mdown\x1b[0m"] {
+        for seen in ["\x1b[32mleader\x1b[0m", "\x1b[33m20113\x1b[0m", "\x1b[1m\x1b[31mdown\x1b[0m"]
+        {
             assert!(painted.contains(seen), "{seen:?} in {painted}");
         }
     }

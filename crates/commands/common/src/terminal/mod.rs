@@ -8,6 +8,10 @@ mod text;
 
 use std::io::{IsTerminal, Write};
 
+use anstream::{AutoStream, ColorChoice};
+use anstyle::{AnsiColor, Style};
+
+pub use anstream::stream::RawStream;
 pub use escape::{harmless, printable};
 pub use live::{Pace, View, watch};
 pub use progress::{Progress, bar};
@@ -36,16 +40,16 @@ pub enum Tone {
 impl Tone {
     /// Wraps the text in this tone's escape codes, if `colours` is set.
     pub fn paint(self, text: &str, colours: bool) -> String {
-        let code = match self {
-            _ if !colours => return text.to_string(),
-            Self::Plain => return text.to_string(),
-            Self::Strong => "1",
-            Self::Faint => "2",
-            Self::Good => "32",
-            Self::Warning => "33",
-            Self::Bad => "1;31",
+        let style = match self {
+            _ if !colours => Style::new(),
+            Self::Plain => Style::new(),
+            Self::Strong => Style::new().bold(),
+            Self::Faint => Style::new().dimmed(),
+            Self::Good => AnsiColor::Green.on_default(),
+            Self::Warning => AnsiColor::Yellow.on_default(),
+            Self::Bad => AnsiColor::Red.on_default().bold(),
         };
-        format!("\x1b[{code}m{text}\x1b[0m")
+        format!("{style}{text}{style:#}")
     }
 }
 
@@ -54,12 +58,9 @@ pub fn colours() -> bool {
     shows_colours(&std::io::stdout())
 }
 
-/// Whether the stream is a colour terminal and `NO_COLOR` is not set (no-color.org).
-pub fn shows_colours(stream: &impl IsTerminal) -> bool {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    stream.is_terminal()
-        && set("NO_COLOR").is_none()
-        && set("TERM").is_none_or(|term| term != "dumb")
+/// Whether the stream is a colour terminal. `NO_COLOR` and `CLICOLOR_FORCE` override that.
+pub fn shows_colours(stream: &impl RawStream) -> bool {
+    AutoStream::choice(stream) != ColorChoice::Never
 }
 
 /// Replaces the current line of stderr, if that is a terminal. Line wrapping is disabled during the
@@ -87,7 +88,7 @@ mod tests {
     #[test]
     fn escape_codes_are_added_only_when_colours_are_on() {
         assert_eq!(Tone::Bad.paint("down", false), "down");
-        assert_eq!(Tone::Bad.paint("down", true), "\x1b[1;31mdown\x1b[0m");
+        assert_eq!(Tone::Bad.paint("down", true), "\x1b[1m\x1b[31mdown\x1b[0m");
         assert_eq!(Tone::Plain.paint("n1", true), "n1");
     }
 }
