@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::servers::{Servers, listed_address, unreached};
-use quorate_cli::terminal::redraw;
+use quorate_cli::terminal::{ProgressBar, status_line};
 use quorate_cli::units;
 use quorate_client::files::Files;
 use quorate_client::{ErrorCode, Options};
@@ -127,10 +127,12 @@ impl Crawl {
             path: path.clone(),
             is_verbose: self.verbose,
             counts: Mutex::default(),
+            line: status_line(),
         });
         // Name the crawl after the output file's id, so that deleting the file starts a new crawl.
         let name = format!("file-{}", file.id);
-        print_message(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
+        pages
+            .announce(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
         let servers = endpoints.addresses;
         let options = Options { tls: endpoints.tls, ..Options::default() };
         let crawl = quorate_crawler::Crawl {
@@ -142,7 +144,7 @@ impl Crawl {
             output: pages.clone(),
         };
         let ended = crawl.run(self.workers.into());
-        redraw("");
+        pages.line.finish_and_clear();
         let summary = ended.map_err(|error| failure(&path, error))?;
         let length = files.status(&path).map_err(unwritable)?.length;
         print_result(&format!(
@@ -235,6 +237,7 @@ struct Pages {
     path: String,
     is_verbose: bool,
     counts: Mutex<Counts>,
+    line: ProgressBar,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -259,14 +262,13 @@ impl Output for Pages {
 
     fn report(&self, url: &Url, outcome: Outcome) {
         let mut counts = self.counts.lock().expect("no worker panics");
-        redraw("");
         match outcome {
             Outcome::Stored => counts.stored += 1,
             Outcome::Followed => {}
             Outcome::Retrying(reason) => {
                 counts.retries += 1;
                 if self.is_verbose || counts.retries == 1 {
-                    print_message(&format!("will retry {url}: {reason}"));
+                    self.announce(&format!("will retry {url}: {reason}"));
                 }
             }
             Outcome::Skipped(reason) => {
@@ -274,20 +276,19 @@ impl Output for Pages {
                 // Report skipped pages until one is stored, so that the user can see why a crawl
                 // produces no output.
                 if self.is_verbose || counts.stored == 0 {
-                    print_message(&format!("skipped {url}: {reason}"));
+                    self.announce(&format!("skipped {url}: {reason}"));
                 }
             }
             Outcome::Failed(reason) | Outcome::Unavailable(reason) => {
                 counts.failed += 1;
-                print_message(&format!("failed {url}: {reason}"));
+                self.announce(&format!("failed {url}: {reason}"));
             }
         }
         drop(counts);
-        redraw(&self.summary());
+        self.line.set_message(self.summary());
     }
 
     fn announce(&self, text: &str) {
-        redraw("");
-        print_message(text);
+        self.line.suspend(|| print_message(text));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_cli::failure::{Done, print_message};
-use quorate_cli::terminal::{Tone, bytes, colours, counted, duration, redraw};
+use quorate_cli::terminal::{Tone, bytes, colours, counted, duration, printable, status_line};
 use quorate_client::files::{Files, Health, Result};
 use serde_json::json;
 
@@ -83,11 +83,11 @@ pub(super) fn drain(session: &Session, node: u64, cancel: bool, wait: bool) -> R
 }
 
 fn wait_until_drained(files: &Files, node: u64) -> Result<()> {
+    let progress = status_line();
     let mut shown = String::new();
     let mut unchanged = 0;
     loop {
         let health = files.health()?;
-        redraw("");
         // The chunkserver may be missing from the list, because a new leader learns about it only
         // from its next heartbeat.
         if let Some(server) = health.servers.iter().find(|server| server.node == node) {
@@ -100,11 +100,10 @@ fn wait_until_drained(files: &Files, node: u64) -> Result<()> {
             shown = line;
         }
         if unchanged == STALLED_POLLS {
-            print_message(
-                "no progress: draining needs enough other live nodes, with free space, to hold every replica",
-            );
+            let hint = "no progress: draining needs enough other live nodes, with free space, to hold every replica";
+            progress.suspend(|| print_message(hint));
         }
-        redraw(&shown);
+        progress.set_message(printable(&shown));
         std::thread::sleep(POLL);
     }
 }

@@ -1,6 +1,6 @@
 //! `quorate fs rewind`: makes the versions of an earlier time current again.
 
-use quorate_cli::terminal::{bar, bytes, counted, printable, redraw, second};
+use quorate_cli::terminal::{bar, bytes, counted, printable, second, status_line};
 use quorate_client::files::{Error, Result, RewindOptions, RewindPage, Rewound};
 use serde::Serialize;
 use serde_json::json;
@@ -71,27 +71,28 @@ pub(super) fn rewind(
         .ok_or_else(|| invalid(path, "Is not /BUCKET or /BUCKET/PREFIX"))?;
     let mut totals = Totals::default();
     let planning = RewindOptions { dry_run: true, ..options };
+    let line = status_line();
     for page in session.files.rewind_with(bucket, prefix, to_ms, planning) {
-        redraw("");
         let page = page?;
         totals.add(&page);
         if is_dry_run {
-            page.changed.iter().for_each(|step| session.print(&json!(step), &describe(step)));
-            name_lost(session, &page);
+            line.suspend(|| {
+                page.changed.iter().for_each(|step| session.print(&json!(step), &describe(step)));
+                name_lost(session, &page);
+            });
         }
-        redraw(&format!("{} to change so far", counted(totals.keys(), "key")));
+        line.set_message(format!("{} to change so far", counted(totals.keys(), "key")));
     }
+    drop(line);
     if !is_dry_run {
-        let planned = std::mem::take(&mut totals).keys();
+        let bar = bar(std::mem::take(&mut totals).keys(), "[{bar:16}] {pos}/{len} keys");
         for page in session.files.rewind_with(bucket, prefix, to_ms, options) {
-            redraw("");
             let page = page?;
             totals.add(&page);
-            name_lost(session, &page);
-            redraw(&format!("{} {}/{planned} keys", bar(totals.keys(), planned), totals.keys()));
+            bar.suspend(|| name_lost(session, &page));
+            bar.set_position(totals.keys());
         }
     }
-    redraw("");
     let (restore, hide) = if is_dry_run { ("would restore", "hide") } else { ("restored", "hid") };
     let text = format!(
         "{restore} {} ({}) as of {} UTC, and {hide} {} without a version of that time",

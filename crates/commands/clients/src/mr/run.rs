@@ -1,11 +1,9 @@
 //! `quorate mr run`: starts a job, and shows its progress on stderr.
 
-use std::io::Write;
-
 use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_cli::servers::usual_addresses;
 use quorate_cli::target::Api;
-use quorate_cli::terminal::shows_colours;
+use quorate_cli::terminal::{printable, status_line};
 use quorate_client::files::{Files, Options};
 use quorate_jobs::api::JobStatus;
 use quorate_mapreduce::local;
@@ -64,21 +62,19 @@ fn resolve(files: Files, mut request: Request, plain: Plain) -> Result<(Places, 
 
 /// Shows a job's progress until it ends.
 pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobStatus, Failure> {
-    /// Moves the cursor up to the progress line and clears it.
-    const ERASE: &str = "\x1b[F\x1b[K";
-    let is_live = shows_colours(&std::io::stderr());
-    let mut erase = "";
+    let line = status_line();
     let mut next_ms = 0;
     coordinator.follow(status, &mut |status| {
-        if is_live {
-            // Disable line wrapping, so that the progress line occupies a single row even in a
-            // narrow terminal.
-            let line = quorate_cli::terminal::printable(text::progress(status));
-            let _ = writeln!(std::io::stderr(), "{erase}\x1b[?7l{line}\x1b[?7h");
-            erase = ERASE;
-        } else if status.elapsed_ms >= next_ms {
+        if line.is_hidden() {
+            if status.elapsed_ms >= next_ms {
+                print_message(&text::progress(status));
+                next_ms = status.elapsed_ms + LOG_PERIOD_MS;
+            }
+        } else if status.state.has_ended() {
+            line.finish_and_clear();
             print_message(&text::progress(status));
-            next_ms = status.elapsed_ms + LOG_PERIOD_MS;
+        } else {
+            line.set_message(printable(text::progress(status)));
         }
     })
 }

@@ -6,15 +6,16 @@ mod progress;
 mod table;
 mod text;
 
-use std::io::{IsTerminal, Write};
+use std::io::{IsTerminal, Write, stdout};
 
 use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
 
 pub use anstream::stream::RawStream;
 pub use escape::{harmless, printable};
+pub use indicatif::ProgressBar;
 pub use live::{Pace, View, watch};
-pub use progress::{Progress, bar};
+pub use progress::{Progress, bar, status_line};
 pub use quorate_runtime::status::{bytes, duration};
 pub use table::{Cell, Table, left, right};
 pub use text::{counted, minute, parse_noon, parse_past, second};
@@ -55,7 +56,7 @@ impl Tone {
 
 /// Whether to use colours on stdout.
 pub fn colours() -> bool {
-    shows_colours(&std::io::stdout())
+    shows_colours(&stdout())
 }
 
 /// Whether the stream is a colour terminal. `NO_COLOR` and `CLICOLOR_FORCE` override that.
@@ -63,18 +64,8 @@ pub fn shows_colours(stream: &impl RawStream) -> bool {
     AutoStream::choice(stream) != ColorChoice::Never
 }
 
-/// Replaces the current line of stderr, if that is a terminal. Line wrapping is disabled during the
-/// write, so that a narrow window does not scroll.
-pub fn redraw(line: &str) {
-    if std::io::stderr().is_terminal() {
-        let codes = format!("\r\x1b[K\x1b[?7l{}\x1b[?7h", printable(line));
-        let _ = std::io::stderr().write_all(codes.as_bytes());
-    }
-}
-
 /// Prints stored data. It is escaped only on a terminal, so that a script gets the value itself.
 pub fn print_value(text: &str) {
-    use std::io::{IsTerminal, Write, stdout};
     if stdout().is_terminal() {
         return crate::failure::print_result(&harmless(text, false));
     }

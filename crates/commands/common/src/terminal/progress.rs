@@ -1,19 +1,26 @@
-//! Processes files in parallel, and shows a progress bar if stderr is a terminal.
+//! Progress lines on stderr, if that is a terminal, and the parallel processing of files.
+//!
+//! A line is cleared when it is dropped. Print other output within [`ProgressBar::suspend`], and
+//! make users' text [`printable`](super::printable).
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
-use super::{bytes, duration, redraw};
+use indicatif::{ProgressBar, ProgressStyle};
 
-const REDRAW: Duration = Duration::from_millis(100);
-const BAR_WIDTH: usize = 16;
+/// Starts a line that shows only its message.
+pub fn status_line() -> ProgressBar {
+    bar(0, "{wide_msg}")
+}
 
-/// Draws how much of a total is done.
-pub fn bar(done: u64, total: u64) -> String {
-    let filled = "#".repeat((done.min(total) * BAR_WIDTH as u64 / total.max(1)) as usize);
-    format!("[{filled:BAR_WIDTH$}]")
+/// Starts a line with a template of [`indicatif`].
+pub fn bar(total: u64, template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("our templates are valid");
+    let bar = ProgressBar::new(total).with_style(style.progress_chars("# "));
+    bar.enable_steady_tick(Duration::from_millis(100));
+    bar
 }
 
 /// How much of the work is done.
@@ -25,6 +32,7 @@ pub struct Progress {
     pub moved: AtomicU64,
     /// The number of bytes skipped because they were already at the destination.
     pub skipped: AtomicU64,
+    bar: Option<ProgressBar>,
 }
 
 impl Progress {
@@ -36,60 +44,45 @@ impl Progress {
         threads: u8,
         work: &(dyn Fn(usize, &Self) -> Result<(), E> + Sync),
     ) -> Result<Self, E> {
-        let progress = Self::default();
+        let count = lengths.len();
+        let template = format!(
+            "[{{bar:16}}] {{bytes}} of {{total_bytes}}, {{msg}}/{count} {noun}, {{bytes_per_sec}}, {{eta}} left"
+        );
+        let bar = bar(lengths.sum(), &template).with_message("0");
+        let progress = Self { bar: Some(bar), ..Self::default() };
         let next = AtomicUsize::new(0);
-        let started = Instant::now();
-        let total @ (count, _) = (lengths.len(), lengths.sum());
         let worker = || {
             while let Some(index) = Some(next.fetch_add(1, Relaxed)).filter(|&at| at < count) {
                 work(index, &progress).inspect_err(|_| next.store(count, Relaxed))?;
             }
             Ok(())
         };
-        let mut outcome = Ok(());
-        std::thread::scope(|scope| {
+        let outcome: Result<(), E> = std::thread::scope(|scope| {
             let (sender, results) = channel();
             for sender in vec![sender; count.min(threads.into())] {
                 scope.spawn(move || sender.send(worker()));
             }
-            loop {
-                match results.recv_timeout(REDRAW) {
-                    Ok(result) if outcome.is_ok() => outcome = result,
-                    Ok(_) => {}
-                    Err(RecvTimeoutError::Timeout) => {
-                        redraw(&progress.line(noun, total, started.elapsed()))
-                    }
-                    Err(RecvTimeoutError::Disconnected) => return redraw(""),
-                }
-            }
+            results.into_iter().collect()
         });
-        outcome.map(|()| progress)
+        outcome.map(|()| Self { bar: None, ..progress })
     }
 
     /// Counts a finished file.
     pub fn count_file(&self) {
-        self.files.fetch_add(1, Relaxed);
+        let finished = self.files.fetch_add(1, Relaxed) + 1;
+        self.bar.iter().for_each(|bar| bar.set_message(finished.to_string()));
     }
 
     /// Counts transferred bytes.
     pub fn advance(&self, count: usize) {
         self.moved.fetch_add(count as u64, Relaxed);
+        self.bar.iter().for_each(|bar| bar.inc(count as u64));
     }
 
-    /// Counts bytes that need no transfer.
+    /// Counts bytes that need no transfer. They leave the bar's total, so that its rate stays true.
     pub fn skip(&self, count: u64) {
         self.skipped.fetch_add(count, Relaxed);
-    }
-
-    fn line(&self, noun: &str, (files, total): (usize, u64), elapsed: Duration) -> String {
-        let moved = self.moved.load(Relaxed);
-        let done = (moved + self.skipped.load(Relaxed)).min(total);
-        let rate = (moved as f64 / elapsed.as_secs_f64()) as u64;
-        let bar = bar(done, total);
-        let left = (total - done).checked_div(rate).map_or("?".to_owned(), |s| duration(s * 1_000));
-        let [done, total, rate] = [done, total, rate].map(bytes);
-        let finished = self.files.load(Relaxed);
-        format!("{bar} {done} of {total}, {finished}/{files} {noun}, {rate}/s, {left} left")
+        self.bar.iter().for_each(|bar| bar.dec_length(count));
     }
 }
 
@@ -98,11 +91,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resumed_bytes_fill_the_bar_but_not_the_rate() {
-        let progress = Progress::default();
-        progress.skip(40 << 20);
-        progress.advance(10 << 20);
-        let line = progress.line("files", (3, 100 << 20), Duration::from_secs(2));
-        assert_eq!(line, "[########        ] 50 M of 100 M, 0/3 files, 5.0 M/s, 10 s left");
+    fn resumed_bytes_shorten_the_work_but_do_not_raise_the_rate() {
+        let work = |_, progress: &Progress| {
+            progress.skip(40);
+            progress.advance(10);
+            Err(progress.bar.as_ref().map(|bar| (bar.position(), bar.length())))
+        };
+        let outcome = Progress::run("files", [70, 30].into_iter(), 1, &work);
+        assert_eq!(outcome.err(), Some(Some((10, Some(60)))));
     }
 }
