@@ -1,4 +1,8 @@
 //! Text tables with automatically sized columns and right-aligned numbers.
+//!
+//! `comfy-table` cannot let a cell span columns, so only the measuring and padding are a library's.
+
+use console::{Alignment, measure_text_width, pad_str};
 
 use super::{Tone, printable};
 
@@ -83,25 +87,18 @@ impl<const N: usize> Table<N> {
             let is_remark = |row: &Vec<Cell>| row.len() < N && at + 1 == row.len();
             let cells =
                 self.rows.iter().filter(|row| !is_remark(row)).filter_map(|row| row.get(at));
-            let widths = cells.map(|cell| cell.text.chars().count());
+            let widths = cells.map(|cell| measure_text_width(&cell.text));
             widths.max().unwrap_or(0).max(self.columns[at].heading.len())
         })
     }
 
     fn line(&self, cells: &[Cell], widths: &[usize; N], colours: bool) -> String {
-        let mut line = String::new();
-        for (at, cell) in cells.iter().enumerate() {
-            let is_last = at + 1 == cells.len();
-            let missing = widths[at].saturating_sub(cell.text.chars().count());
-            let (before, after) = match self.columns[at].numbers && cells.len() == N {
-                true => (missing, 0),
-                false => (0, if is_last { 0 } else { missing }),
-            };
-            line += &" ".repeat(before);
-            line += &cell.tone.paint(&cell.text, colours);
-            line += &" ".repeat(after + if is_last { 0 } else { 2 });
-        }
-        line
+        let padded = cells.iter().enumerate().map(|(at, cell)| {
+            let is_number = self.columns[at].numbers && cells.len() == N;
+            let side = if is_number { Alignment::Right } else { Alignment::Left };
+            pad_str(&cell.tone.paint(&cell.text, colours), widths[at], side, None).into_owned()
+        });
+        Vec::from_iter(padded).join("  ").trim_end().to_owned()
     }
 }
 
@@ -121,6 +118,14 @@ mod tests {
         let expected =
             "node  role     term\nn1    leader  12345\nn2    no answer from 127.0.0.1:8081";
         assert_eq!(example().text(false), expected);
+    }
+
+    #[test]
+    fn wide_characters_and_escapes_are_aligned() {
+        let mut table = Table::new([left("name"), right("n"), left("note")]);
+        table.row(["日本語".into(), 1.into(), "".into()]);
+        table.row(["a\nb".into(), 22.into(), "x".into()]);
+        assert_eq!(table.text(false), "name     n  note\n日本語   1\na\\nb    22  x");
     }
 
     /// Colours do not change the layout.
