@@ -49,20 +49,15 @@ fn value_of(key: &str, text: &str) -> Option<&'static Encoding> {
     Encoding::for_label(label.into_iter().next()?.as_bytes())
 }
 
-/// Guesses the encoding from the bytes. UTF-8 with a few damaged characters is still UTF-8.
+/// Guesses the encoding from the bytes. The body may end in the middle of a character.
 pub(super) fn guess(body: &[u8]) -> &'static Encoding {
-    let mut valid = 0;
-    let mut invalid = 0;
-    for chunk in body.utf8_chunks() {
-        valid += chunk.valid().chars().filter(|it| !it.is_ascii()).count();
-        invalid += usize::from(!chunk.invalid().is_empty());
-    }
-    if valid >= 4 * invalid {
+    // Most pages are valid UTF-8, and the detector would run each of its decoders over them.
+    if str::from_utf8(body).is_ok() {
         return UTF_8;
     }
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(body, true);
-    detector.guess(None, Utf8Detection::Deny)
+    detector.feed(body, false);
+    detector.guess(None, Utf8Detection::Allow)
 }
 
 /// Decodes a body, and removes its byte order mark.
