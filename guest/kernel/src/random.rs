@@ -33,3 +33,29 @@ fn block(seed: &[u8; 32], counter: u64) -> [[u8; 4]; 16] {
     }
     std::array::from_fn(|at| state[at].wrapping_add(input[at]).to_le_bytes())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stored recordings replay only with the same stream.
+    #[test]
+    fn the_stream_is_that_of_the_releases() {
+        let seed = std::array::from_fn(|at| at as u8);
+        for (start, length, blocks, end) in [
+            (0, 8, 1, 0x39fd_2b7d_d9c5_196a),
+            (0, 64, 1, 0xc227_62a0_485b_410c),
+            (1, 65, 2, 0x2a4a_7f31_955a_cd42),
+            (3, 1001, 16, 0x4915_4e29_2042_5011),
+            ((1 << 32) - 1, 128, 2, 0x537c_dcf2_cd61_0ea2),
+            (1 << 40, 13, 1, 0x4516_dacf_fc29_dcf7),
+        ] {
+            let mut counter = start;
+            let mut out = vec![0xff; length];
+            fill(&seed, &mut counter, &mut out);
+            fill(&seed, &mut counter, &mut []);
+            assert_eq!(u64::from_be_bytes(*out.last_chunk().unwrap()), end, "block {start}");
+            assert_eq!(counter, start + blocks);
+        }
+    }
+}
