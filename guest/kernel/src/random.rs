@@ -1,37 +1,16 @@
 //! A guest's random numbers: the ChaCha20 key stream of its seed. Guests may derive keys from them.
 
-/// The positions of each quarter round: four columns, then four diagonals.
-const QUARTERS: [[usize; 4]; 8] = [
-    [0, 4, 8, 12],
-    [1, 5, 9, 13],
-    [2, 6, 10, 14],
-    [3, 7, 11, 15],
-    [0, 5, 10, 15],
-    [1, 6, 11, 12],
-    [2, 7, 8, 13],
-    [3, 4, 9, 14],
-];
+use chacha20::ChaCha20Rng;
+use chacha20::rand_core::{Rng, SeedableRng};
+
+const BLOCK_BYTES: usize = 64;
 
 /// Fills `out` with the key stream, starting at block `counter`, and advances the counter.
 pub(crate) fn fill(seed: &[u8; 32], counter: &mut u64, out: &mut [u8]) {
-    for chunk in out.chunks_mut(64) {
-        chunk.copy_from_slice(&block(seed, *counter).as_flattened()[..chunk.len()]);
-        *counter += 1;
-    }
-}
-
-fn block(seed: &[u8; 32], counter: u64) -> [[u8; 4]; 16] {
-    let bytes = [&b"expand 32-byte k"[..], seed, &u128::from(counter).to_le_bytes()].concat();
-    let input: [u32; 16] = std::array::from_fn(|at| u32::from_le_bytes(bytes.as_chunks().0[at]));
-    let mut state = input;
-    for [a, b, c, d] in (0..10).flat_map(|_| QUARTERS) {
-        for (sum, addend, mixed, bits) in [(a, b, d, 16), (c, d, b, 12), (a, b, d, 8), (c, d, b, 7)]
-        {
-            state[sum] = state[sum].wrapping_add(state[addend]);
-            state[mixed] = (state[mixed] ^ state[sum]).rotate_left(bits);
-        }
-    }
-    std::array::from_fn(|at| state[at].wrapping_add(input[at]).to_le_bytes())
+    let mut stream = ChaCha20Rng::from_seed(*seed);
+    stream.set_block_pos(*counter);
+    stream.fill_bytes(out);
+    *counter += out.len().div_ceil(BLOCK_BYTES) as u64;
 }
 
 #[cfg(test)]
