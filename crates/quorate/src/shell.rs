@@ -127,10 +127,9 @@ mod tests {
 
     #[test]
     fn every_subcommand_has_a_man_page() {
-        let name = format!("quorate-man-test-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&directory).unwrap();
-        let written = write_pages(&directory).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
+        let written = write_pages(directory).unwrap();
         let names = paths(&Arguments::command(), "quorate");
         assert_eq!(written, names.len());
         for name in names {
@@ -143,7 +142,6 @@ mod tests {
         }
         let up = std::fs::read_to_string(directory.join("quorate-up.1")).unwrap();
         assert!(up.contains("Run a local cluster"), "{up}");
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]

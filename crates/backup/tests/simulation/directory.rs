@@ -18,20 +18,6 @@ fn open(root: &Path, password: Option<&[u8]>, access: Access) -> io::Result<Repo
     quorate_backup::open(root, SHELL.clone(), password, access)
 }
 
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(name: &str) -> Self {
-        Self(std::env::temp_dir().join(format!("quorate-repository-{name}-{}", std::process::id())))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 fn files_below(path: &Path) -> Vec<PathBuf> {
     let below =
         fs::read_dir(path).into_iter().flatten().flat_map(|it| files_below(&it.unwrap().path()));
@@ -51,14 +37,14 @@ fn add(repository: &Repository, id: u64, texts: &[&str]) -> Manifest {
 #[test]
 fn a_flipped_bit_in_any_byte_and_every_missing_file_is_noticed() {
     for password in [None, Some(&b"sesame"[..])] {
-        let scratch = Scratch::new("bits");
-        let repository = open(&scratch.0, password, Access::Add).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let repository = open(scratch.path(), password, Access::Add).unwrap();
         let manifest = add(&repository, 7, &["secret", &"secret".repeat(50)]);
         let is_sound = || {
             let found = verify(&repository, VerifyOptions::default()).unwrap();
             found.bad_copies.is_empty() && found.bad_pieces.is_empty()
         };
-        for path in files_below(&scratch.0).iter().filter(|path| !path.ends_with("lock")) {
+        for path in files_below(scratch.path()).iter().filter(|path| !path.ends_with("lock")) {
             let whole = fs::read(path).unwrap();
             assert!(password.is_none() || !whole.windows(6).any(|it| it == b"secret"));
             for at in 0..whole.len() {
@@ -69,7 +55,7 @@ fn a_flipped_bit_in_any_byte_and_every_missing_file_is_noticed() {
             }
             fs::remove_file(path).unwrap();
             assert!(!is_sound(), "{path:?}");
-            let reopened = open(&scratch.0, password, Access::Read).unwrap();
+            let reopened = open(scratch.path(), password, Access::Read).unwrap();
             assert_eq!(reopened.manifest(7).unwrap(), manifest, "the other copy serves");
             fs::write(path, whole).unwrap();
             assert!(is_sound());
@@ -79,17 +65,17 @@ fn a_flipped_bit_in_any_byte_and_every_missing_file_is_noticed() {
 
 #[test]
 fn an_empty_folder_or_a_damaged_manifest_hides_no_other_backup() {
-    let scratch = Scratch::new("survey");
-    let repository = open(&scratch.0, None, Access::Add).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let repository = open(scratch.path(), None, Access::Add).unwrap();
     for id in 1..=4 {
         add(&repository, id, &[]);
     }
-    let folder_of = |id: u64| scratch.0.join(BACKUPS).join(format!("{id:016x}"));
+    let folder_of = |id: u64| scratch.path().join(BACKUPS).join(format!("{id:016x}"));
     for copy in COPIES {
         fs::remove_file(folder_of(2).join(copy)).unwrap();
         fs::write(folder_of(3).join(copy), "garbled").unwrap();
     }
-    fs::create_dir(scratch.0.join(BACKUPS).join("00000000000000AB")).unwrap();
+    fs::create_dir(scratch.path().join(BACKUPS).join("00000000000000AB")).unwrap();
     let survey = repository.summarize(|it| it.id).unwrap();
     assert_eq!((survey.readable, survey.empty, survey.damaged.len()), (vec![4, 1], vec![2], 1));
 }
@@ -101,9 +87,9 @@ fn a_password_that_does_not_fit_is_refused() {
         (Some("a"), None, "it is encrypted"),
         (None, Some("a"), "it is not encrypted"),
     ] {
-        let scratch = Scratch::new("password");
+        let scratch = tempfile::tempdir().unwrap();
         let open_with =
-            |it: Option<&str>| open(&scratch.0, it.map(str::as_bytes), Access::Add).map(drop);
+            |it: Option<&str>| open(scratch.path(), it.map(str::as_bytes), Access::Add).map(drop);
         open_with(first).unwrap();
         assert!(open_with(second).unwrap_err().to_string().starts_with(cause));
     }
@@ -111,25 +97,25 @@ fn a_password_that_does_not_fit_is_refused() {
 
 #[test]
 fn a_reader_joins_pieces_and_fails_at_a_missing_one() {
-    let scratch = Scratch::new("reader");
-    let repository = open(&scratch.0, None, Access::Add).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let repository = open(scratch.path(), None, Access::Add).unwrap();
     let pieces = Vec::from_iter(add(&repository, 1, &["one", "", "two"]).pieces());
     assert_eq!(io::read_to_string(repository.reader(&pieces)).unwrap(), "onetwo");
-    fs::remove_file(&files_below(&scratch.0.join("pieces"))[0]).unwrap();
+    fs::remove_file(&files_below(&scratch.path().join("pieces"))[0]).unwrap();
     assert!(io::read_to_string(repository.reader(&pieces)).is_err());
 }
 
 #[test]
 fn the_next_backup_replaces_a_piece_that_was_found_damaged() {
-    let scratch = Scratch::new("healing");
-    let repository = open(&scratch.0, None, Access::Add).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let repository = open(scratch.path(), None, Access::Add).unwrap();
     let pieces = Vec::from_iter(add(&repository, 2, &["one"]).pieces());
-    let files = files_below(&scratch.0.join("pieces"));
+    let files = files_below(&scratch.path().join("pieces"));
     fs::write(&files[0], "garbled").unwrap();
     verify(&repository, VerifyOptions::default()).unwrap();
     add(&repository, 1, &["one"]);
     assert_eq!(repository.joined(&pieces).unwrap(), b"one");
-    assert_eq!(files_below(&scratch.0.join("pieces")), files);
+    assert_eq!(files_below(&scratch.path().join("pieces")), files);
 }
 
 #[test]
@@ -170,9 +156,9 @@ fn a_prune_spares_a_backup_whose_listed_manifest_is_not_delivered() {
         }
     }
 
-    let scratch = Scratch::new("withheld");
-    add(&open(&scratch.0, None, Access::Add).unwrap(), 1, &["one"]);
-    let store = Box::new(Withholding(Directory::new(&scratch.0, Box::new(SHELL.clone()))));
+    let scratch = tempfile::tempdir().unwrap();
+    add(&open(scratch.path(), None, Access::Add).unwrap(), 1, &["one"]);
+    let store = Box::new(Withholding(Directory::new(scratch.path(), Box::new(SHELL.clone()))));
     let repository = Repository::open(store, Box::new(SHELL.clone()), None, Access::Prune).unwrap();
     let rules = Retention { last: 1, ..Retention::default() };
     let pruned = prune(&repository, rules, &|_| true, false);

@@ -244,8 +244,8 @@ mod tests {
     /// second run creates only the missing files.
     #[test]
     fn generated_keys_are_usable_private_and_never_overwritten() {
-        let directory =
-            std::env::temp_dir().join(format!("quorate-certs-test-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path().join("certs");
         let made = certs(&directory, &["app"]).make().unwrap();
         assert_eq!(made.len(), 2 * (2 + 4 + 1), "{made:?}");
         let file = |name: &str| directory.join(name);
@@ -273,7 +273,6 @@ mod tests {
         let more = certs(&directory, &["app", "backup"]).make().unwrap();
         assert_eq!(more, [file("backup.key"), file("backup.pem")]);
         assert_eq!(std::fs::read(file("n1.pem")).unwrap(), before);
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]

@@ -242,8 +242,8 @@ mod tests {
 
     #[test]
     fn a_folder_with_an_odd_name_gives_a_shell_its_files() {
-        let top = std::env::temp_dir().join(format!("quorate-user-{}", std::process::id()));
-        let path = top.join("it's $(odd)");
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("it's $(odd)");
         let fields = ["id", "token", "access_key", "secret_key", "certificate", "key", "ca"];
         let mut secrets: Value = fields.iter().map(|name| (*name, format!("a-{name}"))).collect();
         secrets["expires_unix_s"] = 1.into();
@@ -261,6 +261,5 @@ mod tests {
             [may_use("ann", true), may_use("ann", false), may_use("bob", true)],
             [true, false, false]
         );
-        fs::remove_dir_all(top).unwrap();
     }
 }

@@ -234,11 +234,11 @@ fn refuse(text: &str, challenge: bool) -> Response {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::PathBuf;
 
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD as BASE64;
     use quorate_runtime::config::token_line;
+    use tempfile::{NamedTempFile, TempPath};
 
     use super::*;
     use crate::Page;
@@ -251,9 +251,8 @@ mod tests {
         headers
     }
 
-    fn file(lines: &[String]) -> PathBuf {
-        let name = format!("quorate-tokens-{}", quorate_runtime::os::random_u64().unwrap());
-        let path = std::env::temp_dir().join(name);
+    fn file(lines: &[String]) -> TempPath {
+        let path = NamedTempFile::new().unwrap().into_temp_path();
         fs::write(&path, lines.join("\n")).unwrap();
         path
     }
@@ -267,7 +266,7 @@ mod tests {
             token_line(Role::Viewer, "grafana", "just looking"),
         ]);
         let rules = AdminAccess {
-            tokens: Some(path.clone()),
+            tokens: Some(path.to_path_buf()),
             admins: vec!["CN=root,O=Example".into()],
             viewers: vec!["CN=probe".into()],
             anyone_may_look: false,
@@ -294,7 +293,6 @@ mod tests {
             let caller = access.caller(&headers(authorization), Some(&peer(subject)));
             assert_eq!(caller.map(|caller| caller.role), role, "{authorization} {subject:?}");
         }
-        fs::remove_file(path).unwrap();
     }
 
     /// Removing a line revokes its token. If the file becomes invalid, the existing tokens keep
@@ -315,7 +313,6 @@ mod tests {
         assert_eq!(tokens.owner(&bob).unwrap().role, Role::Viewer);
         let error = Tokens::open(&path).unwrap_err().to_string();
         assert!(error.contains("line 1") && !error.contains("bob"), "{error}");
-        fs::remove_file(path).unwrap();
     }
 
     #[test]

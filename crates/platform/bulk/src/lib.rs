@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_pinned_file_stays_whole() {
-        let path = std::env::temp_dir().join(format!("quorate-pinned-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("pinned");
         fs::write(&path, "whole").unwrap();
         let reader = open_pinned(&path);
         let writer = File::options().write(true).open(&path);
@@ -142,9 +143,8 @@ mod tests {
 
     #[test]
     fn a_file_is_freed_only_after_its_last_name_is_deleted() {
-        let [first, second] = ["first", "second"].map(|name| {
-            std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()))
-        });
+        let scratch = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| scratch.path().join(name));
         let file = File::create(&first).unwrap();
         file.set_len(3 * STEP_BYTES + 1).unwrap();
         fs::hard_link(&first, &second).unwrap();

@@ -48,15 +48,13 @@ mod tests {
 
     #[test]
     fn no_link_is_followed_and_a_failure_changes_nothing() {
-        let folder = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
-        let [draft, path, other] = ["draft", "file", "other"].map(|name| folder.join(name));
-        fs::create_dir(&folder).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let [draft, path, other] = ["draft", "file", "other"].map(|name| scratch.path().join(name));
         symlink(&other, &draft).and_then(|()| symlink(&other, &path)).unwrap();
         write_then_rename(&draft, &path, 0o600, |file| file.write_all(b"whole")).unwrap();
         write_then_rename(&draft, &path, 0o600, |_| Err(ErrorKind::StorageFull.into()))
             .unwrap_err();
         assert_eq!(fs::read(&path).unwrap(), b"whole");
         assert!(!draft.exists() && !other.exists());
-        fs::remove_dir_all(folder).unwrap();
     }
 }

@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn the_limit_holds_for_files_and_streams_and_a_key_keeps_its_bytes() {
-        let path = std::env::temp_dir().join(format!("quorate-text-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("text");
         std::fs::write(&path, "\u{feff}a").unwrap();
         assert_eq!(read_at_most(&path, 4).unwrap(), "a");
         assert_eq!(read_key(&path).unwrap(), "\u{feff}a".as_bytes());
@@ -111,7 +112,6 @@ mod tests {
         // Reading this file up to its limit would exhaust the memory.
         File::create(&path).and_then(|file| file.set_len((1 << 40) + 1)).unwrap();
         let refusal = read_at_most(&path, 1 << 40).unwrap_err();
-        std::fs::remove_file(path).unwrap();
         assert_eq!(refusal.kind(), ErrorKind::FileTooLarge);
         assert_eq!(read("/dev/zero").unwrap_err().to_string(), "it is larger than 16 MiB");
     }

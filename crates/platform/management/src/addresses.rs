@@ -202,8 +202,8 @@ mod tests {
 
     #[test]
     fn the_files_of_level_6_keep_their_meaning() {
-        let tls = std::env::temp_dir().join(format!("quorate-addresses-{}", std::process::id()));
-        fs::create_dir_all(&tls).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let tls = scratch.path();
         for (name, text) in [
             (MOVES, r#"{"2":{"from":"old:7400","to":"new:7400"}}"#),
             (NAMES, "store.example\r\n*.s3.example\n"),
@@ -212,16 +212,15 @@ mod tests {
             fs::write(tls.join(name), text).unwrap();
         }
         let moved = Move { from: "old:7400".into(), to: "new:7400".into() };
-        assert_eq!(read_moves(&tls).unwrap(), [(NodeId(2), moved)].into());
+        assert_eq!(read_moves(tls).unwrap(), [(NodeId(2), moved)].into());
         let at = |address: &str| AddressFiles {
             address: address.into(),
             member_certificate: tls.join("member.pem"),
             server_certificate: tls.join("server.pem"),
-            tls: tls.clone(),
+            tls: tls.into(),
         };
         assert_eq!(at("a:7400").unannounced(), None);
         assert_eq!(at("b:7400").unannounced().unwrap().address, "b:7400");
         assert!(at("a:7400").admin_names().eq(["store.example", "a"]));
-        fs::remove_dir_all(&tls).unwrap();
     }
 }

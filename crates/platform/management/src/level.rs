@@ -127,15 +127,14 @@ mod tests {
 
     #[test]
     fn only_a_missing_file_stands_for_the_first_level() {
-        let directory = std::env::temp_dir().join(format!("quorate-level-{}", std::process::id()));
-        std::fs::create_dir(&directory).unwrap();
-        assert_eq!(stored(&directory).unwrap(), FIRST);
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
+        assert_eq!(stored(directory).unwrap(), FIRST);
         for (text, expected) in
             [("4\n", Some(4)), ("999\n", None), ("9x9\n", None), ("0\n", None), ("", None)]
         {
             std::fs::write(directory.join(FILE), text).unwrap();
-            assert_eq!(stored(&directory).ok(), expected, "{text:?}");
+            assert_eq!(stored(directory).ok(), expected, "{text:?}");
         }
-        std::fs::remove_dir_all(directory).unwrap();
     }
 }

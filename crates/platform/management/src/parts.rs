@@ -123,25 +123,26 @@ mod tests {
     use quorate_roster::Roster;
 
     use super::*;
-    use quorate_runtime::os::random_u64;
+    use tempfile::TempDir;
 
     const FORMAT_1: &str =
         r#"{"format":1,"log_of":{"directory":7,"member":0},"mounts":["cache","cache/log"]}"#;
 
-    fn new_directory() -> PathBuf {
-        let path = std::env::temp_dir().join(format!("quorate-parts-{}", random_u64().unwrap()));
-        DataDir::format(&path, ClusterId(7), NodeId(1)).unwrap();
-        path
+    fn new_directory() -> TempDir {
+        let scratch = TempDir::new().unwrap();
+        DataDir::format(scratch.path(), ClusterId(7), NodeId(1)).unwrap();
+        scratch
     }
 
     #[test]
     fn a_member_whose_log_is_gone_does_not_start_but_a_promoted_worker_does() {
-        let path = new_directory();
-        let open = || DataDir::open(&path, NodeId(1)).unwrap();
+        let scratch = new_directory();
+        let path = scratch.path();
+        let open = || DataDir::open(path, NodeId(1)).unwrap();
         let segment = path.join("log/000001.log");
         check(&open(), true).unwrap();
         fs::write(&segment, "votes").unwrap();
-        record(&path, Some(log_owner(&open()))).unwrap();
+        record(path, Some(log_owner(&open()))).unwrap();
         check(&open(), true).unwrap();
 
         fs::remove_file(&segment).unwrap();
@@ -152,13 +153,13 @@ mod tests {
         check(&open(), false).unwrap();
         open().switch(false, &Roster::default()).unwrap();
         check(&open(), true).unwrap();
-        fs::remove_dir_all(path).unwrap();
     }
 
     #[test]
     fn an_empty_mount_point_stops_the_node_but_a_copy_of_its_files_does_not() {
-        let path = new_directory();
-        let check = || check(&DataDir::open(&path, NodeId(1)).unwrap(), true);
+        let scratch = new_directory();
+        let path = scratch.path();
+        let check = || check(&DataDir::open(path, NodeId(1)).unwrap(), true);
         fs::write(path.join(FILE), FORMAT_1).unwrap();
         for (made, missing) in [("cache", "cache"), ("cache/log", "cache/log")] {
             fs::create_dir(path.join(made)).unwrap();
@@ -167,6 +168,5 @@ mod tests {
         }
         fs::write(path.join("cache/log/000001.log"), "entries").unwrap();
         check().unwrap();
-        fs::remove_dir_all(path).unwrap();
     }
 }

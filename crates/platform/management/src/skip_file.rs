@@ -113,7 +113,6 @@ impl StoredSkips {
 
 #[cfg(test)]
 mod tests {
-    use quorate_runtime::os::random_u64;
 
     use super::*;
 
@@ -122,7 +121,8 @@ mod tests {
 
     #[test]
     fn format_1_is_read_and_written_and_a_damaged_file_is_refused() {
-        let path = std::env::temp_dir().join(format!("quorate-skips-{}", random_u64().unwrap()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("skips");
         assert_eq!(StoredSkips::read(&path).unwrap(), StoredSkips::default());
         std::fs::write(&path, FORMAT_1).unwrap();
         let stored = StoredSkips::read(&path).unwrap();
@@ -136,7 +136,6 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             assert!(StoredSkips::read(&path).is_err(), "{text}");
         }
-        std::fs::remove_file(path).unwrap();
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tests the storage on a real file system.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 
 use quorate_contracts::{
@@ -12,13 +12,13 @@ use quorate_runtime::disk::RealDisk;
 use quorate_storage::{
     Completion, Disk, Identity, OpenError, Operation, Storage, StorageEvent, StorageOptions, Ticket,
 };
+use tempfile::TempDir;
 
 /// Creates a temporary directory for one test, and a `RealDisk` that uses it.
-fn disk(test: &str) -> (PathBuf, RealDisk, Receiver<Completion>) {
-    let directory = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).expect("a temporary directory can be made");
+fn disk() -> (TempDir, RealDisk, Receiver<Completion>) {
+    let directory = TempDir::new().expect("a temporary directory can be made");
     let (sender, completions) = channel();
-    let disk = RealDisk::new(&directory, move |completion| {
+    let disk = RealDisk::new(directory.path(), move |completion| {
         let _ = sender.send(completion);
     });
     (directory, disk.expect("threads can be started"), completions)
@@ -28,19 +28,18 @@ fn disk(test: &str) -> (PathBuf, RealDisk, Receiver<Completion>) {
 /// could hit a full disk.
 #[test]
 fn a_file_that_does_not_fit_is_not_left_behind() {
-    let (directory, mut disk, completions) = disk("full");
+    let (_directory, mut disk, completions) = disk();
     let name = "000001.prepared".to_string();
     disk.submit(Ticket(1), Operation::Create { name, bytes: 1 << 55 });
     let completion = completions.recv().expect("the disk answers");
     assert!(completion.result.is_err(), "no file system here holds 32 PiB");
     assert_eq!(disk.list().expect("the directory reads"), []);
-    std::fs::remove_dir_all(directory).expect("it can be removed");
 }
 
 /// `read_at` and `open_at` both return the written data, starting at the given offset.
 #[test]
 fn written_data_is_read_back() {
-    let (directory, mut disk, completions) = disk("read");
+    let (_directory, mut disk, completions) = disk();
     let name = || "000001.log".to_string();
     disk.submit(Ticket(1), Operation::Create { name: name(), bytes: 4_096 });
     completions.recv().expect("the disk answers").result.expect("it can be made");
@@ -53,27 +52,25 @@ fn written_data_is_read_back() {
     let mut reader = disk.open_at(&name(), 100).expect("it opens");
     reader.read_to_end(&mut rest).expect("it reads");
     assert_eq!((rest.len(), &rest[..7]), (3_996, &b"durable"[..]));
-    std::fs::remove_dir_all(directory).expect("it can be removed");
 }
 
 /// Removing a file does not truncate its other hard links, which backups may use.
 #[test]
 fn removing_a_file_leaves_its_hard_links_intact() {
-    let (directory, mut disk, completions) = disk("remove");
+    let (directory, mut disk, completions) = disk();
     let name = || "000001.log".to_string();
     let data = vec![7; 5 << 20];
-    let kept = directory.join("kept");
+    let kept = directory.path().join("kept");
     disk.submit(Ticket(1), Operation::Create { name: name(), bytes: 5 << 20 });
     completions.recv().expect("the disk answers").result.expect("it can be made");
     let write = Operation::Write { name: name(), offset: 0, data: data.clone().into(), sync: true };
     disk.submit(Ticket(2), write);
     completions.recv().expect("the disk answers").result.expect("it can be written to");
-    std::fs::hard_link(directory.join(name()), &kept).expect("it can be linked to");
+    std::fs::hard_link(directory.path().join(name()), &kept).expect("it can be linked to");
     disk.submit(Ticket(3), Operation::Remove { name: name() });
     completions.recv().expect("the disk answers").result.expect("it can be removed");
-    assert!(!directory.join(name()).exists());
+    assert!(!directory.path().join(name()).exists());
     assert!(std::fs::read(&kept).expect("it is there") == data);
-    std::fs::remove_dir_all(directory).expect("it can be removed");
 }
 
 const GROUP: GroupId = GroupId(1);
@@ -126,12 +123,12 @@ fn write_padded(
 /// the log is considered intact. Bit rot in an earlier entry is reported as damage.
 #[test]
 fn torn_writes_and_bit_rot_in_real_files_are_distinguished() {
-    let (directory, disk, _completions) = disk("cuts");
+    let (directory, disk, _completions) = disk();
     drop(disk);
-    let (mut storage, completions, ..) = open(&directory);
+    let (mut storage, completions, ..) = open(directory.path());
     (1..=3).for_each(|index| write(&mut storage, &completions, index));
     drop(storage);
-    let log = directory.join("000001.log");
+    let log = directory.path().join("000001.log");
     let good = std::fs::read(&log).expect("the segment reads");
     let position = |text: &str| {
         let found = good.windows(text.len()).position(|window| window == text.as_bytes());
@@ -144,16 +141,14 @@ fn torn_writes_and_bit_rot_in_real_files_are_distinguished() {
         torn[cut..].fill(0);
         std::fs::write(&log, torn).expect("the segment can be written");
         let expected = if cut == end { 3 } else { 2 };
-        let (_storage, _completions, last, whole) = open(&directory);
+        let (_storage, _completions, last, whole) = open(directory.path());
         assert_eq!((last, whole), (expected, true), "cut at {cut} of {end}");
     }
     let mut rotten = good.clone();
     rotten[position("entry 2")] ^= 1;
     std::fs::write(&log, rotten).expect("the segment can be written");
-    let (_storage, _completions, last, whole) = open(&directory);
+    let (_storage, _completions, last, whole) = open(directory.path());
     assert_eq!((last, whole), (3, false));
-    // Ignore errors, because a background thread may still be creating the next segment.
-    let _ = std::fs::remove_dir_all(directory);
 }
 
 /// RAFT-16, on real files: missing and renamed segments are detected. The log fails to open if the
@@ -161,18 +156,18 @@ fn torn_writes_and_bit_rot_in_real_files_are_distinguished() {
 /// opens and reports possible data loss.
 #[test]
 fn missing_and_swapped_real_files_are_noticed() {
-    let (directory, disk, _completions) = disk("missing");
+    let (directory, disk, _completions) = disk();
     drop(disk);
-    let (mut storage, completions, ..) = open(&directory);
+    let (mut storage, completions, ..) = open(directory.path());
     // Each entry nearly fills a segment.
     (1..=3).for_each(|index| write_padded(&mut storage, &completions, index, 60_000));
     drop(storage);
-    let path = |number: u64| directory.join(format!("{number:06}.log"));
-    let aside = directory.join("aside");
+    let path = |number: u64| directory.path().join(format!("{number:06}.log"));
+    let aside = directory.path().join("aside");
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).expect("it can be renamed");
     for number in 1..=3 {
         rename(&path(number), &aside);
-        let found = try_open(&directory).map(|(_, _, last, whole)| (last, whole));
+        let found = try_open(directory.path()).map(|(_, _, last, whole)| (last, whole));
         match number {
             3 => assert!(matches!(found, Err(OpenError::MissingSegment { .. })), "{found:?}"),
             // The log ends at the missing segment.
@@ -186,7 +181,6 @@ fn missing_and_swapped_real_files_are_noticed() {
     rename(&path(1), &aside);
     rename(&path(2), &path(1));
     rename(&aside, &path(2));
-    let swapped = try_open(&directory).map(|(_, _, last, whole)| (last, whole));
+    let swapped = try_open(directory.path()).map(|(_, _, last, whole)| (last, whole));
     assert!(matches!(swapped, Err(OpenError::BadSegment { .. })), "{swapped:?}");
-    let _ = std::fs::remove_dir_all(directory);
 }

@@ -11,10 +11,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 #[test]
 fn operations_wait_for_a_descriptor_instead_of_failing() {
-    let directory = std::env::temp_dir().join(format!("quorate-shortage-{}", std::process::id()));
-    fs::create_dir_all(&directory).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let directory = scratch.path();
     let (sender, completions) = channel();
-    let mut disk = RealDisk::new(&directory, move |done| drop(sender.send(done))).unwrap();
+    let mut disk = RealDisk::new(directory, move |done| drop(sender.send(done))).unwrap();
     let limit = Rlimit { current: Some(64), ..getrlimit(Resource::Nofile) };
     setrlimit(Resource::Nofile, limit).unwrap();
     for operation in [
@@ -30,5 +30,4 @@ fn operations_wait_for_a_descriptor_instead_of_failing() {
         completions.recv().unwrap().result.unwrap();
     }
     assert_eq!(fs::read(directory.join("1.log")).unwrap(), b"data");
-    fs::remove_dir_all(directory).unwrap();
 }

@@ -1,29 +1,23 @@
 //! Tests the output and the exit codes of `quorate check`, and of the checker in `quorate sim`.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+
+use tempfile::{NamedTempFile, TempPath};
 
 use crate::{Ran, quorate};
 
 /// A history stored in a temporary file.
-struct HistoryFile(PathBuf);
+struct HistoryFile(TempPath);
 
 impl HistoryFile {
-    fn new(test: &str, history: &[u8]) -> Self {
-        let path =
-            std::env::temp_dir().join(format!("quorate-check-{test}-{}", std::process::id()));
+    fn new(history: &[u8]) -> Self {
+        let path = NamedTempFile::new().expect("a file can be made").into_temp_path();
         std::fs::write(&path, history).expect("a file can be written");
         Self(path)
     }
 
     fn check(&self, arguments: &[&str]) -> Ran {
         quorate(&[&["check", self.0.to_str().expect("a plain path")], arguments].concat())
-    }
-}
-
-impl Drop for HistoryFile {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
     }
 }
 
@@ -62,11 +56,11 @@ fn hard() -> String {
 /// LIN-2, LIN-3: the exit code gives the verdict, and a violation is located and explained.
 #[test]
 fn each_verdict_has_its_own_exit_code() {
-    let good = HistoryFile::new("good", GOOD.as_bytes()).check(&[]);
+    let good = HistoryFile::new(GOOD.as_bytes()).check(&[]);
     assert_eq!(good.code, 0, "{good:?}");
     assert!(good.stdout.contains(": linearizable\n  2 operations of 1 key, kv model"), "{good:?}");
 
-    let stale = HistoryFile::new("stale", STALE.as_bytes());
+    let stale = HistoryFile::new(STALE.as_bytes());
     let no = stale.check(&[]);
     assert_eq!(no.code, 1, "{no:?}");
     assert!(no.stdout.contains("key x: A stale read: c2 saw 1"), "{no:?}");
@@ -75,7 +69,7 @@ fn each_verdict_has_its_own_exit_code() {
     assert_eq!(report["answer"], "not linearizable");
     assert_eq!(report["parts"][0]["breach"]["stuck"]["client"], 2);
 
-    let hard = HistoryFile::new("hard", hard().as_bytes());
+    let hard = HistoryFile::new(hard().as_bytes());
     for limit in [["--timeout", "0"], ["--memory", "0"]] {
         let undecided = hard.check(&limit);
         assert_eq!(undecided.code, 2, "{limit:?}: {undecided:?}");
@@ -115,7 +109,7 @@ fn an_undecided_simulation_is_counted_and_exits_with_2() {
 /// LIN-5: a stale read does not violate any of the weaker guarantees.
 #[test]
 fn weaker_promises_have_the_same_exit_codes() {
-    let stale = HistoryFile::new("weaker", STALE.as_bytes());
+    let stale = HistoryFile::new(STALE.as_bytes());
     let kept =
         stale.check(&["--promise", "linearizable-writes,fifo,monotonic-reads,read-your-writes"]);
     assert_eq!(kept.code, 0, "{kept:?}");
@@ -134,7 +128,7 @@ fn a_history_without_a_successful_operation_is_no_pass() {
         (r#"{"note":"kill -9 n2"}"#, &["--promise", "fifo"]),
         (r#"{"client":1,"f":"write","value":1,"call":0}"#, &[]),
     ] {
-        let answer = HistoryFile::new("empty", history.as_bytes()).check(flags);
+        let answer = HistoryFile::new(history.as_bytes()).check(flags);
         assert!(answer.code == 65 && answer.stderr.contains("proves nothing"), "{answer:?}");
     }
 }
@@ -144,7 +138,7 @@ fn a_byte_order_mark_and_a_comment_may_start_any_format() {
     let edn = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write}";
     for history in [GOOD, edn, "0 :invoke :write 1\n0 :ok :write 1\n"] {
         for start in ["\u{feff}", "\u{feff}# run 7\r\n", "#run 7\n\n; by ann\n// today\n"] {
-            let file = HistoryFile::new("marked", format!("{start}{history}").as_bytes());
+            let file = HistoryFile::new(format!("{start}{history}").as_bytes());
             let answer = file.check(&[]);
             assert_eq!(answer.code, 0, "{start:?}{history}: {answer:?}");
         }
@@ -156,7 +150,7 @@ fn a_jepsen_log_need_not_be_utf8() {
     let start = b"Good! \xa9c\n0 :invoke :write \xa1\n0 :ok :write \xa1\n0 :invoke :read nil\n";
     for (seen, code) in [(0xa1, 0), (0xa2, 1)] {
         let log = [start.as_slice(), b"0 :ok :read ", &[seen]].concat();
-        assert_eq!(HistoryFile::new("encoding", &log).check(&[]).code, code);
+        assert_eq!(HistoryFile::new(&log).check(&[]).code, code);
     }
 }
 
@@ -178,16 +172,16 @@ fn bad_input_is_named_by_line_and_reason() {
         ),
     ];
     for (name, history, reason) in cases {
-        let answer = HistoryFile::new(name, history).check(&[]);
+        let answer = HistoryFile::new(history).check(&[]);
         assert_eq!(answer.code, 65, "{name}: {:?} {}", answer.code, answer.stdout);
         assert!(answer.stderr.contains(reason), "{name}: {}", answer.stderr);
         assert!(answer.stderr.contains("docs/testing/histories.md"), "{name}: a next step");
         assert!(answer.stderr.len() < 1000, "{name}: the message is short");
         assert!(answer.stdout.is_empty(), "{name}: data goes to stdout, and there is none");
     }
-    let missing = HistoryFile(PathBuf::from("/nowhere/history.edn")).check(&[]);
+    let missing = quorate(&["check", "/nowhere/history.edn"]);
     assert_eq!(missing.code, 74, "{missing:?}");
-    let usage = HistoryFile::new("usage", b"").check(&["--model", "bicycle"]);
+    let usage = HistoryFile::new(b"").check(&["--model", "bicycle"]);
     assert_eq!(usage.code, 64, "{usage:?}");
     assert!(usage.stderr.contains("register, kv, queue"), "{usage:?}");
 }
@@ -200,7 +194,7 @@ fn a_huge_line_is_read() {
         "{{\"client\":1,\"f\":\"write\",\"value\":\"{value}\",\"call\":0,\"return\":1}}\n\
          {{\"client\":2,\"f\":\"read\",\"call\":2,\"return\":3,\"result\":\"{value}\"}}\n"
     );
-    let kept = HistoryFile::new("megabytes", history.as_bytes());
+    let kept = HistoryFile::new(history.as_bytes());
     let page = kept.0.with_extension("html");
     let answer = kept.check(&["--html", page.to_str().expect("a plain path")]);
     let drawn = std::fs::read_to_string(&page).expect("there is a picture");

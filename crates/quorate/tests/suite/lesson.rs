@@ -28,7 +28,8 @@ fn a_wrong_name_or_rule_is_refused() {
 
 #[test]
 fn a_file_is_run_or_refused_without_a_panic() {
-    let file = std::env::temp_dir().join(format!("quorate-lesson-{}", std::process::id()));
+    let scratch = tempfile::tempdir().unwrap();
+    let file = scratch.path().join("script");
     let script = quorate(&["lesson", "election", "--script"]).stdout;
     // Raft's own assertion stops n2, which knows that the replaced entry was committed.
     let committed = script.replace("deliver 2; drop", "settle");
@@ -49,5 +50,4 @@ fn a_file_is_run_or_refused_without_a_panic() {
         assert!(ran.code == code && printed.contains(words), "{ran:?}");
         assert!(!printed.contains("panicked") && !printed.contains('\x1b'), "{ran:?}");
     }
-    std::fs::remove_file(file).unwrap();
 }

@@ -9,27 +9,27 @@ use quorate_contracts::{
 };
 use quorate_server::{DataDir, RealDisk};
 use quorate_storage::{Storage, StorageEvent, StorageOptions};
+use tempfile::TempDir;
 
 use crate::{Ran, exits_with, quorate};
 
 /// A data directory with a few batches in it.
-struct Written(PathBuf);
+struct Written(TempDir);
 
 impl Written {
-    fn new(test: &str) -> Self {
-        let dir = std::env::temp_dir().join(format!("quorate-log-{test}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&dir);
-        DataDir::format(&dir, ClusterId(7), NodeId(2)).expect("a new directory can be made");
-        write_batches(&dir);
+    fn new() -> Self {
+        let dir = TempDir::new().expect("a directory can be made");
+        DataDir::format(dir.path(), ClusterId(7), NodeId(2)).expect("a new directory can be made");
+        write_batches(dir.path());
         Self(dir)
     }
 
     fn segment(&self) -> PathBuf {
-        self.0.join("log/000001.log")
+        self.0.path().join("log/000001.log")
     }
 
     fn quorate(&self, verb: &str) -> Ran {
-        quorate(&["log", verb, self.0.to_str().unwrap()])
+        quorate(&["log", verb, self.0.path().to_str().unwrap()])
     }
 
     /// Finds `text` in the log segment and flips a bit in its first byte. Returns that byte's
@@ -41,12 +41,6 @@ impl Written {
         bytes[at] ^= 1;
         std::fs::write(self.segment(), bytes).expect("the segment can be written");
         at
-    }
-}
-
-impl Drop for Written {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
@@ -77,7 +71,7 @@ fn write_batches(dir: &Path) {
 
 #[test]
 fn an_intact_directory_passes_inspect_and_verify() {
-    let written = Written::new("whole");
+    let written = Written::new();
     let text = written.quorate("inspect").stdout;
     for part in [
         "node 2 of cluster 7",
@@ -96,7 +90,7 @@ fn an_intact_directory_passes_inspect_and_verify() {
 /// are not modified.
 #[test]
 fn damage_is_reported_with_file_offset_entry_and_remedy() {
-    let written = Written::new("damaged");
+    let written = Written::new();
     let at = written.damage("set x=2");
     let before = std::fs::read(written.segment()).expect("the segment reads");
     let verified = written.quorate("verify");
@@ -122,10 +116,10 @@ fn a_missing_directory_is_a_configuration_error() {
 /// gives the remedy. A torn tail does not count as damage.
 #[test]
 fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
-    let written = Written::new("start");
+    let written = Written::new();
     let whole = std::fs::read(written.segment()).expect("the segment reads");
     let json = |written: &Written| {
-        let ran = quorate(&["log", "verify", "--json", written.0.to_str().unwrap()]);
+        let ran = quorate(&["log", "verify", "--json", written.0.path().to_str().unwrap()]);
         let value: serde_json::Value =
             serde_json::from_str(&ran.stdout).expect("it is JSON, whatever is wrong");
         (ran.code, value["whole"].clone(), value["start"].clone())
@@ -158,8 +152,8 @@ fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
 /// Each directory that is commonly mistaken for a data directory gets its own advice.
 #[test]
 fn each_kind_of_wrong_directory_gets_its_own_hint() {
-    let written = Written::new("foreign");
-    let dir = written.0.with_extension("others");
+    let written = Written::new();
+    let dir = TempDir::new().expect("a directory can be made");
     let error_for =
         |path: &Path| exits_with(78, &["log", "inspect", path.to_str().unwrap()]).stderr;
     for (inside, word) in [
@@ -167,12 +161,11 @@ fn each_kind_of_wrong_directory_gets_its_own_hint() {
         ("version-2", "quorate import"),
         ("member/wal", "etcd"),
     ] {
-        let one = dir.join(word.replace(' ', "-"));
+        let one = dir.path().join(word.replace(' ', "-"));
         std::fs::create_dir_all(one.join(inside)).expect("a directory can be made");
         let text = error_for(&one);
         assert!(text.contains(word), "{text}");
     }
-    assert!(error_for(&written.0.join("log")).contains("inside a data directory"));
+    assert!(error_for(&written.0.path().join("log")).contains("inside a data directory"));
     assert!(error_for(Path::new("/nonexistent/quorate")).contains("is the path right?"));
-    std::fs::remove_dir_all(dir).expect("it can be removed");
 }

@@ -7,10 +7,9 @@ use crate::binary;
 
 #[test]
 fn a_result_can_name_a_folder_in_latin_1() {
-    let root = std::env::temp_dir().join(format!("quorate-paths-{}", std::process::id()));
-    let folder = root.join(OsStr::from_bytes(b"caf\xe9"));
+    let scratch = tempfile::tempdir().unwrap();
+    let folder = scratch.path().join(OsStr::from_bytes(b"caf\xe9"));
     let output = binary().args(["certs", "--json", "--dir"]).arg(folder).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8(output.stdout).unwrap().contains("caf\u{fffd}/ca.pem"));
-    std::fs::remove_dir_all(root).unwrap();
 }

@@ -2,32 +2,25 @@
 
 use quorate_runtime::tls::ClientCertificate;
 use quorate_zookeeper_service::PORT;
+use tempfile::TempDir;
 
 use super::*;
 
 /// A temporary directory that holds the files for a test.
-pub(super) struct Files(PathBuf);
+pub(super) struct Files(TempDir);
 
 impl Files {
     pub(super) fn new(files: &[(&str, &str)]) -> Self {
-        let name = format!("quorate-zoo-cfg-{}", quorate_runtime::os::random_u64().unwrap());
-        let directory = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&directory).unwrap();
+        let directory = TempDir::new().unwrap();
         for (name, text) in files {
-            let text = text.replace("HERE", &directory.display().to_string());
-            std::fs::write(directory.join(name), text).unwrap();
+            let text = text.replace("HERE", &directory.path().display().to_string());
+            std::fs::write(directory.path().join(name), text).unwrap();
         }
         Self(directory)
     }
 
     pub(super) fn read(&self) -> Result<ZooCfg, ConfigError> {
-        ZooCfg::read(&self.0.join("zoo.cfg"))
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        ZooCfg::read(&self.0.path().join("zoo.cfg"))
     }
 }
 

@@ -140,8 +140,9 @@ mod tests {
 
     #[test]
     fn a_checkpoint_deletes_only_the_segments_that_it_covers() {
-        let path = std::env::temp_dir().join(format!("quorate-guest-disk-{}", std::process::id()));
-        let directory = Directory::open(path.clone()).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("disk");
+        let directory = Directory::open(path).unwrap();
         let mut checkpoint = Checkpoint::default().with_state("state".into());
         assert_eq!(directory.epoch().unwrap(), None);
         directory.replace(&checkpoint).unwrap();
@@ -156,6 +157,5 @@ mod tests {
         assert_eq!(directory.load().unwrap().batches, batches[1..]);
         directory.replace(&checkpoint).unwrap();
         assert_eq!(directory.load().unwrap(), Stored { checkpoint, batches: Vec::new() });
-        fs::remove_dir_all(path).unwrap();
     }
 }

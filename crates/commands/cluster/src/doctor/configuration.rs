@@ -186,17 +186,16 @@ mod tests {
     /// directory creates such files.
     #[test]
     fn files_owned_by_another_user_are_reported() {
-        let directory =
-            std::env::temp_dir().join(format!("quorate-doctor-owner-{}", std::process::id()));
-        DataDir::format(&directory, ClusterId(1), NodeId(1)).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
+        DataDir::format(directory, ClusterId(1), NodeId(1)).unwrap();
         let owner = directory.metadata().unwrap().uid();
         let count_findings = |owner| {
             let mut found = Findings::about("configuration");
-            ownership(&mut found, &directory, owner);
+            ownership(&mut found, directory, owner);
             found.all.len()
         };
         assert_eq!((count_findings(owner), count_findings(owner + 1)), (0, 1));
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     /// A port with TLS but no authentication is reported as lacking authentication.

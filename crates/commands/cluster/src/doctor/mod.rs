@@ -255,7 +255,8 @@ mod tests {
     /// Each configuration mistake is reported with a specific message.
     #[test]
     fn configuration_mistakes_are_reported() {
-        let directory = std::env::temp_dir().join("quorate-doctor-nowhere");
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path().join("missing");
         let config = would_be(&directory).unwrap().remove(0);
         let found = configuration::examine(&config);
         assert_eq!(severity_of(&found, "does not exist yet"), Some(Severity::Advice), "{found:?}");

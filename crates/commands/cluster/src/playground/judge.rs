@@ -161,16 +161,15 @@ mod tests {
     /// operations.
     #[test]
     fn a_stale_read_is_explained_and_its_history_is_saved() {
-        let directory = std::env::temp_dir().join(format!("quorate-judge-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
         let tally =
-            judged(vec![case(4, 2, false), case(5, 1, false), case(6, 2, false)], &directory);
+            judged(vec![case(4, 2, false), case(5, 1, false), case(6, 2, false)], directory);
         assert_eq!(tally.linearizable, 4);
         let broken = tally.broken.unwrap();
         assert!(broken.why.iter().any(|line| line.contains("r0")), "{broken:?}");
         let kept = std::fs::read_to_string(&broken.file).unwrap();
         assert!(broken.file.ends_with("playground-5.jsonl") && !kept.is_empty());
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     /// An unanswered write may or may not have taken effect.

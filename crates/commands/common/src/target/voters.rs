@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_file_keeps_its_mode_and_fields_and_a_read_only_one_its_list() {
-        let path = std::env::temp_dir().join(format!("quorate-voters-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("user.json");
         for (mode, expected) in [(0o640, "b:1"), (0o440, "a:1")] {
             fs::write(&path, r#"{"name": "ann", "admin": ["a:1"]}"#).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();

@@ -1,7 +1,7 @@
 //! `quorate bench groups`: starts a temporary cluster and measures the overhead of idle Raft
 //! groups.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use quorate_cli::process::cpu_time;
 use quorate_cli::units;
 use quorate_runtime::status::NodeStatus;
 use serde_json::json;
+use tempfile::TempDir;
 
 /// Measure the CPU time and network traffic of a cluster with many idle Raft groups
 #[derive(Args)]
@@ -102,14 +103,12 @@ impl Groups {
 
 /// A cluster that this command starts and stops.
 struct OwnCluster {
-    directory: PathBuf,
+    directory: TempDir,
     up: Child,
 }
 
 impl OwnCluster {
     fn start(groups: &Groups) -> Result<Self, Failure> {
-        let name = format!("quorate-bench-groups-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
         let failed = |error: std::io::Error| {
             Failure::new(
                 Kind::Data,
@@ -118,12 +117,12 @@ impl OwnCluster {
                 "is there free space in the temporary directory?",
             )
         };
-        std::fs::create_dir_all(&directory).map_err(failed)?;
-        let config = directory.join("groups.toml");
+        let directory = TempDir::with_prefix("quorate-bench-groups-").map_err(failed)?;
+        let config = directory.path().join("groups.toml");
         std::fs::write(&config, format!("idle_groups = {}\n", groups.groups)).map_err(failed)?;
         let up = Command::new(std::env::current_exe().map_err(failed)?)
             .args(["up", "--dir"])
-            .arg(directory.join("data"))
+            .arg(directory.path().join("data"))
             .args(["--nodes", &groups.nodes.to_string()])
             .args(["--port-offset", &groups.port_offset.to_string()])
             .arg("--config")
@@ -137,7 +136,7 @@ impl OwnCluster {
 
     /// Waits until every node knows the leader of every group.
     fn wait_for_leaders(&self, groups: u64) -> Result<Vec<NodeEntry>, Failure> {
-        let data = self.directory.join("data");
+        let data = self.directory.path().join("data");
         let end = Instant::now() + TIMEOUT;
         while Instant::now() < end {
             if let Some(nodes) = nodes_with_leaders(&data, groups) {
@@ -157,7 +156,6 @@ impl Drop for OwnCluster {
         if let Err(error) = self.up.wait() {
             print_message(&format!("the cluster that was measured: {error}"));
         }
-        let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
 

@@ -339,7 +339,8 @@ mod tests {
             }
             outcome
         };
-        let folder = std::env::temp_dir().join(format!("quorate-undecided-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = scratch.path().join("failures");
         for (count, done, verdict, failed) in [
             (1, Done::Yes, "every promise kept", None),
             (2, Done::Undecided, "1 undecided", None),
@@ -352,14 +353,15 @@ mod tests {
             total.merge(campaign.run(&undecided_at_3));
             assert_eq!((total.done(), &*total.verdict(), total.failed), (done, verdict, failed));
         }
-        std::fs::remove_dir_all(folder).expect("the failure's files were saved");
+        assert!(folder.exists(), "the failure's files were saved");
     }
 
     /// RAFT-25: a trace, an HTML player and a history are saved automatically for the first failing
     /// seed. The report lists these files.
     #[test]
     fn only_the_first_failure_saves_its_trace_and_history() {
-        let folder = std::env::temp_dir().join(format!("quorate-sim-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = scratch.path().join("failures");
         let seeds = Seeds { first: 1, count: 4, threads: 2 };
         let options = RunOptions::default();
         let campaign = Campaign { seeds, options, json: false, folder: folder.clone() };
@@ -377,6 +379,5 @@ mod tests {
             assert!(std::fs::metadata(file).is_ok_and(|file| file.len() > 1_000), "{file:?}");
             assert!(report.to_string().contains(&format!("file   {}", file.display())));
         }
-        std::fs::remove_dir_all(folder).expect("it was made here");
     }
 }

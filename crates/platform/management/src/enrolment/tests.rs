@@ -10,11 +10,7 @@ use crate::authority::NodeKey;
 const ONCE: Terms = Terms { role: JoinRole::Auto, uses: Some(1), valid_s: Some(60) };
 
 fn key() -> NodeKey {
-    let file = std::env::temp_dir()
-        .join(format!("quorate-{}", quorate_runtime::os::random_u64().unwrap()));
-    let key = NodeKey::open(&file).unwrap();
-    std::fs::remove_file(file).unwrap();
-    key
+    NodeKey::open(&tempfile::tempdir().unwrap().path().join("key")).unwrap()
 }
 
 fn applicant(key: &NodeKey, host: &str) -> Applicant {

@@ -207,7 +207,8 @@ mod tests {
     /// create the cluster fails.
     #[test]
     fn founding_writes_snapshots_and_membership_to_every_directory() {
-        let root = std::env::temp_dir().join(format!("quorate-found-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let root = scratch.path();
         let directories: Vec<_> =
             (1..=3).map(|id| (NodeId(id), root.join(format!("n{id}")))).collect();
         let founding = StartPosition::after(Zxid(0x3_0000_0007));
@@ -238,6 +239,5 @@ mod tests {
             matches!(again, Err(BootstrapError::DataDir(DataDirError::Exists { .. }))),
             "{again:?}"
         );
-        std::fs::remove_dir_all(&root).unwrap();
     }
 }

@@ -342,6 +342,7 @@ fn answers(address: &str) -> bool {
 mod tests {
     use quorate_contracts::{Proposal, StateMachine};
     use quorate_roster::Registry;
+    use tempfile::TempDir;
 
     use super::*;
     use crate::test_support::NoStatus;
@@ -378,9 +379,9 @@ mod tests {
 
     /// Creates node 3's data directory, with a snapshot for one group and log entries for two
     /// groups.
-    fn directory(name: &str) -> NodeConfig {
-        let path = std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
+    fn directory() -> (TempDir, NodeConfig) {
+        let scratch = TempDir::new().unwrap();
+        let path = scratch.path().to_owned();
         DataDir::format(&path, ClusterId(7), NodeId(3)).unwrap();
         let data_dir = DataDir::open(&path, NodeId(3)).unwrap();
         let options = StorageOptions::default();
@@ -401,14 +402,14 @@ mod tests {
         let entries = vec![entry(10, EntryKind::Command, b"behind it")];
         let record = Record { hard_state, base: Some(last), entries, ..Record::default() };
         log.persist(GroupId::KEY_VALUE, WriteMark(1), record).unwrap();
-        config(path)
+        (scratch, config(path))
     }
 
     /// RAFT-22: after an offline recovery, every group still has its state and its log, but is in a
     /// new term and has a single voter. The cluster has a new id.
     #[test]
     fn recovery_makes_the_survivor_the_only_voter_and_keeps_its_data() {
-        let config = directory("recover");
+        let (_scratch, config) = directory();
         let survivor = Survivor::open(&config, CATALOG).unwrap();
         assert_eq!(survivor.others(), [NodeId(1), NodeId(2)]);
         let recovery = survivor.recover(&[NodeId(2), NodeId(1)], JUMP).unwrap();
@@ -439,13 +440,11 @@ mod tests {
         let mut registry = Registry::default();
         registry.apply(system.last.index, command.command(), &mut Vec::new()).unwrap();
         assert_eq!(registry.roster(), Some(&roster), "as it is remembered");
-        drop(data_dir);
-        std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 
     #[test]
     fn recovery_keeps_only_the_decided_skips_of_entries_that_the_survivor_has() {
-        let config = directory("recover-skips");
+        let (_scratch, config) = directory();
         let path = || DataDir::open(&config.data_dir, NodeId(3)).unwrap().skips();
         let id = |index, term| EntryId::new(LogIndex(index), Term(term));
         let mut stored = StoredSkips::default();
@@ -458,14 +457,13 @@ mod tests {
         Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)], JUMP).unwrap();
         let kept = Vec::from_iter(StoredSkips::read(&path()).unwrap().all());
         assert_eq!(kept, [(GroupId::COORDINATION, id(3, 4), Skip::Decided)]);
-        std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 
     /// If a recovery is interrupted before it replaces the identity file, the old state remains
     /// intact and the recovery can be run again.
     #[test]
     fn an_interrupted_recovery_changes_nothing() {
-        let config = directory("recover-cut");
+        let (_scratch, config) = directory();
         let mut survivor = Survivor::open(&config, CATALOG).unwrap();
         let generation = survivor.data_dir.next_generation(ClusterId(8)).unwrap();
         let options = StorageOptions::default();
@@ -478,13 +476,12 @@ mod tests {
         assert_eq!(again.log_ends()[1].last, EntryId::new(LogIndex(3), Term(4)));
         again.recover(&[NodeId(1), NodeId(2)], JUMP).unwrap();
         assert!(!generation.log().exists(), "what the first attempt left is gone");
-        std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 
     /// The operator must name all other members, and none of them may be reachable.
     #[test]
     fn recovery_refuses_a_wrong_member_list_or_a_reachable_member() {
-        let mut config = directory("recover-refused");
+        let (_scratch, mut config) = directory();
         for named in [&[][..], &[1], &[1, 2, 3], &[1, 4]] {
             let named = Vec::from_iter(named.iter().copied().map(NodeId));
             let refused = Survivor::open(&config, CATALOG).unwrap().recover(&named, JUMP);
@@ -496,6 +493,5 @@ mod tests {
             Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)], JUMP);
         assert!(matches!(refused, Err(RecoverError::Answers { member: NodeId(2), .. })));
         assert_eq!(DataDir::identity_of(&config.data_dir).unwrap().cluster, ClusterId(7));
-        std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 }

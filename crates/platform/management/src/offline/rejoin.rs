@@ -70,10 +70,11 @@ mod tests {
 
     #[test]
     fn a_node_joins_only_a_cluster_that_was_recovered_from_its_own() {
-        let data_dir = std::env::temp_dir().join(format!("quorate-rejoin-{}", std::process::id()));
-        DataDir::format(&data_dir, ClusterId(7), NodeId(4)).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let data_dir = scratch.path();
+        DataDir::format(data_dir, ClusterId(7), NodeId(4)).unwrap();
         let config =
-            NodeConfig { node: NodeId(4), data_dir: data_dir.clone(), ..NodeConfig::default() };
+            NodeConfig { node: NodeId(4), data_dir: data_dir.into(), ..NodeConfig::default() };
         let recovered = successor(ClusterId(7)).unwrap();
         for (cluster, belongs_to) in [
             (ClusterId(8), ClusterId(7)),
@@ -82,9 +83,8 @@ mod tests {
             (recovered, recovered),
         ] {
             assert_eq!(rejoin(&config, Catalog(&[]), cluster).is_ok(), cluster == belongs_to);
-            assert_eq!(DataDir::identity_of(&data_dir).unwrap().cluster, belongs_to);
+            assert_eq!(DataDir::identity_of(data_dir).unwrap().cluster, belongs_to);
         }
-        assert_eq!(DataDir::is_worker_at(&data_dir), Some(true));
-        std::fs::remove_dir_all(&data_dir).unwrap();
+        assert_eq!(DataDir::is_worker_at(data_dir), Some(true));
     }
 }

@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn the_data_opens_only_with_the_users_also_after_an_interruption() {
-        let node = std::env::temp_dir().join(format!("quorate-restored-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let node = scratch.path().join("node");
         let data = node.join("data");
         let mut records = Records::default();
         records.apply(vec![records.put(Section::USERS, "ann", "{}")]).unwrap();
@@ -129,6 +130,5 @@ mod tests {
                 .unwrap();
         let has_snapshot = |id| groups[id].snapshot.is_some();
         assert!([GroupId::SYSTEM, GroupId::KEY_VALUE].iter().all(has_snapshot));
-        std::fs::remove_dir_all(node).unwrap();
     }
 }

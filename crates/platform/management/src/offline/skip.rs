@@ -52,7 +52,6 @@ pub fn skip_system_entry(data_dir: &DataDir, index: LogIndex) -> Result<EntryId,
 mod tests {
     use bytes::Bytes;
     use quorate_contracts::{ClusterId, NodeId, SnapshotMeta, Term};
-    use quorate_runtime::os::random_u64;
     use quorate_storage::StorageOptions;
 
     use super::*;
@@ -60,9 +59,10 @@ mod tests {
 
     #[test]
     fn only_the_entry_that_the_node_has_failed_at_and_has_not_saved_is_skipped() {
-        let path = std::env::temp_dir().join(format!("quorate-skip-{}", random_u64().unwrap()));
-        DataDir::format(&path, ClusterId(7), NodeId(1)).unwrap();
-        let data_dir = DataDir::open(&path, NodeId(1)).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path();
+        DataDir::format(path, ClusterId(7), NodeId(1)).unwrap();
+        let data_dir = DataDir::open(path, NodeId(1)).unwrap();
         let id = |index| EntryId::new(LogIndex(index), Term(3));
         let options = StorageOptions::default();
         let (mut log, _) = Offline::open(&data_dir.log(), data_dir.identity(), options).unwrap();
@@ -85,6 +85,5 @@ mod tests {
             let text = outcome.map_or_else(|error| error.to_string(), |entry| entry.to_string());
             assert!(text.contains(expected), "{text}");
         }
-        std::fs::remove_dir_all(path).unwrap();
     }
 }

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_worker_forgets_the_keys_and_a_damaged_file_is_empty() {
-        let file = std::env::temp_dir().join(format!("quorate-records-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let file = scratch.path().join("records");
         let mut records = Records::default();
         let edits = [Section::USERS, Section::KEYS].map(|it| records.put(it, "a", "b"));
         records.apply(edits.into()).unwrap();
@@ -97,6 +98,5 @@ mod tests {
         bytes[8] ^= 2;
         std::fs::write(&file, bytes).unwrap();
         assert_eq!(load(&file, false).unwrap(), Records::default());
-        std::fs::remove_file(file).unwrap();
     }
 }

@@ -557,7 +557,8 @@ mod tests {
     /// build.
     #[test]
     fn a_joining_node_keeps_its_own_incarnation_across_restarts() {
-        let path = std::env::temp_dir().join(format!("quorate-joined-{}", random_u64().unwrap()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("data");
         DataDir::format(&path, ClusterId(7), NodeId(2)).unwrap();
         let open = || DataDir::open(&path, NodeId(2)).unwrap();
         assert_eq!(open().incarnation(), Incarnation::FOUNDER);
@@ -574,14 +575,14 @@ mod tests {
         let mut before = DataDir::open(&another, NodeId(3)).unwrap();
         before.joins().unwrap();
         assert_eq!(before.incarnation(), Incarnation::FOUNDER);
-        fs::remove_dir_all(&path).unwrap();
     }
 
     /// RAFT-22: a founder that becomes a worker and then a member again has an empty log, so the
     /// groups must know it by a new incarnation each time.
     #[test]
     fn a_discarded_log_comes_with_a_new_raft_incarnation() {
-        let path = std::env::temp_dir().join(format!("quorate-roles-{}", random_u64().unwrap()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("data");
         DataDir::format(&path, ClusterId(7), NodeId(2)).unwrap();
         let start = || {
             let data_dir = DataDir::open(&path, NodeId(2)).unwrap();
@@ -602,14 +603,14 @@ mod tests {
             known.push(start().incarnation());
         }
         assert_eq!(start().identity(), identity);
-        fs::remove_dir_all(&path).unwrap();
     }
 
     /// A relative path is resolved against the configuration file's directory. An existing data
     /// directory is also found relative to the working directory.
     #[test]
     fn a_relative_data_dir_resolves_against_the_config_directory() {
-        let beside = std::env::temp_dir().join(format!("quorate-beside-{}", random_u64().unwrap()));
+        let scratch = tempfile::tempdir().unwrap();
+        let beside = scratch.path().join("beside");
         assert_eq!(DataDir::locate(&beside, Path::new("data")), beside.join("data"));
         assert_eq!(DataDir::locate(&beside, Path::new("/data")), Path::new("/data"));
         assert_eq!(DataDir::locate(&beside, Path::new("")), Path::new(""));
@@ -618,7 +619,6 @@ mod tests {
         let here = root.join(beside.strip_prefix("/").unwrap()).with_extension("here");
         DataDir::format(&here, ClusterId(7), NodeId(1)).unwrap();
         assert_eq!(DataDir::locate(&beside, &here), absolute(&here));
-        fs::remove_dir_all(&here).unwrap();
     }
 
     /// An unreadable directory must not be reported as "not a data directory", because the operator

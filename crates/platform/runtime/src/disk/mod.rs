@@ -473,16 +473,15 @@ mod tests {
     /// current snapshot.
     #[test]
     fn a_replaced_file_is_opened_again() {
-        let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
-        let mut worker = Worker { directory: directory.clone(), ..Worker::default() };
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
+        let mut worker = Worker { directory: directory.into(), ..Worker::default() };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
             worker.execute(&Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
             let read = worker.execute(&Operation::Read { name: "b".into(), offset: 0, length: 3 });
             assert_eq!(read.unwrap(), content);
         }
-        fs::remove_dir_all(directory).unwrap();
     }
 
     #[test]

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn a_directory_becomes_private_unless_it_is_shared_like_tmp() {
-        let path = std::env::temp_dir().join(format!("quorate-private-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("private");
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o7777;
         make_private_directory(&path).unwrap();
         assert_eq!(mode(), 0o700);
@@ -51,6 +52,5 @@ mod tests {
             assert_eq!(make_private_directory(&path).is_ok(), after == 0o700);
             assert_eq!(mode(), after);
         }
-        fs::remove_dir(path).unwrap();
     }
 }

@@ -290,27 +290,24 @@ fn check_identity(
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
 
     use quorate_contracts::ClusterId;
 
     use super::*;
     use crate::net::channel::tests::both;
-    use crate::os::random_u64;
 
     /// A member's temporary data directory.
     struct Own {
-        path: PathBuf,
         data_dir: DataDir,
+        _scratch: tempfile::TempDir,
     }
 
     impl Own {
         fn new() -> Self {
-            let path =
-                std::env::temp_dir().join(format!("quorate-hello-{}", random_u64().unwrap()));
-            DataDir::format(&path, ClusterId(7), NodeId(1)).unwrap();
-            let data_dir = DataDir::open(&path, NodeId(1)).unwrap();
-            Self { path, data_dir }
+            let scratch = tempfile::tempdir().unwrap();
+            DataDir::format(scratch.path(), ClusterId(7), NodeId(1)).unwrap();
+            let data_dir = DataDir::open(scratch.path(), NodeId(1)).unwrap();
+            Self { data_dir, _scratch: scratch }
         }
 
         /// Runs a handshake. Returns the result on the accepting side, and whether the connecting
@@ -351,12 +348,6 @@ mod tests {
                 },
             );
             (heard.map_err(|refused| refused.to_string()), transcript.is_ok())
-        }
-    }
-
-    impl Drop for Own {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_dir_all(&self.path);
         }
     }
 

@@ -38,7 +38,8 @@ mod tests {
     #[test]
     fn systemd_notifications_reach_path_and_abstract_sockets() {
         let name = format!("quorate-notify-test-{}", std::process::id());
-        let path = std::env::temp_dir().join(&name);
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         send(path.as_os_str(), "READY=1").unwrap();
         assert_eq!(heard(&socket), "READY=1");

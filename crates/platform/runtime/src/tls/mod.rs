@@ -331,19 +331,17 @@ pub(crate) mod tests {
     /// A CA for tests, together with the certificate files that it has issued.
     pub(crate) struct Authority {
         issuer: Issuer<'static, KeyPair>,
-        directory: PathBuf,
+        directory: tempfile::TempDir,
     }
 
     impl Authority {
         pub(crate) fn new() -> Self {
-            let directory = std::env::temp_dir()
-                .join(format!("quorate-tls-{}", crate::os::random_u64().unwrap()));
-            std::fs::create_dir_all(&directory).unwrap();
+            let directory = tempfile::tempdir().unwrap();
             let mut params = CertificateParams::new(Vec::new()).unwrap();
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             let key = KeyPair::generate().unwrap();
             let certificate = params.self_signed(&key).unwrap();
-            std::fs::write(directory.join("ca.pem"), certificate.pem()).unwrap();
+            std::fs::write(directory.path().join("ca.pem"), certificate.pem()).unwrap();
             Self { issuer: Issuer::new(params, key), directory }
         }
 
@@ -355,10 +353,10 @@ pub(crate) mod tests {
             params.distinguished_name.push(DnType::CommonName, name);
             let key = KeyPair::generate().unwrap();
             let certificate = params.signed_by(&key, &self.issuer).unwrap();
-            let file = |suffix: &str| self.directory.join(format!("{name}{suffix}"));
+            let file = |suffix: &str| self.directory.path().join(format!("{name}{suffix}"));
             std::fs::write(file(".pem"), certificate.pem()).unwrap();
             std::fs::write(file(".key"), key.serialize_pem()).unwrap();
-            let ca = self.directory.join("ca.pem");
+            let ca = self.directory.path().join("ca.pem");
             MemberTls { certificate: file(".pem"), key: file(".key"), ca }
         }
     }
@@ -376,7 +374,7 @@ pub(crate) mod tests {
 
         /// Writes a revocation list that revokes the certificate with this serial number.
         pub(crate) fn list_of_taken_back(&self, serial: &[u8]) -> PathBuf {
-            let file = self.directory.join("taken-back");
+            let file = self.directory.path().join("taken-back");
             std::fs::write(&file, self.take_back(serial).der()).unwrap();
             file
         }
@@ -405,12 +403,6 @@ pub(crate) mod tests {
         format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
     }
 
-    impl Drop for Authority {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_dir_all(&self.directory);
-        }
-    }
-
     pub(crate) fn server(authority: &Authority, mode: ClientCertificate) -> Arc<ServerConfig> {
         let MemberTls { certificate, key, ca } = authority.certify("server");
         let tls = ClientTls { certificate, key, ca: Some(ca), crl: None, client_certificate: mode };
@@ -422,12 +414,12 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn client_of(authority: &Authority, trusts: &Authority) -> Arc<ClientConfig> {
-        let ca = trusts.directory.join("ca.pem");
+        let ca = trusts.directory.path().join("ca.pem");
         MemberTls { ca, ..authority.certify("client") }.dialler().unwrap()
     }
 
     pub(crate) fn client_without_certificate(trusts: &Authority) -> Arc<ClientConfig> {
-        dialler(&trusts.directory.join("ca.pem"), None).unwrap()
+        dialler(&trusts.directory.path().join("ca.pem"), None).unwrap()
     }
 
     /// ZK-18: a revoked certificate is refused, whether the revocation list is in PEM or DER
@@ -439,7 +431,7 @@ pub(crate) mod tests {
         let certificate = certificates(&certificate).unwrap().remove(0);
         let (_, parsed) = X509Certificate::from_der(&certificate).unwrap();
         let list = authority.take_back(parsed.raw_serial());
-        let file = authority.directory.join("list");
+        let file = authority.directory.path().join("list");
         let judge = |bytes: &[u8]| {
             std::fs::write(&file, bytes).unwrap();
             let verifier = verifier(&ca, Some(&file), false)?;
@@ -460,7 +452,7 @@ pub(crate) mod tests {
     fn a_trusted_ca_certificate_is_accepted_as_a_client_certificate() {
         let authority = Authority::new();
         let other = Authority::new();
-        let ca = |authority: &Authority| authority.directory.join("ca.pem");
+        let ca = |authority: &Authority| authority.directory.path().join("ca.pem");
         let verifier = verifier(&ca(&authority), None, false).unwrap();
         let judge = |authority, at| {
             let own = certificates(&ca(authority)).unwrap().remove(0);

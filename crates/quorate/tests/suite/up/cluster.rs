@@ -7,10 +7,10 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::{Ran, binary, quorate};
 
@@ -22,21 +22,16 @@ const FIRST_PORTS: [u16; 9] = [2181, 2281, 2379, 6379, 7400, 7600, 8080, 9000, 9
 /// A temporary directory, removed on drop.
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
+    /// Holds `path` and the output of `up`, which must find only its own files in `path`.
+    parent: TempDir,
 }
 
 impl Directory {
     pub(crate) fn new() -> Self {
-        static COUNT: AtomicU16 = AtomicU16::new(0);
-        let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("quorate-up-test-{}-{count}", std::process::id());
-        let path = std::env::temp_dir().join(name);
+        let parent = TempDir::with_prefix("quorate-up-test-").unwrap();
+        let path = parent.path().join("cluster");
         std::fs::create_dir(&path).unwrap();
-        Self { path }
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        // Put the file outside the directory, so that `up` finds only its own files inside.
-        self.path.with_extension(name)
+        Self { path, parent }
     }
 
     /// Starts `quorate up` in this directory.
@@ -45,8 +40,8 @@ impl Directory {
     }
 
     fn up_with(&self, nodes: u64, offset: u16, more: &[&str]) -> Up {
-        let stdout = self.file("stdout");
-        let stderr = self.file("stderr");
+        let stdout = self.parent.path().join("stdout");
+        let stderr = self.parent.path().join("stderr");
         let child = binary()
             .args(["up", "--nodes", &nodes.to_string(), "--port-offset", &offset.to_string()])
             .arg("--dir")
@@ -57,15 +52,6 @@ impl Directory {
             .spawn()
             .unwrap();
         Up { child, stdout, stderr }
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.path);
-        for name in ["stdout", "stderr"] {
-            let _ = std::fs::remove_file(self.file(name));
-        }
     }
 }
 

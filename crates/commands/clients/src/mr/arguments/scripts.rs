@@ -110,9 +110,8 @@ mod tests {
 
     #[test]
     fn scripts_are_shipped_however_the_command_names_them() {
-        let root =
-            std::env::temp_dir().join(format!("quorate-test-{}", quorate_mapreduce::plan::token()));
-        let folder = root.join("here");
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = scratch.path().join("here");
         std::fs::create_dir_all(folder.join("jobs")).unwrap();
         for name in ["map.py", "my map.py", "jobs/m.py", "../up.py", "mapper", "cat"] {
             std::fs::write(folder.join(name), "#!/bin/sh\n").unwrap();
@@ -143,6 +142,5 @@ mod tests {
         let mut files = vec![SideFile::new("jobs", false)];
         ship("./jobs/m.py", &folder, &mut files);
         assert_eq!(files.len(), 1);
-        std::fs::remove_dir_all(root).unwrap();
     }
 }

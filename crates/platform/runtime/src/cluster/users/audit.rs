@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn a_search_reads_backwards_through_both_files_and_skips_a_torn_line() {
-        let directory = std::env::temp_dir().join(format!("quorate-audit-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
         fs::write(directory.join("audit.log.1"), lines(0..1_000)).unwrap();
         fs::write(directory.join(FILE), lines(1_000..2_000) + "{\"user\":\"an").unwrap();
         let path = Mutex::new(directory.join(FILE));
@@ -193,6 +193,5 @@ mod tests {
             assert_eq!(times(newest, ""), Vec::from_iter((newest - 199..=newest).rev()));
         }
         assert_eq!(times(u64::MAX, "ann"), [1_500, 1_000, 500, 0]);
-        fs::remove_dir_all(directory).unwrap();
     }
 }
