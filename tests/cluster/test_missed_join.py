@@ -1,4 +1,4 @@
-"""A voter that was down while another one joined does not know the newcomer."""
+"""A voter that was down while another one joined does not know the newcomer, and a founder may never start."""
 
 import select
 import socket
@@ -59,3 +59,11 @@ def test_only_a_member_without_a_leader_believes_an_introduction():
         assert not is_dialled()
         with faults.killed(*cluster.others(node)):
             wait_until("a connection to the newcomer", is_dialled)
+
+
+def test_a_founder_that_never_starts_delays_no_service_and_can_be_removed():
+    with ManualCluster(start=False) as cluster:
+        cluster.forget(cluster[3])
+        cluster.start()
+        eventually(lambda: cluster.quorate("node remove 3"))
+        assert sorted(cluster[1].groups()["system"]["voters"]) == [1, 2]

@@ -4,6 +4,8 @@
 //! bootstrapped. Once the system group's leader has received an announcement from every other
 //! member, it proposes an entry that starts the new group. The new group begins with the same
 //! members as the system group. `raft::bootstrap` describes how a group behaves until then.
+//!
+//! A group that every supported build has needs no announcements, so an absent member does not delay it.
 
 use std::time::Duration;
 
@@ -25,7 +27,13 @@ impl<G: ?Sized> Node<G> {
 
     /// Announces the groups that are waiting to be bootstrapped. If this node leads the system
     /// group, returns a change that starts the groups that all members have announced.
-    pub fn announce<E>(&mut self, now: Time, environment: &mut E) -> Option<Change>
+    /// Every member is known to host the groups up to `last_common`.
+    pub fn announce<E>(
+        &mut self,
+        now: Time,
+        last_common: GroupId,
+        environment: &mut E,
+    ) -> Option<Change>
     where
         G: Hosted<E>,
     {
@@ -40,8 +48,10 @@ impl<G: ?Sized> Node<G> {
         for group in &waiting {
             self.step(now, *group, Event::Announce(others.clone()), environment);
         }
-        let is_known =
-            |id: &GroupId| self.group(*id).is_some_and(|group| group.is_known_by(now, &others));
+        let is_known = |id: &GroupId| {
+            *id <= last_common
+                || self.group(*id).is_some_and(|group| group.is_known_by(now, &others))
+        };
         let groups: Vec<GroupId> = waiting.into_iter().filter(is_known).collect();
         let members = first.filter(|_| !groups.is_empty())?.to_bytes();
         Some(Change { from, edit: Edit::Bootstrap { groups, members } })

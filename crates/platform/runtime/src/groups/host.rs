@@ -36,6 +36,8 @@ use crate::threads::tasks::spawn_local;
 const SECOND: Duration = Duration::from_secs(1);
 /// How long the status waits for a group's thread. It then shows the group's last report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(200);
+/// The last group of the oldest build that can be a member.
+const LAST_COMMON_GROUP: GroupId = GroupId(7);
 
 /// The queues that wake the control thread.
 pub struct Inputs {
@@ -116,7 +118,7 @@ impl Driver for Host {
         }
         self.follow();
         if self.node.is_announcing(self.now)
-            && let Some(change) = self.node.announce(self.now, &mut self.shared)
+            && let Some(change) = self.node.announce(self.now, LAST_COMMON_GROUP, &mut self.shared)
         {
             self.peers.ask_for(change);
         }

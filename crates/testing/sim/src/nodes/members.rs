@@ -2,7 +2,7 @@
 //! `quorate_node::MembershipTracker`. The simulator does not reject connections from non-members, so
 //! removed servers can still communicate.
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{GroupId, NodeId};
 use quorate_node::{MembershipTracker, RosterComparison};
 use quorate_roster::{Convergence, Roster, RosterVersion, Ticket};
 use quorate_roster::{List, NotChanged, Registrar, RegistrarReply, RegistrarRequest};
@@ -115,7 +115,7 @@ impl Cluster {
             return Ok(());
         }
         let mut change = None;
-        self.act(id, |node, now, env| change = node.announce(now, env))?;
+        self.act(id, |node, now, env| change = node.announce(now, GroupId::KEY_VALUE, env))?;
         match (&self.listed, change) {
             (Some(listed), Some(change)) => {
                 let group = listed.group.clone();
