@@ -259,6 +259,11 @@ impl Raft {
     /// far each follower's log matches, and committing it also commits the entries of earlier terms
     /// (RAFT-11).
     pub(crate) fn become_leader(&mut self, now: Time) {
+        assert!(
+            self.hard_state.voted_for == Some(self.config.node) && self.leader.is_none(),
+            "Election Safety: the winner of term {} must have voted for itself, and know no other leader",
+            self.term()
+        );
         let last = self.log.last().index;
         let others = self.membership().everyone().into_iter().filter(|n| *n != self.config.node);
         let leader = Leader {

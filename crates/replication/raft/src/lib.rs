@@ -29,6 +29,11 @@
 //! | not in the paper: entries that take several steps to apply | `long_entry` |
 //! | not in the paper: behaviour on a full disk | `disk_full` |
 //! | not in the paper: replicas compare their states; chains use this too | `digests` |
+//! | Figures 2 and 13: the messages, and their encoding | `message`, `wire` |
+//! | Figure 3: assertions after each step | `watermarks` |
+//! | 5.6: timeouts; identity and limits | `config` |
+//! | Figure 1: Raft, a state machine and its service as one process | `replica`, `replica_interface` |
+//! | 7: loading a snapshot; a state that is kept on disk | `loading`, `checkpoints` |
 //!
 //! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,
 //! called its mark. An acknowledgement or vote names the mark that it depends on, and is sent only
@@ -93,6 +98,7 @@ mod skips;
 mod snapshot_create;
 mod snapshot_send;
 mod transfer;
+mod watermarks;
 mod wire;
 pub use bootstrap::Announcements;
 pub use change::{ChangeOutcome, Members};

@@ -24,6 +24,7 @@ use crate::membership::Memberships;
 use crate::progress::FollowerView;
 use crate::quarantine::Quarantine;
 use crate::read_index::Reads;
+use crate::watermarks::Watermarks;
 use crate::{Body, ChangeOutcome, Config, Members, Membership, Message, Timing, TransferOutcome};
 
 /// Once entries have been applied and replicated to all followers, they may occupy at most
@@ -203,6 +204,7 @@ impl Process for Raft {
         if self.failed {
             return;
         }
+        let before = Watermarks::of(self);
         match input {
             Input::Wake => self.wake(now, out),
             Input::WallClock { .. } => {}
@@ -223,6 +225,7 @@ impl Process for Raft {
             }
             Input::DiskFailed { .. } => self.failed = true,
         }
+        before.check_step(self);
         self.flush_hard_state(out);
         let answers = self.answers.drain(..);
         out.extend(answers.map(|reply| Output::Reply { when: When::Now, reply }));

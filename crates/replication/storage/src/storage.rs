@@ -516,6 +516,12 @@ impl<D: Disk> Storage<D> {
         data.extend_from_slice(&head);
         batch::encode(kind, &records, self.next_batch, self.next_batch - 1, seed, &mut data);
         let bytes = data.len() as u64;
+        assert!(
+            bytes - head.len() as u64 <= location.bytes,
+            "Whole batches: a read of {} bytes must cover batch {}",
+            location.bytes,
+            self.next_batch
+        );
         self.next_batch += 1;
         self.mark_at = None;
         // If this write is torn, a mark would claim that the segment's header had been durable.
@@ -609,6 +615,7 @@ impl<D: Disk> Storage<D> {
         self.offset = 0;
         let oldest = self.oldest_needed();
         let number = self.segment;
+        assert!(oldest <= number, "Needed segments: segment {number} must not release itself");
         let first_batch = self.next_batch;
         let header = segment::Header { number, first_batch, oldest }.encode(&self.identity);
         let states = self.states();
@@ -656,7 +663,7 @@ impl<D: Disk> Storage<D> {
     /// them.
     fn let_old_segments_go(&mut self) {
         let oldest = self.oldest_segment_needed;
-        debug_assert!(
+        assert!(
             self.groups.values().filter_map(GroupIndex::oldest_segment).all(|it| it >= oldest),
             "Needed segments: no group may have entries before segment {oldest}"
         );

@@ -83,6 +83,9 @@ impl ChunkManager {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, term: u64) {
         let term = (leader == Some(self.node)).then_some(term);
         if term != self.leading.map(|fence| fence.term) {
+            if let (Some(new), Some(Fence { term: old, .. })) = (term, self.leading) {
+                assert!(new > old, "Rising fences: a master that led term {old} cannot lead {new}");
+            }
             self.leading = term.map(|term| Fence { term, serial: self.inherited_serial });
             self.sweep.restart_leases();
             self.compaction.leader_changed();

@@ -224,6 +224,12 @@ impl Proposals {
             waiters.push(waiter);
         }
         self.queued_bytes -= bytes;
+        assert!(
+            self.queue.is_empty() == (self.queued_bytes == 0),
+            "Counted queue: {} commands cannot have {} bytes",
+            self.queue.len(),
+            self.queued_bytes
+        );
         self.add_flight(now, items, waiters, false);
     }
 
@@ -253,6 +259,10 @@ impl Proposals {
             (batch.proposer, batch.number) == (proposer, number)
         };
         if let Some(flight) = self.flights.complete(now, is_it) {
+            assert!(
+                flight.waiters.len() == outcomes.len(),
+                "One outcome each: batch {number} must have one for each of its commands"
+            );
             let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
             self.refusals += errors.filter(|it| it.kind == ErrorKind::MemoryFull).count() as u64;
             let pairs = flight.waiters.into_iter().zip(outcomes);
