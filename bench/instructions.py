@@ -88,9 +88,7 @@ def control(node, *flags):
 def compiled_parts():
     """The microbenchmarks' program."""
     # With `quorate` selected, the libraries get the binary's features, and are not compiled a second time.
-    command = ["cargo", "bench", "--profile", "dist", "-q", "-p", "quorate", "-p", "quorate-server", "--bench", "hot", "--no-run", "--message-format=json"]
-    # The profile leaves this package unoptimised, and link-time optimisation uses the level of the program's package.
-    command += ["--config", "profile.dist.package.quorate-server.opt-level=3"]
+    command = ["cargo", "bench", "-q", "-p", "quorate", "-p", "quorate-server", "--bench", "hot", "--no-run", "--message-format=json"]
     told = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
     artifacts = [json.loads(line) for line in told.splitlines()]
     return next(a["executable"] for a in artifacts if a.get("executable") and a["target"]["name"] == "hot")

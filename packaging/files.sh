@@ -46,9 +46,9 @@ require() {
 find_binaries() {
   local name guest_name guest_version
   if [ -z "$quorate" ]; then
-    (cd "$root" && cargo build --locked --profile dist -p quorate &&
+    (cd "$root" && cargo build --locked --release -p quorate &&
       cargo build --locked --release --manifest-path guest/Cargo.toml --target-dir guest/target) >&2
-    quorate=$target/dist/quorate guest=$root/guest/target/release/quorate-guest
+    quorate=$target/release/quorate guest=$root/guest/target/release/quorate-guest
   fi
   read -r name version _ < <("$quorate" --version) && [ "$name" = quorate ] || fail 65 "$quorate is not a quorate that runs on this machine"
   read -r guest_name guest_version _ < <("$guest" --version) && [ "$guest_name" = quorate-guest ] ||
