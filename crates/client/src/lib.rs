@@ -31,6 +31,7 @@
 //! | [`recipes`] | locks, elections, barriers, queues, counters, groups, configurations |
 //! | `stream`, `tls` | a connection, plain or through TLS |
 //! | `connection` | a blocking connection without pipelining, for command-line tools |
+//! | `error`, `failure` | errors, and whether a request may have taken effect |
 //!
 //! **Why another ZooKeeper client?** The session is sans-IO, so simulation and production can use
 //! the same code. Errors indicate whether a request may have taken effect; locks and counters

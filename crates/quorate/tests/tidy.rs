@@ -77,8 +77,8 @@ const IMPURE_WORDS: [(&str, &str); 14] = [
 
 const LINES_MAX: usize = 800;
 
-/// The median function length in a pure crate must be below this many lines.
-const MEDIAN_FUNCTION_LINES: usize = 10;
+/// The longest function, from its signature to its closing brace.
+const FUNCTION_LINES_MAX: usize = 100;
 
 /// Fails the test if there are any violations, and lists them one per line.
 fn report(complaints: &[String]) {
@@ -278,29 +278,47 @@ fn files_are_short_and_start_with_a_module_comment() {
 }
 
 #[test]
-fn module_tables_name_files_that_exist() {
+fn module_tables_list_exactly_the_files_beside_them() {
     let workspace = Workspace::load();
-    let files = workspace.crates.values().flat_map(|krate| krate.files("src"));
-    let files = files.chain(Workspace::guest_files("src"));
+    let files = workspace.sources();
     report(&files.flat_map(|path| module_tables::complaints(&path)).collect::<Vec<_>>());
 }
 
 #[test]
-fn functions_of_the_core_are_short() {
-    let workspace = Workspace::load();
+fn functions_are_short() {
     let mut complaints = Vec::new();
-    for (name, krate) in workspace.pure() {
-        let files = krate.files("src");
-        let mut lines: Vec<usize> =
-            files.iter().flat_map(|path| Source::read(path).functions()).collect();
-        lines.sort_unstable();
-        let median = lines.get(lines.len() / 2).copied().unwrap_or_default();
-        if median >= MEDIAN_FUNCTION_LINES {
-            complaints.push(format!(
-                "`{name}`: the median of its {} functions has {median} lines: let those that do two things call two \
-                 others; fewer than {MEDIAN_FUNCTION_LINES} are wanted",
-                lines.len()
-            ));
+    for file in Workspace::load().sources().map(|path| Source::read(&path)) {
+        for (line, length) in file.functions() {
+            if length > FUNCTION_LINES_MAX {
+                complaints.push(format!(
+                    "{file}:{line}: split this function of {length} lines; the limit is {FUNCTION_LINES_MAX}"
+                ));
+            }
+        }
+    }
+    report(&complaints);
+}
+
+#[test]
+fn debug_assertions_run_in_the_tests() {
+    let manifest = Source::read(&Workspace::root().join("Cargo.toml"));
+    let mut complaints = Vec::new();
+    for (name, krate) in &Workspace::load().crates {
+        let is_on = manifest.code().any(|line| {
+            line.starts_with(&format!("quorate-{name} = "))
+                && line.contains("debug-assertions = true")
+        });
+        if is_on {
+            continue;
+        }
+        for file in krate.files("src").iter().map(|path| Source::read(path)) {
+            for word in
+                ["debug_assert!", "debug_assert_eq!", "debug_assert_ne!", "debug_assertions"]
+            {
+                complaints.extend(file.lines_with_word(word).map(|place| {
+                    format!("{place}: use `assert!`, or turn on `debug-assertions` for this crate in Cargo.toml")
+                }));
+            }
         }
     }
     report(&complaints);

@@ -33,6 +33,7 @@
 //! | `streams` | the replicated state of connections |
 //! | `edge/` | carries clients' connections to the current primary |
 //! | `message`, `links`, `retained` | the wire format, failure detection, unconfirmed bytes |
+//! | `context` | the state that all roles of a replica share |
 
 mod backup;
 mod context;

@@ -9,6 +9,7 @@
 //! | counter | `counter` |
 //! | group membership | `group` |
 //! | configuration under a ready znode | `ready` |
+//! | what they share | `back_off`, `lock_queue`, `witness` |
 //!
 //! The `turn` and `back_off` modules contain the queue ordering and backoff logic, and perform no
 //! I/O.

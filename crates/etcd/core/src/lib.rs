@@ -17,6 +17,11 @@
 //! | [`Refusal`] | all errors, with etcd's codes and messages |
 //! | [`http2`] | HTTP/2 for servers and clients |
 //! | [`clerk`] | a client's retries |
+//! | `buffers` | counts the memory of messages on their way to or from clients |
+//! | `ids` | ids and key ranges |
+//! | `limits` | the limits under which a command is applied |
+//! | `packed` | a fast encoder for range replies |
+//! | `refusal` | the errors that clients see |
 //!
 //! Sockets, password hashing and Raft are implemented in other crates.
 

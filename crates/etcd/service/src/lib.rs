@@ -37,6 +37,7 @@
 //! | `connection_state`, `goaway`, `stopping` | shared HTTP/2 connection state; graceful shutdown |
 //! | `budget` | the limits that follow from the node's resources, and their meters |
 //! | `counters`, `connections`, `methods` | statistics by method and by connection; the method table |
+//! | `archive_page` | the archive's pages and files |
 //!
 //! `quorate_etcd` implements the semantics of the calls.
 //!

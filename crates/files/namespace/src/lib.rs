@@ -23,6 +23,7 @@
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `prefetch.rs`, `codec.rs` |
 //! | snapshots and checkpoints | `snapshot.rs` |
+//! | the `Namespace` itself | `state.rs` |
 //!
 //! Out of scope: file contents, chunk locations.
 

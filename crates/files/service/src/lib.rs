@@ -24,6 +24,7 @@
 //! | `api`, `backup` | the admin port's routes; the handlers for backups and restores |
 //! | `scratch` | a command's copy of a namespace, in a temporary file |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
+//! | `file_system` | gives other threads access to the file system |
 //!
 //! Out of scope: placement, repair.
 

@@ -16,6 +16,7 @@
 //! | `exports`, `backups` | get an image from the primary; save and restore a whole guest |
 //! | `kept_files` | refuses the requests that would delete a guest's files |
 //! | `source` | reads large data in pieces |
+//! | `budget` | keeps guests within the service's share of the node |
 //!
 //! Out of scope: the guests' data.
 

@@ -29,6 +29,7 @@
 //! | `remote/` | the protocol between voters and nodes without Raft state |
 //! | `pending_calls`, `status` | clients' requests |
 //! | `server`, `driver` | the service that combines them, and its inputs and outputs |
+//! | `ids` | the names of jobs, tasks and attempts |
 //!
 //! Out of scope: records, sorting, files.
 

@@ -15,6 +15,16 @@
 //! | `steps`, [`warnings`] | mappers, combiners and reducers; what they report about odd input |
 //! | `sort` | external merge sort |
 //! | [`storage`] | the file operations that all of them need |
+//! | `definition` | a job's stored definition |
+//! | `program`, `table` | jobs written in Rust, and the hash table that combines a mapper's values |
+//! | `context` | what the parts of one attempt share: its order, counters, progress and log |
+//! | `scratch`, `side_files`, `zip` | an attempt's working folder, and the job's files and archives in it |
+//! | `record`, `fields` | record streams, and the key fields that partition and sort them |
+//! | `skipping` | finds and skips bad input records |
+//! | `commit` | publishes a job's output with one rename |
+//! | `names` | Hadoop's names for jobs, tasks, attempts and files |
+//! | `parallel` | runs independent pieces of work on a few threads |
+//! | `error` | the errors of preparing a job or running an attempt |
 //!
 //! The `jobs` crate handles scheduling and the transfer of map output.
 //!

@@ -14,6 +14,7 @@
 //! | `oom_group` | whether the kernel would kill the node together with a task |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page with jobs and their timelines |
+//! | `budget` | divides the service's share of the node into its limits |
 //!
 //! Out of scope: scheduling.
 

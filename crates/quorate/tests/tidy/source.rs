@@ -29,12 +29,14 @@ impl Source {
         self.text.lines().count()
     }
 
-    /// The length of each function in lines, excluding tests. Relies on rustfmt's indentation.
-    pub(crate) fn functions(&self) -> Vec<usize> {
+    /// The first line and the length of each function, excluding tests. Relies on rustfmt's indentation.
+    pub(crate) fn functions(&self) -> Vec<(usize, usize)> {
         let code = self.text.split("\nmod tests {").next().unwrap_or_default();
         let lines: Vec<&str> = code.lines().collect();
         let starts = lines.iter().enumerate().filter(|(_, line)| begins_function(line));
-        starts.filter_map(|(at, line)| lines_of_function(line, &lines[at..])).collect()
+        starts
+            .filter_map(|(at, line)| Some((at + 1, lines_of_function(line, &lines[at..])?)))
+            .collect()
     }
 
     /// The code, line by line, without comments.
@@ -62,7 +64,8 @@ impl fmt::Display for Source {
 
 fn begins_function(line: &str) -> bool {
     let words = line.trim_start().split(' ');
-    let mut words = words.skip_while(|word| word.starts_with("pub") || *word == "const");
+    let mut words = words
+        .skip_while(|word| word.starts_with("pub") || ["const", "async", "unsafe"].contains(word));
     words.next() == Some("fn")
 }
 
@@ -116,7 +119,7 @@ trait T {
     fn declared(&self);
     fn short(&self) -> u8 { 7 }
 }
-pub(crate) fn long(
+pub(crate) async fn long(
     a: u8,
 ) {
     if a > 1 {
@@ -128,5 +131,5 @@ mod tests {
 }
 ";
     let source = Source { path: PathBuf::new(), text: text.to_owned() };
-    assert_eq!(source.functions(), [1, 7]);
+    assert_eq!(source.functions(), [(3, 1), (5, 7)]);
 }

@@ -56,6 +56,11 @@ impl Workspace {
         found
     }
 
+    /// The files under `src` of all crates, with those of `quorate-guest`.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = PathBuf> {
+        self.crates.values().flat_map(|krate| krate.files("src")).chain(Self::guest_files("src"))
+    }
+
     /// The crates that must not use sockets, files, clocks, threads or system randomness.
     pub(crate) fn pure(&self) -> impl Iterator<Item = (&String, &Krate)> {
         self.crates.iter().filter(|(name, _)| !super::does_io(name))

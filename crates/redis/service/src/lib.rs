@@ -18,6 +18,7 @@
 //! | `scopes` | the patterns of a user's grants |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page that shows the chain |
+//! | `process` | what the server asks of the operating system |
 //!
 //! Out of scope: commands.
 

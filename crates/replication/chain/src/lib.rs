@@ -34,6 +34,8 @@
 //! | `divergence` | compares digests; a contradicted replica leaves and starts over | |
 //! | `leased_replica` | combines a replica with its lease holder | |
 //! | `driver` | runs a replica on its log: recovery, durability, backups, graceful shutdown | |
+//! | `slow_links` | judges a slow link by its progress | |
+//! | `config`, `message` | a replica's settings, and the messages between replicas | |
 //!
 //! The 2004 paper states two invariants. A replica's log is a prefix of its predecessor's (*Update
 //! Propagation*). A replica keeps every entry that its successor may lack (*Inprocess Requests*).

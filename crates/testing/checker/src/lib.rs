@@ -20,6 +20,8 @@
 //! | [`promises`] | weaker guarantees and serializability, checked by cycle detection |
 //! | [`picture`] | renders a history as a self-contained HTML page or as text |
 //! | [`formats`] | Jepsen's logs and EDN, key-value histories, JSON lines |
+//! | [`models`] | the built-in models |
+//! | `value`, `limits`, `verdict` | the values in a history, the limits of a check, and its results |
 //!
 //! This crate depends on no other Quorate crate and can check any system. It uses no clock or threads; callers supply
 //! timeouts through [`Limits`].

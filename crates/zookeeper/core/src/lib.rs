@@ -9,6 +9,8 @@
 //! | [`limits`] | the limits on memory and work |
 //! | [`ensemble`] | the ensemble configuration: `/zookeeper/config`, reconfig |
 //! | [`import`] | ZooKeeper's own files, read into a tree |
+//! | `codec` | the format of commands in the log |
+//! | `path` | validates the paths of znodes |
 //!
 //! Local sessions and SASL authentication with Kerberos are not implemented.
 //!

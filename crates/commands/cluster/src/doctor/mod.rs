@@ -11,6 +11,8 @@
 //! | `certificates` | whether they parse, match their keys, are valid and are trusted |
 //! | `clocks` | the other members' clock skew and cluster id |
 //! | `cluster` | the findings of `quorate status`, if the node runs |
+//! | `admin` | asks the members' admin ports |
+//! | `discover` | finds the configurations to check, if none is given |
 //!
 //! The checks reach running nodes through `admin`.
 //! The command creates one temporary file next to the log and removes it afterwards.

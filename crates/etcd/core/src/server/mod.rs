@@ -18,6 +18,7 @@
 //! | `history` | automatic compaction |
 //! | `loads` | imports, restores, and the list of prefixes |
 //! | `passwords` | tokens and pending password checks |
+//! | `messages` | the lease messages that servers exchange outside the log |
 //!
 //! The driver handles gRPC, sockets, cluster membership and password hashing.
 

@@ -17,6 +17,7 @@
 //! | `rewind` | returns a bucket to an earlier time |
 //! | `backup` | the reads and writes of backups |
 //! | `s3/` | the S3 port, which shares the connections, the calls and the streams |
+//! | `scope` | confines a user to the granted directories and the home |
 
 mod access;
 mod api;

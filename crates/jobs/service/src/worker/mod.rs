@@ -12,6 +12,7 @@
 //! | `folders` | where map output and logs are kept |
 //! | `transfer` | sends map output and logs between nodes |
 //! | `write_back` | writes map output to the disk late |
+//! | `definition` | the parts of a job's definition that the node reads |
 
 mod attempts;
 mod definition;

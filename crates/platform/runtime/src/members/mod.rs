@@ -29,6 +29,9 @@
 //! | `links` | the connections between workers and voters |
 //! | `known` | where the other nodes are, and which may connect |
 //! | `traffic` | byte counters |
+//! | `frame_progress` | measures the speed of a frame that takes long to arrive |
+//! | `moves` | the new addresses of members, while the roster has the old ones |
+//! | `revocation` | the record of a CA that the member port refuses |
 
 mod certified;
 mod credentials;

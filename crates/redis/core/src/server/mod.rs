@@ -32,6 +32,7 @@
 //! | `tracking` | client-side caching |
 //! | `modes`, `saving` | `CLIENT REPLY` and `PAUSE`; `SYNC` and `SAVE` |
 //! | `local`, `clients`, `info`, `statistics`, `latency`, `denials`, `sentinel` | commands that are not replicated |
+//! | `settings` | caches the `CONFIG` values that every command needs |
 
 mod accounts;
 mod backpressure;

@@ -8,6 +8,7 @@
 //! | RPC-1, RPC-6: call outcomes, deadlines, cancellation, bounds | `caller` |
 //! | RPC-2: at least once, for calls declared idempotent | `caller`, [`Repeat`] |
 //! | RPC-3: at most once, with cached replies | `callee` |
+//! | the messages between them | `message` |
 //!
 //! **At most once, even across callee restarts.** A restarted callee forgets which calls it ran.
 //! Each call therefore names the incarnation ([`Incarnation`]) that may run it, and any other incarnation

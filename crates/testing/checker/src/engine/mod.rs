@@ -7,6 +7,7 @@
 //! | `search` | a complete search for any model: Wing & Gong's, with Lowe's memoization and further pruning |
 //! | `states` | states and transitions, each computed once |
 //! | `replay` | verifies each order found by running it through the model |
+//! | `tokens` | splits the result of a read into the values that were appended |
 
 mod chains;
 mod problem;

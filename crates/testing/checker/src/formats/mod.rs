@@ -5,6 +5,7 @@
 //! | Jepsen's log | `INFO  jepsen.util - 3 :invoke :cas [1 2]` | `jepsen_log` |
 //! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map per line or a vector of maps | `edn`, `edn_history` |
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
+//! | all of them | events become a history, and its model is guessed | `jepsen`, `events`, `guess` |
 //!
 //! `jepsen` has the rules that the first two share.
 //!

@@ -33,6 +33,7 @@
 //! | [`shared_lease`] | the scenario for two chains on the same nodes |
 //! | [`instances`] | the scenario for named instances, whose chains share nodes and their memory |
 //! | `failures` | tests of single failures |
+//! | `arrivals` | slow links between replicas |
 
 mod arrivals;
 mod clients;

@@ -28,6 +28,7 @@
 //! | `admin`, `json` | ZooKeeper's AdminServer commands |
 //! | `monitor` | the `mntr` metrics |
 //! | `views` | clients and watches for status pages |
+//! | `messages` | what the servers exchange outside the log |
 //!
 //! Writes are proposed immediately, without waiting for earlier writes. A read waits only for the
 //! earlier writes on its connection, and sees the state immediately after those writes. Replies are
