@@ -28,7 +28,7 @@ pub struct Limits {
     /// times, and each KiB that is copied counts once.
     pub request_keys_max: u64,
     /// Whether a deletion may have any number of keys, if it is outside of a transaction and does
-    /// not return them.
+    /// not return them. Only entries from before level 3 forbid that.
     pub allows_any_deletion: bool,
 }
 

@@ -59,7 +59,7 @@ impl Budget {
                 data_memory_bytes,
                 reply_memory_bytes: config.reply_memory_bytes.unwrap_or(part(6).max(one_message)),
                 request_keys_max: config.request_keys_max.unwrap_or(keys_max),
-                allows_any_deletion: false,
+                allows_any_deletion: true,
             },
             request_memory_bytes: config.request_memory_bytes.unwrap_or(part(8).max(one_message)),
             watch_memory_bytes: config.watch_memory_bytes.unwrap_or(part(12)),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::Web;
-use quorate_contracts::{Feature, GroupId};
+use quorate_contracts::GroupId;
 use quorate_etcd::Buffers;
 use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
@@ -18,7 +18,6 @@ use quorate_runtime::catalog::edits::{Author, PendingEdit};
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, MemberKey, RestoreOptions};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::users::{Lobby, UserWatch};
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress};
@@ -187,10 +186,7 @@ fn start(
         lobby: config.needs_tls().then(|| Lobby::new(budget.connections_max)),
         closed,
     };
-    spawn_essential(
-        "etcd's level",
-        follow_cluster(node.level.clone(), node.users.clone(), queue.clone()),
-    );
+    spawn_essential("etcd's prefixes", follow_grants(node.users.clone(), queue.clone()));
     let archive = Arc::new(FileArchive::start(node.data_dir.log())?);
     let create =
         move || (Store::with_archive(archive), server, EtcdAdapter::start(parts, handlers));
@@ -205,15 +201,8 @@ fn start(
     Ok(Box::new(RunningEtcd { apis, group_handle, open, queue, budgets, requests_memory }))
 }
 
-/// Tells the group what the level allows, and which prefixes are granted.
-async fn follow_cluster(level: ClusterLevel, users: UserWatch, requests: GroupQueue<NodeMessage>) {
-    level.reached(Feature::BoundedWork).await;
-    requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
-    level.reached(Feature::Workers).await;
-    requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
-    level.reached(Feature::Safeguards).await;
-    requests.push(GroupMessage::Asked(ClientRequest::Resubmit));
-    level.reached(Feature::FifthRelease).await;
+/// Tells the group which prefixes are granted.
+async fn follow_grants(users: UserWatch, requests: GroupQueue<NodeMessage>) {
     loop {
         let known = users.current();
         let scopes = known.iter().filter_map(|user| user.scope(GRANT.name)?.into_parts());
@@ -230,8 +219,6 @@ fn server_config(
     let mut server = ServerConfig {
         cluster_id: node.data_dir.identity().cluster,
         limits: budget.limits,
-        logs_limits: node.level.has(Feature::BoundedWork),
-        resubmits: node.level.has(Feature::Safeguards),
         watch_memory_bytes: budget.watch_memory_bytes,
         event_memory_bytes: budget.event_memory_bytes,
         ..ServerConfig::new(node.node(), first_request()?)

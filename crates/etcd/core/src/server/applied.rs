@@ -55,7 +55,7 @@ impl Server {
         }
         let Some(id) = id else { return };
         if matches!(outcome.result, Err(Refusal::ClientUnknown))
-            && self.pending.get(&id).is_some_and(|pending| pending.numbered)
+            && self.pending.get(&id).is_some_and(|pending| !pending.tagged)
         {
             return self.write_was_early(id, step);
         }
@@ -105,8 +105,7 @@ impl Server {
     }
 
     fn is_compacting(&self, step: &Step<'_>) -> bool {
-        step.store.mvcc().has_garbage()
-            || (self.is_compaction_unfinished && self.config.logs_limits)
+        step.store.mvcc().has_garbage() || self.is_compaction_unfinished
     }
 
     /// On the leader, proposes the last step of a compaction once it is due.

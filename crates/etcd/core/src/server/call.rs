@@ -159,11 +159,10 @@ pub struct Tuning {
 }
 
 impl ServerConfig {
-    /// Takes up new values. What the cluster's level allows stays as it is.
+    /// Takes up new values.
     pub fn tune(&mut self, tuning: Tuning) {
         self.request_bytes_max = tuning.request_bytes_max;
-        self.limits =
-            Limits { allows_any_deletion: self.limits.allows_any_deletion, ..tuning.limits };
+        self.limits = tuning.limits;
         self.progress_notify_ms = tuning.progress_notify_ms;
         self.client_idle_ms = tuning.client_idle_ms;
         self.history_ms = tuning.history_ms;
@@ -225,14 +224,8 @@ pub enum ClientRequest {
         /// The step.
         step: Box<quorate_contracts::load::Step>,
     },
-    /// The prefixes that users are granted. All members must be able to count them.
+    /// The prefixes that users are granted.
     Prefixes(Vec<String>),
-    /// All members can apply entries with [`Limits`].
-    LogLimits,
-    /// All members know [`Limits::allows_any_deletion`].
-    AllowAnyDeletion,
-    /// All members can apply writes that a server has numbered.
-    Resubmit,
     /// The settings have changed.
     Tune(Box<Tuning>),
     /// The driver has finished verifying a password.
@@ -327,12 +320,6 @@ pub struct ServerConfig {
     pub request_bytes_max: usize,
     /// The limits for this server's reads, and for all writes while it leads.
     pub limits: Limits,
-    /// Whether all members can apply entries with limits. Until then, a server checks only the
-    /// store's size, when it receives a write.
-    pub logs_limits: bool,
-    /// Whether all members can apply writes that a server has numbered. Until then, a stock
-    /// client's write times out if it is lost with a leader.
-    pub resubmits: bool,
     /// The memory for this server's watches, in bytes.
     pub watch_memory_bytes: u64,
     /// The memory for this server's unsent watch responses, in bytes.
@@ -359,8 +346,6 @@ impl ServerConfig {
             cluster_id: ClusterId(1),
             request_bytes_max: 3 << 19,
             limits: Limits::default(),
-            logs_limits: true,
-            resubmits: true,
             watch_memory_bytes: 1 << 30,
             event_memory_bytes: 1 << 30,
             progress_notify_ms: 600_000,

@@ -410,13 +410,10 @@ impl Server {
             }
             ClientRequest::Load { call, step: load } => self.propose_load(call, *load, step),
             ClientRequest::Prefixes(granted) => self.prefixes = Some(outermost(granted)),
-            ClientRequest::LogLimits => self.config.logs_limits = true,
             ClientRequest::Tune(tuning) => {
                 self.replies.set_limit(tuning.limits.reply_memory_bytes);
                 self.config.tune(*tuning);
             }
-            ClientRequest::Resubmit => self.config.resubmits = true,
-            ClientRequest::AllowAnyDeletion => self.config.limits.allows_any_deletion = true,
             ClientRequest::PasswordChecked { call, token } => {
                 self.password_checked(call, token, step);
             }

@@ -28,10 +28,8 @@ pub(super) struct Pending {
     pub(super) call: CallId,
     until: Time,
     pub(super) proposal: Proposal,
-    /// Whether the client has given the call a sequence number.
+    /// Whether the client has given the call a sequence number. If not, this server has.
     pub(super) tagged: bool,
-    /// Whether this server has given it one.
-    pub(super) numbered: bool,
     /// This server's number for the call, or else for the next call that got one.
     pub(super) sequence: Sequence,
     pub(super) submitted: Submitted,
@@ -153,17 +151,15 @@ impl Server {
         }
         let sequence = self.numbering.next;
         if !tagged {
-            command.number = self.number_write(step);
+            command.number = Some(self.number_write(step));
         }
-        let limits = self.config.logs_limits.then_some(self.config.limits);
-        let (id, proposal) = self.proposal(limits, &command);
+        let (id, proposal) = self.proposal(Some(self.config.limits), &command);
         let until = self.request_deadline(step.now);
         let pending = Pending {
             call,
             until,
             proposal: proposal.clone(),
             tagged,
-            numbered: command.number.is_some(),
             sequence,
             submitted: Submitted { at: step.now, order: id },
             refused: false,
@@ -197,8 +193,7 @@ impl Server {
         let store = step.store;
         let limits = &self.config.limits;
         let bytes = bytes as u64 + WRITE_BYTES;
-        let decides = !self.config.logs_limits || has_space_alarm(store);
-        if decides
+        if has_space_alarm(store)
             && needs_space(body)
             && (store.bytes() + bytes > limits.quota_bytes
                 || store.memory_bytes() + bytes > limits.data_memory_bytes)

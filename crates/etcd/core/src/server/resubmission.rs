@@ -33,16 +33,6 @@ impl Numbering {
 }
 
 impl Pending {
-    /// Whether the store recognizes a second copy of the proposal.
-    fn is_deduplicated(&self) -> bool {
-        self.tagged || self.numbered
-    }
-
-    /// Whether a probe could show that the proposal was lost.
-    fn may_be_lost(&self) -> bool {
-        self.is_deduplicated() && !self.refused
-    }
-
     /// Proposes the write again. `next_request` is the id of the server's next proposal.
     fn resubmit(&mut self, next_request: RequestId, step: &mut Step<'_>) {
         self.has_copies |= !self.refused;
@@ -61,11 +51,8 @@ pub(super) struct Submitted {
 }
 
 impl Server {
-    /// Returns the number for a new write, if all members can apply numbered writes.
-    pub(super) fn number_write(&mut self, step: &mut Step<'_>) -> Option<WriteNumber> {
-        if !self.config.resubmits {
-            return None;
-        }
+    /// Returns the number for a new write.
+    pub(super) fn number_write(&mut self, step: &mut Step<'_>) -> WriteNumber {
         if self.numbering.last_probe.is_none() {
             self.probe(step);
         }
@@ -73,7 +60,7 @@ impl Server {
         self.numbering.next.0 += 1;
         let oldest = self.pending.first_key_value();
         let unanswered = oldest.map_or(sequence, |(_, pending)| pending.sequence);
-        Some(WriteNumber { receiver: self.numbering.id, sequence, unanswered })
+        WriteNumber { receiver: self.numbering.id, sequence, unanswered }
     }
 
     fn is_registered(&self, store: &Store) -> bool {
@@ -81,14 +68,12 @@ impl Server {
     }
 
     fn probe(&mut self, step: &mut Step<'_>) {
-        if self.config.resubmits {
-            let node = self.config.node;
-            let replaces = step.store.receivers().id_of(node);
-            let probe = Probe { node, receiver: self.numbering.id, replaces };
-            let (id, proposal) = self.proposal(None, &Command::of_server(Body::Probe(probe)));
-            self.numbering.last_probe = Some(id);
-            step.out.push(ServiceOutput::Propose(proposal));
-        }
+        let node = self.config.node;
+        let replaces = step.store.receivers().id_of(node);
+        let probe = Probe { node, receiver: self.numbering.id, replaces };
+        let (id, proposal) = self.proposal(None, &Command::of_server(Body::Probe(probe)));
+        self.numbering.last_probe = Some(id);
+        step.out.push(ServiceOutput::Propose(proposal));
     }
 
     /// Handles this process's probe with the given id.
@@ -98,7 +83,7 @@ impl Server {
             return self.probe(step);
         }
         for pending in self.pending.values_mut() {
-            if pending.is_deduplicated() && pending.submitted.order <= probe {
+            if pending.submitted.order <= probe {
                 pending.resubmit(self.next_request, step);
             }
         }
@@ -121,7 +106,7 @@ impl Server {
         if self.leader.is_none() {
             return;
         }
-        if self.pending.values().any(|pending| pending.numbered) {
+        if self.pending.values().any(|pending| !pending.tagged) {
             self.probe(step);
         }
         for pending in self.pending.values_mut() {
@@ -137,7 +122,7 @@ impl Server {
             return;
         }
         let now = step.now;
-        if self.pending.values().any(|it| it.may_be_lost() && it.submitted.at + TICK <= now) {
+        if self.pending.values().any(|it| !it.refused && it.submitted.at + TICK <= now) {
             self.probe(step);
         }
         for pending in self.pending.values_mut().filter(|pending| pending.refused) {

@@ -62,8 +62,6 @@ impl CachedReply {
 
     pub(super) fn encode(&self, out: &mut WireWriter) {
         out.u64(self.revision.0 as u64);
-        // Writing a summary is backward compatible, because the previous release ignores the bytes
-        // of a reply that is not marked as complete.
         out.bool(!self.is_short);
         out.bytes(&self.reply);
     }
@@ -88,8 +86,8 @@ impl CachedReply {
         Outcome { revision: self.revision, result: kept.unwrap_or(Err(Refusal::DoneBefore)) }
     }
 
-    /// Hashes a cached reply. The content of a summary is left out, because members that run the
-    /// previous release store only its revision, and all members must compute the same digest.
+    /// Hashes a cached reply. The content of a summary is left out, because an old snapshot
+    /// holds only its revision, and all members must compute the same digest.
     fn digest(&self, sequence: Sequence) -> u64 {
         let reply = if self.is_short { u64::MAX } else { crc32c::crc32c(&self.reply).into() };
         mix(sequence.0 ^ mix(self.revision.0 as u64 ^ mix(reply)))

@@ -82,11 +82,11 @@ fn a_refused_proposal_is_retried() {
     assert_eq!(fixture.store.revision().0, 2);
 }
 
-/// KV-3: after a leader change, a call with a sequence number is retried and applied once. While
-/// a member runs an older release, a call without one is not retried.
+/// KV-3: after a leader change, a call with a sequence number is retried and applied once. So is
+/// a call that the server has numbered.
 #[test]
-fn only_numbered_calls_are_retried_beside_older_members() {
-    let mut fixture = Fixture::with(|config| config.resubmits = false);
+fn a_retried_call_is_applied_once_if_its_first_copy_survives() {
+    let mut fixture = Fixture::new();
     fixture.call(Request::OpenClient(CLIENT)).expect("it is new");
     fixture.lost = Some(Vec::new());
     let plain = fixture.ask(Context::default(), Request::Put(put("plain", "1")));
@@ -94,10 +94,9 @@ fn only_numbered_calls_are_retried_beside_older_members() {
     let lost = fixture.lost.take().expect("they were proposed");
     fixture.elect(Some(ME), 2);
     assert!(matches!(fixture.answer(numbered), Some(Ok(_))));
-    assert_eq!(fixture.answer(plain), None);
+    assert!(matches!(fixture.answer(plain), Some(Ok(_))));
     // The old leader's entries turn out to have survived, and are committed.
     lost.iter().for_each(|proposal| fixture.commit(proposal));
-    assert!(matches!(fixture.answer(plain), Some(Ok(_))));
     assert_eq!(fixture.store.revision().0, 3, "each is done once");
 }
 

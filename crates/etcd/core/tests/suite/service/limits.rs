@@ -114,25 +114,21 @@ fn the_leaders_limits_replace_the_proposers() {
     assert_eq!(follower.answer(call), Some(Err(Refusal::NoSpace)));
 }
 
-/// A member of an older release cannot read limits, and its entries are never refused for their cost.
+/// An entry without limits is never refused for its cost. The first entries with limits counted the
+/// keys of every deletion.
 #[test]
-fn limits_are_logged_only_once_all_members_know_them() {
-    let mut fixture = Fixture::with(|config| {
-        config.logs_limits = false;
-        config.limits.request_keys_max = 100;
-        config.limits.allows_any_deletion = false;
-    });
+fn a_large_deletion_keeps_its_result_in_each_format_of_limits() {
+    let mut fixture = Fixture::with(|config| config.limits.request_keys_max = 100);
     fill(&mut fixture, 200, 1);
-    fixture.lost = Some(Vec::new());
-    fixture.ask(Context::default(), delete("k", "k0100"));
-    fixture.submit(ClientRequest::LogLimits);
-    let call = fixture.ask(Context::default(), delete("k", "l"));
-    fixture.submit(ClientRequest::AllowAnyDeletion);
-    fixture.ask(Context::default(), delete("k", "k0190"));
-    let proposals = fixture.lost.take().expect("it was set");
-    assert_eq!(proposals.iter().map(|it| it.command()[0]).collect::<Vec<_>>(), [1, 2, 3]);
-    proposals.iter().for_each(|proposal| fixture.commit(proposal));
-    assert_eq!(fixture.answer(call), Some(Err(Refusal::TooManyKeys)));
+    let plain = b"\x01\0\0\x02\x0a\x01k\x12\x05k0100";
+    let limits = [1 << 30, 1 << 30, 1 << 30, 100].map(u64::to_be_bytes).concat();
+    let counted = [&[2][..], &limits, b"\x01\0\0\x02\x0a\x01k\x12\x01l"].concat();
+    let mut apply = |entry: &[u8]| fixture.store.apply(LogIndex(1_000), entry, &mut Vec::new());
+    assert!(apply(plain).result.is_ok());
+    assert_eq!(apply(&counted).result.err(), Some(Refusal::TooManyKeys));
+    let (_, proposal) = fixture.lose(Context::default(), delete("k", "k0190"));
+    assert_eq!(proposal.command()[0], 3);
+    fixture.commit(&proposal);
     assert_eq!(fixture.store.keys(), 10);
 }
 

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use quorate_contracts::{
     LogIndex, NodeId, Proposal, Refusal as NotTaken, RequestId, ServiceInput, Snapshottable,
-    StateMachine, hex,
+    StateMachine,
 };
 use quorate_etcd::Refusal;
 use quorate_etcd::command::AuthChange;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
-use quorate_etcd::server::{ClientRequest, Context, Request, Response, Server, ServerConfig};
+use quorate_etcd::server::{Context, Request, Response, Server, ServerConfig};
 use quorate_etcd::store::Store;
 
 use super::fixture::{Fixture, ME, delete, grant, space_alarm};
@@ -185,20 +185,13 @@ fn the_refusal_of_a_second_copy_is_not_reported_as_a_failure() {
     }
 }
 
-/// Members of an older release know neither the entries nor the snapshots with receivers.
+/// A store has the first format of snapshots until it has a receiver.
 #[test]
-fn the_formats_wait_for_all_members_and_never_change() {
-    let mut fixture =
-        Fixture::with(|config| (config.resubmits, config.logs_limits) = (false, false));
-    fixture.lost = Some(Vec::new());
-    fixture.loses_probes = true;
-    fixture.ask(Context::default(), delete("k", ""));
-    fixture.pass(Duration::from_secs(1));
-    let before = fixture.lost.take().expect("it was set");
-    assert_eq!(before.iter().map(|it| hex(it.command())).collect::<Vec<_>>(), ["010000020a016b"]);
-    fixture.commit(&before[0]);
+fn the_formats_never_change() {
+    let mut fixture = Fixture::new();
+    let unnumbered = b"\x01\0\0\x02\x0a\x01k";
+    assert!(fixture.store.apply(LogIndex(1), unnumbered, &mut Vec::new()).result.is_ok());
     assert_eq!(snapshot(&mut fixture.store, 1 << 20)[..4], [0, 0, 0, 1]);
-    fixture.submit(ClientRequest::Resubmit);
     fixture.put("k", "v");
     assert_eq!(snapshot(&mut fixture.store, 1 << 20)[..4], [0, 0, 0, 2]);
 
