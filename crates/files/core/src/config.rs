@@ -69,8 +69,6 @@ pub struct Config {
     pub scrub_pause: Option<Duration>,
     /// The masters examine chunks again in blocks of this many ids, if one of them has changed.
     pub sweep_block_ids: u64,
-    /// Whether the leader merges the extents of appended files. All members must have cluster level 9.
-    pub merges_extents: bool,
     /// A data connection is closed after it has carried nothing for this long.
     pub idle_after: Duration,
 }
@@ -86,7 +84,6 @@ pub struct Tuning {
     pub scrub_period: Duration,
     pub scrub_rate: Option<u64>,
     pub scrub_pause: Option<Duration>,
-    pub merges_extents: bool,
 }
 
 impl Config {
@@ -99,7 +96,6 @@ impl Config {
         self.scrub_period = tuning.scrub_period;
         self.scrub_rate = tuning.scrub_rate;
         self.scrub_pause = tuning.scrub_pause;
-        self.merges_extents = tuning.merges_extents;
     }
 }
 
@@ -131,7 +127,6 @@ impl Default for Config {
             scrub_rate: None,
             scrub_pause: None,
             sweep_block_ids: 512,
-            merges_extents: false,
             idle_after: Duration::from_secs(10),
         }
     }

@@ -124,12 +124,12 @@ impl<I: DataIo> Connections<I> {
 
     /// The time of the next scan. A node that is not crowded scans along with its heartbeats.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        (self.is_crowded() && !self.topology.has_old_builds()).then_some(self.scanned + self.tick)
+        self.is_crowded().then_some(self.scanned + self.tick)
     }
 
-    /// Ends the idle connections. An old build would take that for a failure.
+    /// Ends the idle connections.
     pub(crate) fn close_idle(&mut self, now: Time, io: &mut I) {
-        if now < self.scanned + self.tick || self.topology.has_old_builds() {
+        if now < self.scanned + self.tick {
             return;
         }
         self.scanned = now;

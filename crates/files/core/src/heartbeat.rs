@@ -76,7 +76,7 @@ wire_format!(struct Heartbeat { boot, sequence, session, obeyed, rack, disks, ch
 wire_format!(struct Orders { boot, sequence, session, fence, delete, copy, live });
 wire_format!(struct CopyOrder { chunk, length, sources });
 
-/// The last byte of a [`DiskHealth`]. Builds below level 5 read it as a boolean.
+/// The last byte of a [`DiskHealth`].
 const WORKS: u8 = 0;
 const FAILED: u8 = 1;
 const HANGS: u8 = 2;

@@ -52,4 +52,4 @@ pub use message::Message;
 pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};
 pub use remote::{FromVoter, ToVoter};
 pub use state::{Applied, State, recovery_entry};
-pub use topology::{Knowledge, NodeInfo, Role, Topology};
+pub use topology::{NodeInfo, Role, Topology};

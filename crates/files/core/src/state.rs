@@ -292,7 +292,7 @@ impl Snapshottable for State {
 
 impl DiskState for State {
     fn takes_checkpoints(&self) -> bool {
-        self.is_used() && self.namespace.pages().pool().is_some_and(|it| it.allows_checkpoints())
+        self.is_used() && self.namespace.pages().pool().is_some()
     }
 
     fn wants_checkpoint(&self) -> bool {

@@ -9,8 +9,8 @@ use quorate_contracts::NodeId;
 pub struct Topology {
     /// The voters, learners and workers.
     pub nodes: BTreeMap<NodeId, NodeInfo>,
-    /// How much of the cluster `nodes` describes.
-    pub knowledge: Knowledge,
+    /// Whether `nodes` lists the workers. A new cluster knows only its members at first.
+    pub knows_workers: bool,
 }
 
 /// One node of a [`Topology`].
@@ -37,37 +37,19 @@ pub enum Role {
     Worker,
 }
 
-/// How much of the cluster a [`Topology`] describes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Knowledge {
-    /// Some members may run a build without workers. So learners are masters too, and nodes send
-    /// only the messages that such a build can read.
-    #[default]
-    OldBuilds,
-    /// The workers are not known yet.
-    Members,
-    /// All nodes are listed.
-    All,
-}
-
 impl Topology {
-    pub(crate) fn has_old_builds(&self) -> bool {
-        self.knowledge == Knowledge::OldBuilds
-    }
-
     pub(crate) fn role(&self, node: NodeId) -> Option<Role> {
         self.nodes.get(&node).map(|info| info.role)
     }
 
     /// Whether a node has the namespace, but leaves the chunks' locations to the voters.
     pub(crate) fn is_passive(&self, node: NodeId) -> bool {
-        !self.has_old_builds() && self.role(node) == Some(Role::Learner)
+        self.role(node) == Some(Role::Learner)
     }
 
     /// The nodes that receive the chunkservers' reports.
     pub(crate) fn masters(&self) -> Vec<NodeId> {
-        let is_master =
-            |role| role == Role::Voter || (role == Role::Learner && self.has_old_builds());
-        self.nodes.iter().filter(|(_, info)| is_master(info.role)).map(|(node, _)| *node).collect()
+        let voters = self.nodes.iter().filter(|(_, info)| info.role == Role::Voter);
+        voters.map(|(node, _)| *node).collect()
     }
 }

@@ -60,14 +60,14 @@ pub enum Command {
     /// because the next ids may already be in use.
     SkipIds,
     /// Like `Edit`, for files with any number of extents. Repeat it for as long as it fails with
-    /// [`Unfinished`](crate::ErrorKind::Unfinished). All members must have cluster level 3.
+    /// [`Unfinished`](crate::ErrorKind::Unfinished).
     Step(Box<Edit>),
     /// Keeps the freed chunks with ids less than `below` on disk for a backup. 0 ends its lease.
     Lease { backup: u64, until_ms: i64, below: ChunkId },
     /// Records that a backup has taken its snapshot.
     Mark { backup: u64 },
     /// Joins those of `count` extents from `first` on that follow each other both in their list and
-    /// in their chunk. All members must have cluster level 9.
+    /// in their chunk.
     Coalesce { first: Place, count: u16 },
     /// From now on, edits record arrivals and gaps in the history of keys, and a new directory in the
     /// root blocks public ACLs. A repetition has no effect. All members must have cluster level 15.
@@ -144,7 +144,7 @@ pub enum Change {
     Concat { sources: Vec<String> },
     /// Shortens a file.
     Truncate { length: u64 },
-    /// Copies a file by sharing its chunks. The source may be in a snapshot.
+    /// Like `Copy`, but the copy of a private S3 object follows its bucket. Only old logs hold it.
     Clone { destination: String },
     /// Sets a file's number of replicas. Returns false for a directory.
     SetReplication { replication: u16 },
@@ -168,9 +168,9 @@ pub enum Change {
     RenameSnapshot { old: String, new: String },
     /// Deletes a snapshot.
     DeleteSnapshot { name: String },
-    /// Changes an extended attribute. All members must have cluster level 3.
+    /// Changes an extended attribute.
     Xattr { name: String, change: XattrChange },
-    /// Changes a bucket or its objects. All members must have cluster level 4.
+    /// Changes a bucket or its objects.
     Object(Box<ObjectChange>),
     /// Points a bounded number of the restored extents that start in `ranges` at `extents`, which
     /// hold a copy of those ranges.
@@ -178,10 +178,10 @@ pub enum Change {
     /// Creates a file or an empty directory with the attributes of `inode`, unless the path exists.
     /// The parent's time stays as it is, and quotas are not checked.
     Import { inode: Box<Inode>, extents: Vec<Extent> },
-    /// Like `Clone`, but the copy of a private S3 object is private. All members must have cluster
-    /// level 5.
+    /// Copies a file by sharing its chunks. The source may be in a snapshot. The copy of a private S3
+    /// object is private.
     Copy { destination: String },
-    /// Like `Object`, on certain terms. All members must have cluster level 12.
+    /// Like `Object`, on certain terms.
     ObjectWith { change: Box<ObjectChange>, terms: Box<Terms> },
 }
 wire_format!(Ordered: enum Change {

@@ -81,7 +81,7 @@ wire_format!(Ordered: enum ErrorKind {
     22 => NoVersion, 23 => DeleteMarker, 24 => Locked, 25 => NoLocks, 26 => OtherPolicy,
 });
 
-/// How the message about a malformed value starts. Older members could not read a kind of its own.
+/// How the message about a malformed value starts.
 const MALFORMED: &str = "A stored value is malformed: ";
 
 impl Error {

@@ -66,9 +66,9 @@ pub enum QueryKind {
     Walk { after: String },
     /// Returns [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
     Admit { id: Option<CallId>, change: Change },
-    /// Returns [`Answer::Object`]. All members must have cluster level 4.
+    /// Returns [`Answer::Object`].
     Object(Box<ObjectQuery>),
-    /// Like `Object`, if the bucket's policy has this digest. All members must have cluster level 12.
+    /// Like `Object`, if the bucket's policy has this digest.
     ObjectUnder { policy: Bytes, ask: Box<ObjectQuery> },
 }
 wire_format!(Ordered: enum QueryKind {

@@ -25,7 +25,7 @@ use crate::store::{Store, TABLES};
 
 const WHOLE: u32 = 1;
 const CHECKPOINT: u32 = 2;
-/// A frame ends with the row that reaches this size. Older builds make a page of each frame.
+/// A frame ends with the row that reaches this size.
 const FRAME_BYTES: usize = 2 << 10;
 const FRAME_BYTES_MAX: u32 = 16 << 20;
 

@@ -7,7 +7,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Lock, LockSettings, ObjectAnswer, ObjectQuery, POLICY_SETTING, Settings, Span, Tags, VersionId,
 };
@@ -95,11 +94,7 @@ impl<E: Exchange> Call<'_, E> {
                 .any(|name| name.as_str().starts_with("x-amz-object-lock-"))
             && acl::of_header(&self.request)?.is_none_or(|it| it == Access::Private);
         let policy = self.exchange.settings().policies.get(&self.request.bucket);
-        if !is_common
-            || !is_plain
-            || !self.has(Feature::Versions)
-            || policy.as_ref().is_some_and(|it| it.reads_tags())
-        {
+        if !is_common || !is_plain || policy.as_ref().is_some_and(|it| it.reads_tags()) {
             return Ok(false);
         }
         let tags = attributes::tags_of_request(&self.request)?;

@@ -6,7 +6,6 @@ use std::fmt::Display;
 use bytes::Bytes;
 use http::Method;
 use http::request::Parts;
-use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms, VersionId, is_bucket_name,
 };
@@ -130,21 +129,8 @@ impl<E: Exchange> Call<'_, E> {
         }
     }
 
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.exchange.has(feature)
-    }
-
     pub(crate) fn user(&self) -> &str {
         self.identity.key.as_ref().map_or("anonymous", |key| &key.user)
-    }
-
-    pub(crate) fn require_versions(&self, feature: &str) -> Result<()> {
-        ensure!(
-            self.has(Feature::Versions),
-            ServiceUnavailable,
-            "{feature} needs all members to run this release; finish the upgrade"
-        );
-        Ok(())
     }
 
     pub(crate) fn add_header(&self, name: &'static str, value: impl Display) {
@@ -186,12 +172,9 @@ impl<E: Exchange> Call<'_, E> {
         self.request.key.clone()
     }
 
-    pub(crate) fn edit(&self, change: ObjectChange, terms: Terms) -> Result<Edit> {
+    pub(crate) fn edit(&self, change: ObjectChange, terms: Terms) -> Edit {
         let terms = Terms { policy: self.assumed.borrow().clone(), ..terms };
-        if terms != Terms::default() {
-            self.require_versions("A version or a lock")?;
-        }
-        Ok(host::edit(&*self.exchange, self.user(), &self.request.bucket, change, terms))
+        host::edit(&*self.exchange, self.user(), &self.request.bucket, change, terms)
     }
 
     /// The terms of a change that a version's lock may forbid.
@@ -203,13 +186,13 @@ impl<E: Exchange> Call<'_, E> {
 
     pub(crate) async fn apply(&self, change: ObjectChange, terms: Terms) -> Result<Done> {
         if self.assumed.borrow().is_some() {
-            let edit = self.edit(change.clone(), terms.clone())?;
+            let edit = self.edit(change.clone(), terms.clone());
             let result = self.exchange.edit(edit).await;
             if !self.must_repeat(&result).await? {
                 return result;
             }
         }
-        self.exchange.edit(self.edit(change, terms)?).await
+        self.exchange.edit(self.edit(change, terms)).await
     }
 
     pub(crate) async fn change(&self, change: ObjectChange) -> Result<()> {

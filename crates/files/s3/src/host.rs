@@ -5,9 +5,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use quorate_contracts::Feature;
-use quorate_namespace::objects::{
-    Bucket, Condition, ObjectAnswer, ObjectChange, ObjectQuery, Terms,
-};
+use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms};
 use quorate_namespace::{Answer, Caller, Change, Done, Edit, Query, QueryKind};
 
 use crate::access::{KeyGrant, PolicyCache, Verbs};
@@ -81,9 +79,6 @@ pub trait ObjectStore {
     fn unix_ms(&self) -> i64;
     /// Whether a majority has agreed on that time, and it has not jumped.
     fn is_time_agreed(&self) -> bool;
-    /// Whether all members have a feature. A node that has just started may not know yet, so ask
-    /// only after the namespace has answered a query.
-    fn has(&self, feature: Feature) -> bool;
     /// Reads the namespace linearizably.
     async fn query(&self, query: Query) -> Result<Answer>;
     /// Applies an edit once.
@@ -98,6 +93,9 @@ pub trait Exchange: ObjectStore {
     fn access_key(&self, id: &str) -> Option<AccessKey>;
     /// The address that the connection comes from.
     fn client_address(&self) -> IpAddr;
+    /// Whether all members have a feature. A node that has just started may not know yet, so ask
+    /// only after the namespace has answered a query.
+    fn has(&self, feature: Feature) -> bool;
     /// Whether the connection is encrypted.
     fn has_tls(&self) -> bool;
     /// Hears that the request's key, whose signature is right, has been refused.
@@ -165,18 +163,6 @@ pub(crate) fn edit(
         caller,
         path,
         change: Change::of_object(change, terms),
-    }
-}
-
-/// A deletion, in the newest form that all members understand.
-pub(crate) fn deletion(
-    store: &impl ObjectStore,
-    key: String,
-    conditions: Vec<Condition>,
-) -> ObjectChange {
-    match store.has(Feature::FifthRelease) {
-        true => ObjectChange::Remove { key, conditions },
-        false => ObjectChange::Delete { key, conditions },
     }
 }
 

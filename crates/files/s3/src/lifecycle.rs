@@ -11,7 +11,7 @@ use quorate_namespace::objects::{
 
 use crate::dates;
 use crate::error::{Code, Error, Result, ensure};
-use crate::host::{ObjectStore, answer, ask, bucket, deletion, edit};
+use crate::host::{ObjectStore, answer, ask, bucket, edit};
 use crate::request::encode;
 use crate::rules::{self, Rule, SETTING, after_days};
 
@@ -174,7 +174,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
             Condition::Id(object.id),
             Condition::ModifiedSecond(object.modified_ms.div_euclid(1_000)),
         ];
-        self.change(deletion(self.store, key.into(), conditions)).await
+        self.change(ObjectChange::Remove { key: key.into(), conditions }).await
     }
 
     async fn expire_versions(

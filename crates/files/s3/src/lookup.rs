@@ -1,13 +1,12 @@
 //! Finds the version that a request names, and tells the client which one it was.
 
-use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Object, ObjectAnswer, ObjectQuery, Opened, Settings, Span, Stamp, VersionId, Versioning,
 };
 
 use crate::call::Call;
 use crate::dates;
-use crate::error::{Code, Result, error};
+use crate::error::{Result, error};
 use crate::host::{self, Exchange, answer};
 
 pub(crate) const VERSION_ID: &str = "x-amz-version-id";
@@ -67,12 +66,6 @@ impl<E: Exchange> Call<'_, E> {
         version: Option<VersionId>,
         span: Span,
     ) -> Result<Lookup> {
-        if !self.has(Feature::Versions)
-            && let Some(found) =
-                Box::pin(self.look_up_without_versions(bucket, key, version, span)).await?
-        {
-            return Ok(found);
-        }
         match host::ask(
             &*self.exchange,
             bucket,
@@ -86,28 +79,6 @@ impl<E: Exchange> Call<'_, E> {
                 Ok(Lookup::Missing(settings))
             }
         }
-    }
-
-    /// Asks as older members understand it. Returns `None` if the bucket turns out to have versions,
-    /// which a node that has just started may not expect.
-    async fn look_up_without_versions(
-        &self,
-        bucket: &str,
-        key: &str,
-        version: Option<VersionId>,
-        span: Span,
-    ) -> Result<Option<Lookup>> {
-        let store = &*self.exchange;
-        let found = match host::ask(store, bucket, ObjectQuery::Open { key: key.into(), span })
-            .await
-        {
-            Ok(ObjectAnswer::Opened(opened)) if version.is_none_or(|id| id == VersionId::Null) => {
-                Lookup::Found(opened, Stamp::default())
-            }
-            Err(error) if error.code != Code::NoSuchKey => return Err(error),
-            _ => Lookup::Missing(host::bucket(store, bucket).await?.settings),
-        };
-        Ok(Some(found).filter(|it| !it.settings().contains_key(Versioning::SETTING)))
     }
 
     /// The version that the request names. The client must have been authorized.

@@ -208,7 +208,7 @@ impl Rule {
 }
 
 /// Checks a configuration, and returns it as it is stored. Rules without an ID get one.
-pub(crate) fn check(document: &[u8], minimum_size: &str, knows_versions: bool) -> Result<Vec<u8>> {
+pub(crate) fn check(document: &[u8], minimum_size: &str) -> Result<Vec<u8>> {
     let mut root = Element::parse(document, ROOT)?;
     let count = root.only(&[Groups("Rule")])?.children.len();
     ensure!((1..=RULES_MAX).contains(&count), MalformedXML, "There must be 1 to {RULES_MAX} rules");
@@ -225,7 +225,7 @@ pub(crate) fn check(document: &[u8], minimum_size: &str, knows_versions: bool) -
         }
         _ => return Err(error!(InvalidRequest, "{minimum_size} is not a minimum object size")),
     }
-    root.children.extend(knows_versions.then(|| Element::leaf(KNOWS_VERSIONS, String::new())));
+    root.children.push(Element::leaf(KNOWS_VERSIONS, String::new()));
     Ok(root.to_document())
 }
 

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, GroupId, Time, WireFormat};
+use quorate_contracts::{GroupId, Time, WireFormat};
 use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered};
 use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::catalog::query::PendingQuery;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::groups::{GroupLink, Inspect};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::os::file_expiry_ms;
@@ -40,7 +39,6 @@ pub(super) struct MasterAdapter {
     catching_up: BTreeMap<Ticket, oneshot::Sender<bool>>,
     next_ticket: Ticket,
     link: GroupLink,
-    level: ClusterLevel,
     shared: Arc<Shared>,
     file_system: FileSystem,
     is_on: bool,
@@ -61,7 +59,7 @@ impl MasterAdapter {
         budget: NamespaceBudget,
     ) -> Self {
         master_inputs::follow_nodes(node, config, &shared, queue.clone());
-        master_inputs::follow_settings(node.level.clone(), &shared, budget.clone(), queue.clone());
+        master_inputs::follow_settings(&shared, budget.clone(), queue.clone());
         Self {
             queue,
             unanswered: Unanswered::default(),
@@ -69,7 +67,6 @@ impl MasterAdapter {
             catching_up: BTreeMap::new(),
             next_ticket: FIRST_TICKET,
             link: master_inputs::open_link(node, shared.clone(), from_data_thread),
-            level: node.level.clone(),
             shared,
             file_system,
             is_on: config.is_on(),
@@ -136,7 +133,7 @@ impl ClientAdapter<Master> for MasterAdapter {
     }
 
     fn turn_away(&mut self, request: Request, outage: Outage) -> Option<Request> {
-        let is_parked = matches!(outage, Outage::Parked(_)) && self.level.has(Feature::Containment);
+        let is_parked = matches!(outage, Outage::Parked(_));
         match request.turn_away(Error::NoLeader, is_parked.then(|| outage.to_string()).as_deref()) {
             TurnedAway::Refused(reply) => self.reply(reply),
             TurnedAway::Dropped => {}

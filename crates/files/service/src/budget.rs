@@ -46,13 +46,6 @@ impl Limits {
         (self.connections + self.task_connections + LOCAL_TRANSFERS) as usize
     }
 
-    pub(crate) fn namespace_bytes(config: &Config, share: Share) -> u64 {
-        match config.namespace_bytes_max {
-            0 => SIZING.data_bytes(share),
-            set => set,
-        }
-    }
-
     fn new(config: &Config, share: Share, disks: usize) -> Self {
         let memory = share.memory_bytes;
         let or = |set: u64, derived: u64| if set == 0 { derived } else { set };
@@ -61,7 +54,7 @@ impl Limits {
         let spare = share.descriptors as u64 - chunk_descriptors;
         let most = (config.connections_max as u64).min(memory / 2 / CONNECTION_BYTES_MIN);
         Self {
-            namespace_bytes: Self::namespace_bytes(config, share),
+            namespace_bytes: or(config.namespace_bytes_max, SIZING.data_bytes(share)),
             buffer_bytes: or(config.buffer_bytes_max, (memory / 4).max(4 * MIB)),
             data_path_bytes: (memory / 8).clamp(8 * MIB, 64 * MIB) as usize,
             small_object_bytes: (memory / 64).clamp(MIB, 32 * MIB) as usize,

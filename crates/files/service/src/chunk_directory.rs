@@ -44,10 +44,8 @@ struct NodeDisks {
 
 struct Claim {
     /// The handle that holds the directory's lock.
-    lock: File,
+    _lock: File,
     stamp_file: FileId,
-    /// Whether the cluster's level allowed the node to record the disk.
-    could_record: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -107,8 +105,8 @@ impl ChunkDirectory {
     }
 
     /// Checks that the directory is still on its disk. If it is not claimed yet, creates, locks and
-    /// stamps it. With `may_record`, the node also remembers the disk across restarts.
-    pub(super) fn claim(&self, may_record: bool) -> io::Result<&Path> {
+    /// stamps it, and remembers the disk across restarts.
+    pub(super) fn claim(&self) -> io::Result<&Path> {
         let mut claim = lock(&self.claim);
         if let Some(held) = &*claim {
             match FileId::of_stamp(&self.path) {
@@ -120,14 +118,13 @@ impl ChunkDirectory {
                 }
             }
         }
-        if claim.as_ref().is_none_or(|held| held.could_record != may_record) {
-            let held = claim.take().map(|held| held.lock);
-            *claim = Some(self.open(held, may_record)?);
+        if claim.is_none() {
+            *claim = Some(self.open()?);
         }
         Ok(&self.path)
     }
 
-    fn open(&self, held: Option<File>, may_record: bool) -> io::Result<Claim> {
+    fn open(&self) -> io::Result<Claim> {
         let found = match Stamp::read(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             found => Some(found?),
@@ -135,18 +132,18 @@ impl ChunkDirectory {
         let marker = self.path.join(REPLACEMENT_FILE);
         let is_replacement = marker.exists();
         self.admit(found, is_replacement)?;
-        let directory = held.map_or_else(|| lock_directory(&self.path), Ok)?;
-        let id = self.stamp(found, may_record)?;
+        let directory = lock_directory(&self.path)?;
+        let id = self.stamp(found)?;
         let mut known = lock(&self.node.known);
         self.stamp_service_dir()?;
         known.insert(&self.path, id);
-        let is_remembered = !may_record || known.save_or_warn();
+        let is_remembered = known.save_or_warn();
         drop(known);
         if is_replacement && is_remembered {
             fs::remove_file(marker)?;
         }
         let stamp_file = FileId::of_stamp(&self.path)?;
-        Ok(Claim { lock: directory, stamp_file, could_record: may_record })
+        Ok(Claim { _lock: directory, stamp_file })
     }
 
     fn admit(&self, found: Option<Stamp>, is_replacement: bool) -> io::Result<()> {
@@ -167,11 +164,11 @@ impl ChunkDirectory {
     }
 
     /// Writes the stamp if it is missing or lacks an id, and returns the disk's id.
-    fn stamp(&self, found: Option<Stamp>, may_record: bool) -> io::Result<Option<DiskId>> {
-        if let Some(found) = found.filter(|found| found.disk.is_some() || !may_record) {
+    fn stamp(&self, found: Option<Stamp>) -> io::Result<Option<DiskId>> {
+        if let Some(found) = found.filter(|found| found.disk.is_some()) {
             return Ok(found.disk);
         }
-        let disk = may_record.then(random_u64).transpose()?.map(DiskId);
+        let disk = Some(DiskId(random_u64()?));
         match (Stamp { disk, ..self.node.stamp }).write(&self.path) {
             // A disk that is full or read-only must still serve its chunks.
             Err(_) if found.is_some() => Ok(None),
@@ -300,7 +297,7 @@ mod tests {
     }
 
     fn is_usable(directory: &ChunkDirectory) -> bool {
-        let error = directory.claim(true).err();
+        let error = directory.claim().err();
         assert!(error.iter().all(|it| it.kind() == ErrorKind::NotConnected), "{error:?}");
         error.is_none()
     }
@@ -366,13 +363,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_new_is_written_before_level_5_and_old_disks_are_recorded_then() {
+    fn a_disk_whose_stamp_has_no_id_is_recorded() {
         let host = Host::new();
+        let stamp = r#"{"format":1,"cluster":42}"#;
+        for name in ["a", "data/files"] {
+            fs::create_dir(host.0.join(name)).unwrap();
+            fs::write(host.0.join(name).join(STAMP_FILE), stamp).unwrap();
+        }
         let directory = host.start(&["a"]).remove(0);
-        directory.claim(false).unwrap();
-        let stamp = fs::read_to_string(host.0.join("a").join(STAMP_FILE)).unwrap();
-        assert_eq!(stamp, r#"{"format":1,"cluster":42}"#);
-        assert_eq!(host.files("data"), 1, "only the service's directory");
         assert!(is_usable(&directory) && is_usable(&directory));
         drop(directory);
         host.unmount("a");

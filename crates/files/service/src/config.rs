@@ -197,7 +197,6 @@ impl Config {
             scrub_rate: self.scrub_bytes_per_second,
             scrub_period: Duration::from_millis(self.scrub_period_ms),
             scrub_pause: self.scrub_pause_ms.map(Duration::from_millis),
-            merges_extents: false,
         }
     }
 

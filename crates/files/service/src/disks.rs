@@ -4,9 +4,7 @@ use std::fs::File;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_contracts::Feature;
 use quorate_files::{DiskDone, DiskJob, Input};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::threads::bulk::{BULK_BYTES, spawn_bulk};
@@ -22,15 +20,10 @@ use super::volume::{ChunkFiles, classified};
 pub(super) struct Disks {
     directories: Vec<Arc<ChunkDirectory>>,
     pub(super) data_dir: Arc<File>,
-    level: ClusterLevel,
 }
 
 impl Disks {
-    pub(super) fn new(
-        config: &Config,
-        data_dir: &DataDir,
-        level: ClusterLevel,
-    ) -> Result<Self, ConfigError> {
+    pub(super) fn new(config: &Config, data_dir: &DataDir) -> Result<Self, ConfigError> {
         let paths = config.chunk_directories(data_dir.path());
         let cluster = data_dir.identity().cluster.0;
         let all =
@@ -38,7 +31,7 @@ impl Disks {
         let directories = all.map_err(ConfigError::Invalid)?.into_iter().map(Arc::new).collect();
         let unreadable = |error| ConfigError::Invalid(format!("cannot open `data_dir`: {error}"));
         let data_dir = File::open(data_dir.path()).map_err(unreadable)?.into();
-        Ok(Self { directories, data_dir, level })
+        Ok(Self { directories, data_dir })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -56,18 +49,14 @@ impl Disks {
     pub(super) fn start(&self, job: DiskJob, data_path: Rc<DataPath>) {
         let directory = self.directories[job.disk()].clone();
         let buffers = data_path.buffers.clone();
-        let may_record = self.level.has(Feature::Safeguards);
-        let may_spread = self.level.has(Feature::ChunkLayout);
         spawn_essential("disk job", async move {
             let done = match read_from_cache(&directory, job, &buffers) {
                 Ok(done) => done,
                 Err(job) => {
                     let is_bulk = job.is_bulk(BULK_BYTES);
                     let work = move || {
-                        let claimed = directory.claim(may_record).map_err(classified);
-                        let mut files = ChunkFiles::new(claimed, &directory.spreading, &buffers);
-                        files.may_spread = may_spread;
-                        job.run(&mut files)
+                        let claimed = directory.claim().map_err(classified);
+                        job.run(&mut ChunkFiles::new(claimed, &directory.spreading, &buffers))
                     };
                     let running = if is_bulk { spawn_bulk(work) } else { spawn_blocking(work) };
                     running.await.expect("disk jobs return their errors")

@@ -21,7 +21,7 @@ pub(super) struct DiskId(pub(super) u64);
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct List {
     format: u32,
-    /// A disk has no id if it was read-only, or until the cluster has level 5.
+    /// A disk has no id if its old stamp could not be replaced.
     disks: BTreeMap<String, Option<DiskId>>,
 }
 

@@ -5,9 +5,7 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_contracts::Feature;
-use quorate_files::{FromVoter, Request, Tuning};
-use quorate_runtime::cluster::level::ClusterLevel;
+use quorate_files::{FromVoter, Request};
 use quorate_runtime::groups::GroupLink;
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::service::StartContext;
@@ -42,29 +40,14 @@ pub(super) fn follow_nodes(
     }
 }
 
-pub(super) fn follow_settings(
-    level: ClusterLevel,
-    shared: &Shared,
-    budget: NamespaceBudget,
-    queue: Arc<MasterQueue>,
-) {
+pub(super) fn follow_settings(shared: &Shared, budget: NamespaceBudget, queue: Arc<MasterQueue>) {
     let mut changes = shared.config.subscribe();
+    changes.mark_changed();
     spawn_essential("files settings", async move {
-        let mut logs_limit = false;
-        let mut merges_extents = false;
-        let mut is_on_disk = false;
-        loop {
-            tokio::select! {
-                () = level.reached(Feature::BoundedWork), if !logs_limit => logs_limit = true,
-                () = level.reached(Feature::ChunkLayout), if !merges_extents => merges_extents = true,
-                () = level.reached(Feature::Checkpoints), if !is_on_disk => is_on_disk = true,
-                Ok(()) = changes.changed() => {}
-                else => return,
-            }
-            let tuning =
-                Request::Tune(Box::new(Tuning { merges_extents, ..changes.borrow().tuning() }));
-            let limit = logs_limit.then_some(Request::Limit(budget.configure(&changes.borrow())));
-            queue.push(limit.into_iter().chain([tuning]).collect());
+        while changes.changed().await.is_ok() {
+            let config = changes.borrow_and_update();
+            let tuning = Box::new(config.tuning());
+            queue.push(vec![Request::Limit(budget.limit(&config)), Request::Tune(tuning)]);
         }
     });
 }

@@ -1,19 +1,17 @@
-//! The namespace's limit and its cache. Until every member can keep the namespace on disk, it must fit
-//! the memory, and borrows from the pool. Afterwards, only the chunks' locations do.
+//! The namespace's limit and its cache. The namespace is on disk, so only the chunks' locations must
+//! fit the memory.
 
 use std::sync::Arc;
 
-use quorate_contracts::Feature;
 use quorate_files::{DISK_BYTES_PER_BYTE, Master};
 use quorate_namespace::Namespace;
 use quorate_raft::Replica;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Share};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::Metrics;
 use quorate_storage::pages::{Options, Pool};
 
-use crate::budget::{Limits, SIZING};
+use crate::budget::SIZING;
 use crate::page_files::PageFiles;
 use crate::{Config, DESCRIPTOR};
 
@@ -27,7 +25,6 @@ pub(crate) struct NamespaceBudget {
     pub(crate) meter: Meter,
     demand: DemandGauge,
     budgets: Budgets,
-    level: ClusterLevel,
     /// The most cached data that counts as demand. With its room to grow, it stays within the share.
     claimed_bytes_max: u64,
 }
@@ -41,28 +38,21 @@ impl NamespaceBudget {
         let share = node.budgets.share(DESCRIPTOR.name);
         let unlent = SIZING.data_bytes(Share::new(share.memory_bytes, 0));
         let cache_bytes = SIZING.data_bytes(share).max(CACHE_BYTES_MIN) as usize;
+        let demand = node.budgets.demand(DESCRIPTOR.name);
+        demand.set_on_disk(meter.clone());
         Ok(Self {
             pool: Pool::open(files, Options { cache_bytes, ..Options::default() })?,
             meter,
-            demand: node.budgets.demand(DESCRIPTOR.name),
+            demand,
             budgets: node.budgets.clone(),
-            level: node.level.clone(),
             claimed_bytes_max: unlent / 7,
         })
     }
 
-    /// Takes up the settings and the level. Returns the limit that applies while the disks have room.
-    pub(crate) fn configure(&self, config: &Config) -> u64 {
+    /// The limit that applies while the disks have room.
+    pub(crate) fn limit(&self, config: &Config) -> u64 {
         let share = self.budgets.share(DESCRIPTOR.name);
         let configured = Some(config.namespace_bytes_max).filter(|bytes| *bytes > 0);
-        if !self.level.has(Feature::Checkpoints) && !self.pool.allows_checkpoints() {
-            self.demand.set_configured(configured);
-            self.meter.set_limit(Limits::namespace_bytes(config, share));
-            return self.meter.limit();
-        }
-        self.pool.allow_checkpoints();
-        self.demand.set_configured(None);
-        self.demand.set_on_disk(self.meter.clone());
         configured.or(share.disk_bytes.map(|bytes| bytes / DISK_BYTES_PER_BYTE)).unwrap_or(u64::MAX)
     }
 
@@ -73,10 +63,7 @@ impl NamespaceBudget {
     }
 
     fn demand_bytes(&self, names: &Namespace) -> u64 {
-        match self.pool.allows_checkpoints() {
-            true => names.memory_bytes().min(self.claimed_bytes_max).max(location_bytes(names)),
-            false => names.memory_bytes(),
-        }
+        names.memory_bytes().min(self.claimed_bytes_max).max(location_bytes(names))
     }
 
     /// Updates the meter, and gives the cache the memory that the locations leave.

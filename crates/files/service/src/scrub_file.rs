@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_contracts::Feature;
 use quorate_files::{ScrubPass, ScrubProgress};
 use quorate_namespace::ChunkId;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::threads::sync::lock;
 use quorate_runtime::threads::tasks::spawn_blocking;
@@ -43,7 +41,6 @@ struct SavedPass {
 
 pub(super) struct ScrubFile {
     path: PathBuf,
-    level: ClusterLevel,
     shared: Arc<Shared>,
     /// The progress that was last read or written. The lock also keeps two writes apart.
     saved: Mutex<ScrubProgress>,
@@ -51,7 +48,7 @@ pub(super) struct ScrubFile {
 
 impl ScrubFile {
     /// Reads the saved progress into the node's activity. Without it, the scrub starts over.
-    pub(super) fn open(data_dir: &Path, level: ClusterLevel, shared: Arc<Shared>) -> Arc<Self> {
+    pub(super) fn open(data_dir: &Path, shared: Arc<Shared>) -> Arc<Self> {
         let path = service_dir(data_dir).join(FILE);
         let progress = fs::read(&path).and_then(|text| decode(&text)).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
@@ -60,7 +57,7 @@ impl ScrubFile {
             ScrubProgress::default()
         });
         shared.activity().scrub = progress;
-        Arc::new(Self { path, level, shared, saved: Mutex::new(progress) })
+        Arc::new(Self { path, shared, saved: Mutex::new(progress) })
     }
 
     pub(super) async fn save_regularly(self: Arc<Self>) {
@@ -81,7 +78,7 @@ impl ScrubFile {
         let is_current = self.saved.try_lock().is_ok_and(|saved| {
             position(&saved) == position(&progress) && progress.age <= saved.age + lag
         });
-        if is_current || !self.level.has(Feature::Safeguards) {
+        if is_current {
             return Ok(());
         }
         let file = self.clone();

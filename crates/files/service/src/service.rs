@@ -185,8 +185,8 @@ fn start(
         node.exports.insert::<Arc<dyn FileAccess>>(Arc::new(file_system.clone()));
     }
 
-    let disks = Disks::new(config, node.data_dir, node.level.clone())?;
-    let scrub_file = ScrubFile::open(node.data_dir.path(), node.level.clone(), shared.clone());
+    let disks = Disks::new(config, node.data_dir)?;
+    let scrub_file = ScrubFile::open(node.data_dir.path(), shared.clone());
     let budget = Budget::new(config, node.budgets, disks.count());
     let page_files = PageFiles::new(node.data_dir.path(), node.config.disk_reserve_bytes());
     let address = config.listen.zip(node.config.own_address());

@@ -77,18 +77,13 @@ impl Spreading {
     }
 
     /// The subdirectory for a file that is created, if it goes into one. A file that exists already is
-    /// replaced where it is. Older builds find no file in a subdirectory, so that needs `may_spread`.
-    pub(super) fn place(
-        &self,
-        directory: &Path,
-        name: &str,
-        may_spread: bool,
-    ) -> io::Result<Option<PathBuf>> {
+    /// replaced where it is.
+    pub(super) fn place(&self, directory: &Path, name: &str) -> io::Result<Option<PathBuf>> {
         let Some(subdirectory) = self.subdirectory(directory, name) else { return Ok(None) };
         if subdirectory.join(name).try_exists()? {
             return Ok(Some(subdirectory));
         }
-        if !may_spread || directory.join(name).try_exists()? {
+        if directory.join(name).try_exists()? {
             return Ok(None);
         }
         match DirBuilder::new().mode(0o700).create(&subdirectory) {

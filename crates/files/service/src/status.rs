@@ -75,7 +75,7 @@ pub struct Status {
     /// Whether too few chunkservers can take a write. Only the leader reports this.
     pub lacks_chunkservers: bool,
     /// How many chunkservers may fail while writes continue and a file with the default number of
-    /// replicas keeps one. Older builds leave it out.
+    /// replicas keeps one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spare_chunkservers: Option<u8>,
     /// Whether the node counts only its own replicas and disks, because it is a worker or a learner,

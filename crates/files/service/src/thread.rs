@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, Random, Time};
+use quorate_contracts::{Random, Time};
 use quorate_files::{DataDriver, DataNode, Input};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::Connector;
@@ -124,9 +124,8 @@ async fn run(
     let neighbours = Neighbours::new(disks.data_dir.clone());
     let data_path = DataPath::new(driver, neighbours, parts.shared, parts.to_control);
     keep_running("scrub position", move || scrub_file.clone().save_regularly());
-    spawn_essential("disk hang reports", report_hangs(data_path.clone(), level.clone()));
     spawn_essential("settings", follow_settings(data_path.clone()));
-    let api = Api::new(data_path.clone(), parts.access, parts.budget, level.clone());
+    let api = Api::new(data_path.clone(), parts.access, parts.budget, level);
     if let Some(port) = port {
         spawn_essential("WebHDFS port", accept(api.clone(), port, Protocol::WebHdfs));
     }
@@ -156,9 +155,4 @@ async fn follow_settings(data_path: Rc<DataPath>) {
         let tuning = Box::new(config.borrow_and_update().tuning());
         data_path.wake().input(Input::Tune(tuning));
     }
-}
-
-async fn report_hangs(data_path: Rc<DataPath>, level: ClusterLevel) {
-    level.reached(Feature::Safeguards).await;
-    data_path.wake().input(Input::ReportHangs);
 }

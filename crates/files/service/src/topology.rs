@@ -1,9 +1,8 @@
-//! Derives the file system's view of the nodes from the placement table and the cluster's level.
+//! Derives the file system's view of the nodes from the placement table.
 
 use std::sync::Arc;
 
-use quorate_contracts::Feature;
-use quorate_files::{Knowledge, NodeInfo, Role, Topology};
+use quorate_files::{NodeInfo, Role, Topology};
 use quorate_roster::Placement;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::tasks::spawn_essential;
@@ -13,17 +12,11 @@ use crate::DESCRIPTOR;
 /// Calls `publish` with the topology, at once and after each change.
 pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 'static) {
     let mut placement = node.placement.clone();
-    let level = node.level.clone();
-    let mut has_level = node.is_worker() || level.has(Feature::Workers);
-    let mut last = Arc::new(topology(&placement.borrow_and_update(), has_level));
+    let mut last = Arc::new(topology(&placement.borrow_and_update()));
     publish(last.clone());
     spawn_essential("files topology", async move {
-        loop {
-            tokio::select! {
-                () = level.reached(Feature::Workers), if !has_level => has_level = true,
-                changed = placement.changed() => if changed.is_err() { return },
-            }
-            let new = topology(&placement.borrow_and_update(), has_level);
+        while placement.changed().await.is_ok() {
+            let new = topology(&placement.borrow_and_update());
             if new != *last {
                 last = Arc::new(new);
                 publish(last.clone());
@@ -32,7 +25,7 @@ pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 
     });
 }
 
-fn topology(placement: &Placement, has_level: bool) -> Topology {
+fn topology(placement: &Placement) -> Topology {
     let members = placement.roster.members.iter();
     let members = members
         .map(|(id, it)| (*id, &it.address, if it.votes { Role::Voter } else { Role::Learner }));
@@ -44,10 +37,5 @@ fn topology(placement: &Placement, has_level: bool) -> Topology {
         let is_draining = placement.is_draining(id);
         (id, NodeInfo { address: address.clone(), rack, role, is_draining })
     });
-    let knowledge = match () {
-        () if !placement.table.nodes.is_empty() => Knowledge::All,
-        () if has_level => Knowledge::Members,
-        () => Knowledge::OldBuilds,
-    };
-    Topology { nodes: nodes.collect(), knowledge }
+    Topology { nodes: nodes.collect(), knows_workers: !placement.table.nodes.is_empty() }
 }

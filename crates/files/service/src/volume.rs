@@ -29,8 +29,6 @@ pub(super) struct ChunkFiles<'a> {
     /// operation fails with that error.
     directory: io::Result<&'a Path>,
     spreading: &'a Spreading,
-    /// Whether the cluster's level allows new files in subdirectories.
-    pub(super) may_spread: bool,
     /// The subdirectories that the next `sync_directory` must sync.
     unsynced: Vec<PathBuf>,
     buffers: &'a Buffers,
@@ -52,8 +50,8 @@ impl<'a> ChunkFiles<'a> {
         spreading: &'a Spreading,
         buffers: &'a Buffers,
     ) -> Self {
-        let (may_spread, unsynced, open, is_cache_only) = Default::default();
-        Self { directory, spreading, may_spread, unsynced, buffers, open, is_cache_only }
+        let (unsynced, open, is_cache_only) = Default::default();
+        Self { directory, spreading, unsynced, buffers, open, is_cache_only }
     }
 
     pub(super) fn cache_only(
@@ -67,8 +65,7 @@ impl<'a> ChunkFiles<'a> {
     /// The path at which to create or replace a file.
     fn new_path(&mut self, name: &str) -> io::Result<PathBuf> {
         let directory = self.directory()?;
-        let subdirectory = self.spreading.place(directory, name, self.may_spread);
-        let subdirectory = subdirectory.map_err(classified)?;
+        let subdirectory = self.spreading.place(directory, name).map_err(classified)?;
         let path = subdirectory.as_deref().unwrap_or(directory).join(name);
         self.unsynced.extend(subdirectory);
         Ok(path)
@@ -202,19 +199,14 @@ mod tests {
         let spreading = Spreading::default();
         let buffers = Buffers::default();
         let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
-        files.may_spread = true;
         (1..=10_000).for_each(|id| files.create(&format!("{id:016x}.chunk")).unwrap());
         assert_eq!(files.list().unwrap().len(), 10_000);
-        for (may_spread, path) in [(false, NEW), (true, "2a/00000000000f002a.chunk")] {
-            files.may_spread = may_spread;
-            _ = files.remove(NEW);
-            files.create(NEW).unwrap();
-            assert!(directory.join(path).exists(), "{path}");
-        }
+        files.create(NEW).unwrap();
+        assert!(directory.join("2a").join(NEW).exists());
         put(&mut files, OLD, "old");
         fs::remove_file(directory.join("0000000000000002.chunk")).unwrap();
 
-        // After a restart, the directory is not crowded and the level is not known yet.
+        // After a restart, the directory is not crowded.
         let spreading = Spreading::default();
         let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
         assert_eq!(files.list().unwrap().len(), 10_000);

@@ -104,7 +104,7 @@ impl Merging {
     /// that need no copy.
     pub(super) fn scan(&mut self, cluster: &ClusterState<'_>) -> Vec<Command> {
         let ClusterState { now, names, config, .. } = *cluster;
-        if !config.merges_extents || self.planned.is_some() || now < self.scan_at {
+        if self.planned.is_some() || now < self.scan_at {
             return Vec::new();
         }
         self.targets.retain(|id| names.chunk(*id).is_some_and(|chunk| !chunk.sealed));

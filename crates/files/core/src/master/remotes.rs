@@ -169,12 +169,7 @@ fn response(reply: Reply) -> Result<Response, Error> {
         Reply::Answered(_, Ok(answer)) if is_long(&answer) => return Err(Error::TooLarge),
         Reply::Answered(_, answer) => Response::answered(answer),
         Reply::Located(_, replicas) => Response::Located(replicas),
-        Reply::Health(_, mut health) => {
-            // The cluster's level does not wait for workers, and an older one cannot read a hang.
-            let disks = health.servers.iter_mut().flat_map(|server| &mut server.disks);
-            disks.for_each(|disk| disk.hangs = false);
-            Response::Health(Box::new(health))
-        }
+        Reply::Health(_, health) => Response::Health(Box::new(health)),
         Reply::Draining(_, is_known) => Response::Draining(is_known),
         Reply::WouldLoseData(_, loses) => Response::WouldLoseData(loses),
         Reply::Data(FromMaster(Notice::Allocated(_, result))) => {

@@ -22,7 +22,6 @@ pub(super) struct GrowthLimits {
 
 /// An eighth of the namespace's size stays free for cleaning.
 pub(super) fn own_room(names: &Namespace) -> Option<u64> {
-    names.pages().pool().filter(|pool| pool.allows_checkpoints())?;
     let spare = names.pages().free_bytes()?.saturating_sub(names.memory_bytes() / 8);
     Some(spare / DISK_BYTES_PER_BYTE)
 }

@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::health::Liveness;
 use crate::heartbeat::{Heartbeat, Holding};
 use crate::state::State;
-use crate::topology::{Knowledge, Role, Topology};
+use crate::topology::{Role, Topology};
 
 /// After a change, the summary may stay out of date for this long per server.
 const REFRESH_PAUSE: Duration = Duration::from_micros(20);
@@ -132,7 +132,7 @@ impl Servers {
         let workers = self.topology.nodes.iter().filter(|(_, info)| info.role == Role::Worker);
         let cluster: BTreeSet<NodeId> =
             workers.map(|(node, _)| node).chain(&self.members).copied().collect();
-        let knows_cluster = self.knows_members() && self.topology.knowledge != Knowledge::Members;
+        let knows_cluster = self.knows_members() && self.topology.knows_workers;
         for node in rows.keys().chain(&cluster) {
             self.by_id.entry(*node).or_insert_with(|| Server::new(*node, now));
         }

@@ -23,8 +23,6 @@ pub enum Input {
     /// The nodes that receive reports. Send this at startup, whenever the list changes, and when one
     /// of them can be reached again.
     Masters(Vec<NodeId>),
-    /// From here on, heartbeats say which disks hang. Send this once all masters can read that.
-    ReportHangs,
     /// The settings have changed.
     Tune(Box<Tuning>),
     /// A message from another node.

@@ -168,7 +168,6 @@ impl DataNode {
         match input {
             Input::Wake => self.wake(),
             Input::Masters(masters) => self.reports.set_masters(&masters),
-            Input::ReportHangs => self.reports.mentions_hangs = true,
             Input::Tune(tuning) => {
                 cx.config.tune(*tuning);
                 self.scrub.reschedule(cx);

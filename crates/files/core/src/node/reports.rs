@@ -64,8 +64,6 @@ pub(super) struct Reports {
     sent: Option<Time>,
     obeyed: Fence,
     masters: BTreeMap<NodeId, Session>,
-    /// Whether all masters can read that a disk hangs.
-    pub(super) mentions_hangs: bool,
 }
 
 impl Reports {
@@ -106,8 +104,7 @@ impl Reports {
         store.has_changes = false;
         let Self { boot, sequence, obeyed, .. } = *self;
         let rack = cx.config.rack.clone();
-        let mut disks = store.health();
-        disks.iter_mut().for_each(|disk| disk.hangs &= self.mentions_hangs);
+        let disks = store.health();
         let common = Heartbeat {
             boot,
             sequence,

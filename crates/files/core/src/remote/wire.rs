@@ -41,8 +41,7 @@ pub(crate) enum Down {
         extents: Vec<Extent>,
         replication: u16,
     },
-    /// Answers a heartbeat while no master serves, with the explanation for clients. An older worker
-    /// ignores it.
+    /// Answers a heartbeat while no master serves, with the explanation for clients.
     Parked(String),
 }
 

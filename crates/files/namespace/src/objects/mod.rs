@@ -2,8 +2,7 @@
 //!
 //! The [`Edit`](crate::Edit) or [`Query`](crate::Query) names the bucket's path. The gateway decides
 //! who may use a bucket, so permission bits are not checked here. Conditions are checked when the
-//! edit is applied, so only one of several racing writers wins. All members must have cluster level 4,
-//! and level 12 for versions, locks and policies.
+//! edit is applied, so only one of several racing writers wins.
 //!
 //! | file | what it does |
 //! | --- | --- |

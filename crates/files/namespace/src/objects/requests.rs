@@ -22,7 +22,7 @@ pub type Settings = BTreeMap<String, Bytes>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum ObjectChange {
-    /// Creates the bucket unless it exists, and adds these settings in either case.
+    /// Creates the bucket unless it exists, and adds these settings in either case. Only old logs hold it.
     CreateBucket { settings: Settings },
     /// Deletes a bucket that has no objects, together with its uploads.
     DeleteBucket,
@@ -41,13 +41,11 @@ pub enum ObjectChange {
     BeginUpload { key: String, upload: String, attributes: Attributes, checksum: Option<Checksum> },
     /// Deletes an upload and its parts.
     AbortUpload { key: String, upload: String },
-    /// Creates a bucket with these settings. Returns false and changes nothing if it exists. All
-    /// members must have cluster level 5.
+    /// Creates a bucket with these settings. Returns false and changes nothing if it exists.
     CreateMissingBucket { settings: Settings },
-    /// Makes an upload's object private, unless the upload has an ACL. All members must have cluster
-    /// level 5.
+    /// Makes an upload's object private, unless the upload has an ACL.
     KeepUploadPrivate { key: String, upload: String },
-    /// Enables or suspends versioning. This and the following changes need cluster level 12.
+    /// Enables or suspends versioning.
     SetVersioning { is_enabled: bool },
     /// Enables object lock, and replaces the default retention.
     EnableLocks { default: Option<DefaultRetention> },
@@ -61,8 +59,7 @@ pub enum ObjectChange {
     Reinstate { key: String, version: Option<VersionId> },
     /// Replaces the bucket's policy, or removes it if the document is empty.
     SetPolicy { digest: Bytes, document: Bytes },
-    /// Like `Delete`, but a delete marker that hides an object may exceed the quotas. This and the
-    /// following change need cluster level 14.
+    /// Like `Delete`, but a delete marker that hides an object may exceed the quotas.
     Remove { key: String, conditions: Vec<Condition> },
     /// Turns suspended versioning off. Returns false and changes nothing if that could lose a version.
     EndVersioning,
@@ -209,7 +206,7 @@ pub enum ObjectQuery {
     /// Returns [`ObjectAnswer::Admitted`] if a write of `length` bytes would be accepted.
     Admit { key: String, target: Target, length: u64, replication: u16 },
     /// Returns [`ObjectAnswer::Version`] or [`ObjectAnswer::NoVersion`] for this version, or else for
-    /// the newest one. This and the following queries need cluster level 12.
+    /// the newest one.
     OpenVersion { key: String, version: Option<VersionId>, span: Span },
     /// Returns [`ObjectAnswer::Versions`]. Of the versions of the key `after`, those that are older
     /// than `after_version` are included.

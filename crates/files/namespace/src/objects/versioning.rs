@@ -108,13 +108,6 @@ impl Inode {
     pub fn has_versioning(&self) -> bool {
         self.xattrs.contains_key(VERSIONING)
     }
-
-    /// Whether only a cluster with level 12 can hold this entry.
-    pub fn has_versions_or_policy(&self) -> bool {
-        self.xattrs.contains_key(STAMP)
-            || self.has_versioning()
-            || self.setting(super::POLICY_SETTING).is_some()
-    }
 }
 
 impl ResolvedPath<'_> {

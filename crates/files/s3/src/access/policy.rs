@@ -311,7 +311,7 @@ impl Policy {
         self.statements.iter().any(Statement::is_public)
     }
 
-    /// Whether it names an action that no request takes here. Older builds cannot read such a policy.
+    /// Whether it names an action that no request takes here. Version 0.2.0 cannot read such a policy.
     pub(crate) fn has_foreign_action(&self) -> bool {
         self.statements.iter().any(|it| it.has_foreign_action)
     }

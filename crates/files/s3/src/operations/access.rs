@@ -1,6 +1,5 @@
 //! Reads and replaces the access control lists of buckets and objects.
 
-use quorate_contracts::Feature;
 use quorate_namespace::objects::{ObjectChange, Span, Terms};
 
 use crate::acl::{self, Access, BucketAcl};
@@ -40,8 +39,7 @@ impl<E: Exchange> Call<'_, E> {
         let body = self.body(SMALL_BODY_BYTES).await?;
         let bucket = self.bucket().await?;
         let access = self.requested_access(&body, &bucket.owner)?;
-        let opens_objects =
-            BucketAcl::of(&bucket.settings)?.opens_objects || !self.has(Feature::Safeguards);
+        let opens_objects = BucketAcl::of(&bucket.settings)?.opens_objects;
         let value = Some(BucketAcl { access, opens_objects }.to_setting());
         self.change(ObjectChange::Configure { name: acl::SETTING.into(), value }).await?;
         Ok(empty(200))

@@ -1,7 +1,6 @@
 //! Buckets and their settings.
 
 use bytes::Bytes;
-use quorate_contracts::Feature;
 use quorate_namespace::Done;
 use quorate_namespace::objects::{
     BLOCK_OF_NEW_BUCKET, BLOCK_SETTING, Bucket, LockSettings, ObjectAnswer, ObjectChange,
@@ -94,7 +93,6 @@ impl<E: Exchange> Call<'_, E> {
         let access = acl::of_header(&self.request)?;
         let has_locks = locks::flag(&self.request, "x-amz-bucket-object-lock-enabled")?;
         if has_locks {
-            self.require_versions("Object lock")?;
             self.check_not_homes()?;
         }
         let existing = match self.bucket().await {
@@ -128,15 +126,13 @@ impl<E: Exchange> Call<'_, E> {
         tags: Option<Bytes>,
         has_locks: bool,
     ) -> ObjectChange {
-        let has_safeguards = self.has(Feature::Safeguards);
-        let opens_objects = self.exchange.settings().bucket_acl_opens_objects || !has_safeguards;
-        let blocks_acls = self.exchange.settings().block_public_acls
-            && self.has(Feature::Versions)
-            && access.is_none_or(|it| it < Access::Read);
+        let opens_objects = self.exchange.settings().bucket_acl_opens_objects;
+        let blocks_acls =
+            self.exchange.settings().block_public_acls && access.is_none_or(|it| it < Access::Read);
         let all = [
             (BLOCK_SETTING, blocks_acls.then_some(BLOCK_OF_NEW_BUCKET)),
             (acl::SETTING, access.map(|access| BucketAcl { access, opens_objects }.to_setting())),
-            (acl::OPENS_OBJECTS, (opens_objects && has_safeguards).then(Bytes::new)),
+            (acl::OPENS_OBJECTS, opens_objects.then(Bytes::new)),
             (TAGGING, tags),
         ];
         let mut settings: Settings =
@@ -144,11 +140,7 @@ impl<E: Exchange> Call<'_, E> {
         if has_locks {
             settings.extend(LockSettings::for_new_bucket(self.exchange.unix_ms()));
         }
-        if has_safeguards {
-            ObjectChange::CreateMissingBucket { settings }
-        } else {
-            ObjectChange::CreateBucket { settings }
-        }
+        ObjectChange::CreateMissingBucket { settings }
     }
 
     pub(super) async fn head_bucket(&self) -> Result<Response> {
@@ -175,13 +167,8 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_lifecycle(&mut self) -> Result<Response> {
         let body = self.body(SMALL_BODY_BYTES).await?;
         let minimum = self.request.header(MINIMUM_SIZE_HEADER).unwrap_or(MINIMUM_SIZE);
-        let value = Some(rules::check(&body, minimum, self.has(Feature::Versions))?.into());
+        let value = Some(rules::check(&body, minimum)?.into());
         self.bucket().await?;
-        ensure!(
-            minimum == MINIMUM_SIZE || self.has(Feature::Safeguards),
-            ServiceUnavailable,
-            "{minimum} needs all members to run this release; finish the upgrade"
-        );
         self.change(ObjectChange::Configure { name: rules::SETTING.into(), value }).await?;
         Ok(empty(200).with(MINIMUM_SIZE_HEADER, minimum))
     }

@@ -4,7 +4,6 @@
 //! A copy does not inherit its source's ACL. But where a bucket's ACL opens its objects, it must not
 //! open the copy of a private one.
 
-use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Algorithm, Attributes, Content, Digest, Etag, ObjectChange, Opened, Span, Target, Terms,
     VersionId,
@@ -151,11 +150,6 @@ impl<E: Exchange> Call<'_, E> {
         if !BucketAcl::of(&self.bucket().await?.settings)?.opens_objects {
             return Ok(());
         }
-        ensure!(
-            self.has(Feature::Safeguards),
-            InvalidRequest,
-            "The source is private, and the bucket is public; begin the upload with x-amz-acl"
-        );
         self.change(ObjectChange::KeepUploadPrivate { key: self.key(), upload: self.upload_id() })
             .await
     }
@@ -206,7 +200,7 @@ impl<E: Exchange> Call<'_, E> {
         digest: Digest,
     ) -> Result<Response> {
         let terms = Terms { version: source.version, ..self.terms_of_write(&self.request)? };
-        let edit = self.edit(self.write(target, source.content(), digest.clone()), terms)?;
+        let edit = self.edit(self.write(target, source.content(), digest.clone()), terms);
         let response = document(root, |xml| {
             xml.leaf("LastModified", dates::iso(edit.unix_ms));
             xml.leaf("ETag", quoted(digest.etag));

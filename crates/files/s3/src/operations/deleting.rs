@@ -2,13 +2,13 @@
 
 use futures_util::future::join_all;
 use quorate_namespace::Done;
-use quorate_namespace::objects::{Condition, Terms, VersionId};
+use quorate_namespace::objects::{Condition, ObjectChange, Terms, VersionId};
 
 use crate::access::Action;
 use crate::call::{Call, LARGE_BODY_BYTES};
 use crate::conditions::{self, etags, modified_at};
 use crate::error::{Result, ensure};
-use crate::host::{self, Exchange};
+use crate::host::Exchange;
 use crate::lookup::{DELETE_MARKER, VERSION_ID, parse_version};
 use crate::response::{Response, WithHeaders, document, empty};
 use crate::xml::Child::{Groups, Text};
@@ -83,7 +83,7 @@ impl<E: Exchange> Call<'_, E> {
     ) -> Result<Done> {
         let terms =
             if version.is_some() { self.terms_for_locked(version)? } else { Terms::default() };
-        self.apply(host::deletion(&*self.exchange, key, conditions), terms).await
+        self.apply(ObjectChange::Remove { key, conditions }, terms).await
     }
 
     pub(super) async fn delete_object(&self) -> Result<Response> {

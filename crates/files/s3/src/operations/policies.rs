@@ -35,9 +35,8 @@ impl<E: Exchange> Call<'_, E> {
         let document = Bytes::from(text.into_owned());
         let policy = Policy::parse(&document)?;
         policy.check_bucket(&self.request.bucket)?;
-        self.require_versions("A policy")?;
         ensure!(
-            !policy.has_foreign_action() || self.has(Feature::SixthRelease),
+            !policy.has_foreign_action() || self.exchange.has(Feature::SixthRelease),
             ServiceUnavailable,
             "A policy with an unsupported action needs all members to run this release; finish the upgrade"
         );
@@ -79,7 +78,6 @@ impl<E: Exchange> Call<'_, E> {
 
     pub(super) async fn put_block(&mut self) -> Result<Response> {
         let value = Some(Block::parse(&self.body(SMALL_BODY_BYTES).await?)?.to_setting());
-        self.require_versions("A block on public access")?;
         self.change(ObjectChange::Configure { name: Block::SETTING.into(), value })
             .await
             .map(|()| empty(200))

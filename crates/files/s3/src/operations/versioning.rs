@@ -1,7 +1,6 @@
 //! A bucket's versioning and object lock, and the locks of single versions.
 
 use bytes::Bytes;
-use quorate_contracts::Feature;
 use quorate_namespace::objects::{Lock, LockSettings, ObjectChange, Span, Terms, Versioning};
 
 use crate::access::{AccessRequest, Action, HOMES};
@@ -50,7 +49,6 @@ impl<E: Exchange> Call<'_, E> {
 
     pub(super) async fn put_versioning(&mut self) -> Result<Response> {
         let is_enabled = parse(&self.body(SMALL_BODY_BYTES).await?)?;
-        self.require_versions("Versioning")?;
         if self.request.is_dry_run() {
             return self.try_versioning(is_enabled).await.map(|()| empty(200));
         }
@@ -95,8 +93,7 @@ impl<E: Exchange> Call<'_, E> {
         let mark = ObjectChange::Configure { name: SUSPENDED.into(), value: Some(Bytes::new()) };
         let Some(old) = old else { return self.change(mark).await };
         self.change(ObjectChange::SetVersioning { is_enabled: false }).await?;
-        let should_end = old.since_ms.is_none() || self.request.bucket == HOMES;
-        if should_end && self.has(Feature::FifthRelease) {
+        if old.since_ms.is_none() || self.request.bucket == HOMES {
             self.change(mark).await?;
             self.change(ObjectChange::EndVersioning).await?;
         }
@@ -122,7 +119,6 @@ impl<E: Exchange> Call<'_, E> {
 
     pub(super) async fn put_lock_configuration(&mut self) -> Result<Response> {
         let default = locks::parse_configuration(&self.body(SMALL_BODY_BYTES).await?)?;
-        self.require_versions("Object lock")?;
         if !self.rules.settings.contains_key(LockSettings::SETTING) {
             self.check_not_homes()?;
         }

@@ -102,7 +102,7 @@ impl<E: Exchange> Call<'_, E> {
     ) -> Result<()> {
         let write = self.write(target, Content::Uploaded(Vec::new()), digest.clone());
         loop {
-            let edit = self.edit(write.clone(), terms.clone())?;
+            let edit = self.edit(write.clone(), terms.clone());
             let result = self.exchange.commit(edit).await;
             if !self.must_repeat(&result).await? {
                 return result.map(|done| self.announce_change(done));

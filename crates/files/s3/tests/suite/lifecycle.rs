@@ -102,15 +102,11 @@ fn valid_rules_are_accepted() {
 fn the_minimum_size_is_echoed() {
     let rules = configuration(&["<Filter/>EXPIRE"]);
     let put = |size| format!("all PUT /one?lifecycle|{MINIMUM}: {size}||{rules}");
-    let mut server = expect(&[
+    expect(&[
         (&put("varies_by_storage_class"), 200, "size: varies_by_storage_class"),
         ("all GET /one?lifecycle", 200, "size: varies_by_storage_class"),
         ("all GET /one?lifecycle", 200, "</Rule></LifecycleConfiguration>"),
         (&put("none"), 400, ""),
-    ]);
-    server.set_level(4);
-    server.expect(&[
-        (&put("varies_by_storage_class"), 503, ""),
         (&put("all_storage_classes_128K"), 200, ""),
         ("all GET /one?lifecycle", 200, "size: all_storage_classes_128K"),
     ]);

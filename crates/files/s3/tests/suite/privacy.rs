@@ -1,24 +1,25 @@
 //! What anonymous clients can read, in new buckets and in those whose ACL opens their objects.
 
-use quorate_namespace::objects::{ObjectAnswer, ObjectQuery};
-use quorate_namespace::{Answer, Caller, Change, Query, QueryKind, RenameMode};
+use quorate_namespace::objects::{ObjectAnswer, ObjectChange, ObjectQuery};
+use quorate_namespace::{Answer, Caller, Change, Edit, Query, QueryKind, RenameMode};
 
-use crate::script::{Script, expect};
-use crate::server::Server;
+use crate::script::expect;
+use crate::server::{Server, edit};
 
 const COMPLETE: &str = "all POST /site/big?uploadId=UPLOAD||<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>9dd4e461268c8034f5c8564e155c67a6</ETag></Part></CompleteMultipartUpload>";
 
 /// Has the bucket `site`, which became public at level 4, with a `page` that follows it and a private `secret`.
 fn upgraded() -> Server {
     let mut server = Server::new();
-    server.set_level(4);
+    let settings = [("acl".into(), "public-read".into())].into();
+    let create = edit("/site", Change::Object(ObjectChange::CreateBucket { settings }.into()));
+    let create = Edit { caller: Caller::superuser("all"), ..create };
+    server.names.get_mut().execute(&create.into()).unwrap();
     server.expect(&[
-        ("all PUT /site|x-amz-acl: public-read", 200, ""),
         ("all PUT /site/page||x", 200, ""),
         ("all PUT /site/secret|x-amz-acl: private||x", 200, ""),
         ("all PUT /one/plain||x", 200, ""),
     ]);
-    server.set_level(5);
     server
 }
 
@@ -90,15 +91,12 @@ fn a_setting_lets_the_acl_of_a_new_bucket_open_its_objects() {
 }
 
 #[test]
-fn settings_keep_their_encoding_and_new_values_wait_for_level_5() {
-    for (level, opens_objects, expected) in [
-        (4, false, &[("acl", "public-read")][..]),
-        (4, true, &[("acl", "public-read")]),
-        (5, false, &[("acl", "public-read listing-only")]),
-        (5, true, &[("acl", "public-read"), ("acl-opens-objects", "")]),
+fn settings_keep_their_encoding() {
+    for (opens_objects, expected) in [
+        (false, &[("acl", "public-read listing-only")][..]),
+        (true, &[("acl", "public-read"), ("acl-opens-objects", "")]),
     ] {
         let mut server = Server::new();
-        server.set_level(level);
         server.settings.bucket_acl_opens_objects = opens_objects;
         server.expect(&[("all PUT /site|x-amz-acl: public-read", 200, "")]);
         let ask = QueryKind::Object(ObjectQuery::Bucket.into());
@@ -115,7 +113,7 @@ fn settings_keep_their_encoding_and_new_values_wait_for_level_5() {
 
 #[test]
 fn a_copy_of_a_private_object_stays_private() {
-    const COPIES: Script<'_> = &[
+    upgraded().expect(&[
         (
             "all PUT /site/secret|x-amz-copy-source: site/secret|x-amz-metadata-directive: REPLACE",
             200,
@@ -130,12 +128,7 @@ fn a_copy_of_a_private_object_stays_private() {
         ("- GET /site/published", 200, ""),
         ("all PUT /site/twin|x-amz-copy-source: site/page", 200, ""),
         ("- GET /site/twin", 200, ""),
-    ];
-    for level in [4, 5] {
-        let mut server = upgraded();
-        server.set_level(level);
-        server.expect(COPIES);
-    }
+    ]);
 }
 
 #[test]
@@ -159,16 +152,6 @@ fn a_copy_in_parts_of_a_private_object_stays_private() {
             ("- GET /site/big", status, ""),
         ]);
     }
-    let mut server = upgraded();
-    server.set_level(4);
-    server.expect(&[
-        ("all POST /site/big?uploads", 200, ""),
-        (
-            "all PUT /site/big?uploadId=UPLOAD&partNumber=1|x-amz-copy-source: site/secret",
-            400,
-            "x-amz-acl",
-        ),
-    ]);
 }
 
 #[test]
@@ -193,17 +176,13 @@ fn a_private_object_stays_private_when_it_is_cloned_or_renamed_as_a_file() {
 
 #[test]
 fn creating_a_bucket_again_keeps_its_acl() {
-    for level in [4, 5] {
-        let mut server = upgraded();
-        server.set_level(level);
-        server.expect(&[
-            ("all PUT /one|x-amz-acl: public-read", 409, "BucketAlreadyOwnedByYou"),
-            ("- GET /one", 403, ""),
-            ("all PUT /site|x-amz-acl: private", 409, "BucketAlreadyOwnedByYou"),
-            ("all PUT /site|x-amz-acl: public-read", 200, ""),
-            ("- GET /site/page", 200, ""),
-        ]);
-    }
+    upgraded().expect(&[
+        ("all PUT /one|x-amz-acl: public-read", 409, "BucketAlreadyOwnedByYou"),
+        ("- GET /one", 403, ""),
+        ("all PUT /site|x-amz-acl: private", 409, "BucketAlreadyOwnedByYou"),
+        ("all PUT /site|x-amz-acl: public-read", 200, ""),
+        ("- GET /site/page", 200, ""),
+    ]);
 }
 
 #[test]

@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_contracts::Feature;
+use quorate_namespace::objects::ObjectChange;
 use quorate_namespace::{
     Answer, Caller, Change, ChunkId, Command, Done, Edit, Extent, Namespace, Outcome, Query,
 };
 use quorate_s3::{
-    AccessKey, Body, Digests, Download, Exchange, KeyGrant, ObjectStore, PolicyCache, Refusal,
-    Result, Settings, Verbs,
+    AccessKey, Body, Code, Digests, Download, Error, Exchange, KeyGrant, ObjectStore, PolicyCache,
+    Refusal, Result, Settings, Verbs,
 };
 
 const SECRET: &str = "secret";
@@ -25,6 +26,8 @@ pub(crate) struct Server {
     pub(crate) unix_ms: i64,
     pub(crate) is_time_agreed: bool,
     level: u32,
+    /// Whether deletions without a version fail.
+    pub(crate) refuses_removals: bool,
     pub(crate) refusals: RefCell<Vec<String>>,
     /// The ids of versions, in the order in which responses have named them.
     versions: Vec<String>,
@@ -57,6 +60,7 @@ impl Server {
             unix_ms: 1_800_000_000_000,
             is_time_agreed: true,
             level: 14,
+            refuses_removals: false,
             refusals: RefCell::default(),
             versions: Vec::new(),
             names,
@@ -164,15 +168,16 @@ impl ObjectStore for Server {
         self.is_time_agreed
     }
 
-    fn has(&self, feature: Feature) -> bool {
-        feature.is_on(self.level)
-    }
-
     async fn query(&self, query: Query) -> Result<Answer> {
         Ok(self.names.borrow().query(&query)?)
     }
 
     async fn edit(&self, edit: Edit) -> Result<Done> {
+        if let Change::Object(change) = &edit.change
+            && matches!(**change, ObjectChange::Remove { .. } if self.refuses_removals)
+        {
+            return Err(Error { code: Code::QuotaExceeded, message: String::new() });
+        }
         Ok(self.names.borrow_mut().execute(&edit.into())?)
     }
 }
@@ -198,6 +203,10 @@ impl Exchange for Server {
 
     fn client_address(&self) -> IpAddr {
         [192, 0, 2, 7].into()
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        feature.is_on(self.level)
     }
 
     fn has_tls(&self) -> bool {

@@ -231,18 +231,14 @@ fn expiry_hides_a_current_version_and_passes_over_many_pages() {
 #[test]
 fn a_rule_for_old_versions_from_before_the_upgrade_must_be_confirmed() {
     let mut server = Server::new();
-    server.set_level(11);
+    const STORED: &str = "<LifecycleConfiguration><Rule><ID>r</ID><Status>Enabled</Status><Filter></Filter><NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+    let change = ObjectChange::Configure { name: "lifecycle".into(), value: Some(STORED.into()) };
+    server.apply("/one", Change::Object(change.into())).unwrap();
     server.expect(&[
-        (&rule(&noncurrent("")), 200, ""),
-        (ENABLE, 503, "finish the upgrade"),
-        ("all PUT /two|x-amz-bucket-object-lock-enabled: true", 503, "finish the upgrade"),
         ("all PUT /one/k||x", 200, ""),
         ("all GET /one/k?versionId=null", 200, "||x"),
         ("all DELETE /one/k?versionId=null", 204, ""),
         ("all GET /one/k", 404, "NoSuchKey"),
-    ]);
-    server.set_level(12);
-    server.expect(&[
         (ENABLE, 409, "The lifecycle rule r deletes old versions"),
         (&rule(&noncurrent("")), 200, ""),
         (ENABLE, 200, ""),
@@ -277,11 +273,9 @@ fn a_suspended_bucket_takes_files_unless_it_has_kept_versions() {
     let mut server = Server::new();
     server.force_versioning("/one", false);
     server.expect(&[("all PUT /one/k||x", 200, ""), ("all DELETE /one/gone", 204, "marker")]);
-    for level in [13, 14] {
-        server.set_level(level);
-        server.expect(SUSPENDS);
-        assert_eq!(server.takes_files("/one"), level == 14);
-    }
+    assert!(!server.takes_files("/one"));
+    server.expect(SUSPENDS);
+    assert!(server.takes_files("/one"));
     server.expect(&[
         ("all GET /one/k", 200, "||x"),
         ("all DELETE /one/k", 204, ""),
@@ -341,11 +335,11 @@ fn expiry_continues_after_a_refusal_and_works_in_a_full_bucket() {
     let actions = format!("<Expiration><Days>1</Days></Expiration>{}", noncurrent(""));
     server.expect(&[(&rule(&actions), 200, "")]);
     server.unix_ms += 72 * HOUR_MS;
-    server.set_level(13);
+    server.refuses_removals = true;
     let error = quorate_s3::expire(&server).now_or_never().unwrap().unwrap_err();
     assert_eq!(error.code, quorate_s3::Code::QuotaExceeded);
     assert_eq!(server.listed_versions(), "2");
-    server.set_level(14);
+    server.refuses_removals = false;
     server.pass_hours(1);
     server.expect(&[("all GET /one/k", 404, "")]);
 }

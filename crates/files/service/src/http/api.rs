@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_contracts::Feature;
 use quorate_files::webhdfs::{Response, Settings};
 use quorate_files::{Error, Health};
-use quorate_namespace::{Answer, Change, Command, Edit, ErrorKind, Outcome, Query, QueryKind};
+use quorate_namespace::{Answer, Command, Edit, ErrorKind, Outcome, Query, QueryKind};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_date_ms, unix_ms};
@@ -21,7 +21,7 @@ pub(super) const SMALL_BYTES: usize = 64 << 10;
 /// How long a listing or a document may wait for memory.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// How long an edit waits for the cluster's level, which a new cluster learns just after its start.
+/// How long a request waits for the cluster's level, which a new cluster learns just after its start.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
 /// The most steps of one request. Only a source that keeps being replaced needs more.
 const STEPS_MAX: usize = 1_024;
@@ -137,17 +137,7 @@ impl Api {
         Ok(Some((answer, reserved)))
     }
 
-    pub(super) async fn edit(&self, mut edit: Edit) -> HandlerResult<Outcome> {
-        if matches!(edit.change, Change::Xattr { .. }) && !self.reaches(Feature::Workers).await {
-            let why =
-                "extended attributes need all members to run this release; finish the upgrade";
-            return Err(Response::refused(why));
-        }
-        if let Change::Clone { destination } = &edit.change
-            && self.level.has(Feature::Safeguards)
-        {
-            edit.change = Change::Copy { destination: destination.clone() };
-        }
+    pub(super) async fn edit(&self, edit: Edit) -> HandlerResult<Outcome> {
         self.apply(edit).await.map_err(|error| self.refusal(error))
     }
 
@@ -178,7 +168,7 @@ impl Api {
 
     pub(super) async fn apply(&self, edit: Edit) -> Result<Outcome, Error> {
         self.protect(edit.unix_ms).await?;
-        if edit.change.handles_extents() && self.level.has(Feature::Workers) {
+        if edit.change.handles_extents() {
             return Box::pin(self.edit_in_steps(edit)).await;
         }
         self.data_path.change(Edit { unix_ms: file_date_ms(edit.unix_ms), ..edit }.into()).await

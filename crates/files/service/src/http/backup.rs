@@ -54,9 +54,6 @@ pub(super) async fn answer(api: &Api, call: BackupCall) -> Response {
 }
 
 async fn execute(api: &Api, call: BackupCall) -> Result<Bytes, Refusal> {
-    if !api.reaches(Feature::UsersAndObjects).await {
-        return Err(unavailable("not all members run this release; finish the upgrade"));
-    }
     match call {
         BackupCall::Read(extents) => return read(api, extents).await,
         BackupCall::Change(command) => _ = api.data_path.change(command).await??,
@@ -108,13 +105,6 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
 /// Refuses what no restore does. The client chooses an edit's time, which could otherwise end a lock.
 async fn check_restores(api: &Api, change: &Change) -> Result<(), Refusal> {
     match change {
-        Change::Import { inode, .. }
-            if inode.has_versions_or_policy() && !api.reaches(Feature::Versions).await =>
-        {
-            let cause =
-                "versions and policies need all members to run this release; finish the upgrade";
-            Err(Refusal(StatusCode::CONFLICT, cause.into()))
-        }
         Change::Import { inode, .. }
             if inode.arrived_ms().is_some() && !api.reaches(Feature::SixthRelease).await =>
         {

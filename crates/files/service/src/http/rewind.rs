@@ -11,11 +11,6 @@ use super::api::{Api, HandlerResult};
 
 /// A page that fails halfway can be repeated, because the next plan leaves out what is done.
 pub(super) async fn rewind(api: &Api, plan: Query, is_dry_run: bool) -> HandlerResult<Response> {
-    if !api.reaches(Feature::Versions).await {
-        return Err(Response::refused(
-            "a rewind needs all members to run this release; finish the upgrade",
-        ));
-    }
     let is_exact =
         matches!(&plan.ask, QueryKind::Object(ask) if matches!(**ask, ObjectQuery::ExactRewind(_)));
     if is_exact && !api.reaches(Feature::SixthRelease).await {

@@ -104,7 +104,6 @@ impl Store {
             store.trees.push(Tree { root: Link::Stored(root), height, totals });
         }
         pool.check_suspect(|id| store.pager.segments.contains(id)).map_err(io::Error::other)?;
-        pool.allow_checkpoints();
         store.opened_checkpoint().publish();
         Ok(store)
     }

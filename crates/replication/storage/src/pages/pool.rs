@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thiserror::Error;
@@ -73,7 +73,6 @@ pub struct Pool {
     pub(crate) options: Options,
     cache_bytes: AtomicUsize,
     free_bytes: AtomicU64,
-    allows_checkpoints: AtomicBool,
     prefetches_left: AtomicU64,
     state: Mutex<State>,
 }
@@ -119,20 +118,9 @@ impl Pool {
             volume: Box::new(volume),
             options,
             cache_bytes: options.cache_bytes.into(),
-            allows_checkpoints: false.into(),
             prefetches_left: 0.into(),
             state: Mutex::new(State { files, last_id, ..State::default() }),
         }))
-    }
-
-    /// Lets stores take checkpoints. Until then, segments only relieve the memory.
-    pub fn allow_checkpoints(&self) {
-        self.allows_checkpoints.store(true, Relaxed);
-    }
-
-    /// See [`Self::allow_checkpoints`].
-    pub fn allows_checkpoints(&self) -> bool {
-        self.allows_checkpoints.load(Relaxed)
     }
 
     /// Changes [`Options::cache_bytes`].

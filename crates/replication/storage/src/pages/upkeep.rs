@@ -52,7 +52,7 @@ impl Store {
 
     /// Whether a checkpoint would release much disk space, or shorten a long replay.
     pub fn wants_checkpoint(&self) -> bool {
-        let Some(pool) = self.pool().filter(|pool| pool.allows_checkpoints()) else { return false };
+        let Some(pool) = self.pool() else { return false };
         let segments = &self.pager.segments;
         let tolerated = segments.live_bytes().min(pool.free_bytes()) / 4 + self.segment_cost_min();
         self.changes >= pool.options.checkpoint_changes

@@ -1,7 +1,7 @@
 //! Tests the merging of appended files, and compaction on several workers.
 
 use quorate_contracts::NodeId;
-use quorate_files::{Config, Request, Tuning};
+use quorate_files::Config;
 use quorate_namespace::{Change, Done, Place};
 
 use super::cases::{Case, DONE};
@@ -26,24 +26,6 @@ impl Case {
         }
     }
 
-    fn allow_merging(&mut self) {
-        let Config { min_replicas, dead_after, repair_rate, balance_rate, .. } = quick_config();
-        let Config { scrub_period, scrub_rate, scrub_pause, merges_extents, .. } = quick_config();
-        let tuning = Tuning {
-            min_replicas,
-            dead_after,
-            repair_rate,
-            balance_rate,
-            scrub_period,
-            scrub_rate,
-            scrub_pause,
-            merges_extents,
-        };
-        for node in self.site.ids() {
-            self.site.request(node, 0, |_| Request::Tune(Box::new(tuning)));
-        }
-    }
-
     fn extent_count(&self) -> usize {
         self.site.namespace().expect("a master is up").extents_from(Place::default()).count()
     }
@@ -54,15 +36,13 @@ impl Case {
 }
 
 #[test]
-fn an_appended_file_is_merged_once_all_members_can() {
-    for (merges_extents, extents) in [(false, 300..301), (true, 1..10)] {
-        let mut case = Case::with(&[1; 3], &Config { merges_extents, ..quick_config() });
-        case.put("/log", 0);
-        case.append_records([1, 2], 0..300);
-        case.run_until_idle();
-        assert!(extents.contains(&case.extent_count()), "{} extents", case.extent_count());
-        assert!(case.has_records("/log", 300));
-    }
+fn an_appended_file_is_merged() {
+    let mut case = Case::with(&[1; 3], &quick_config());
+    case.put("/log", 0);
+    case.append_records([1, 2], 0..300);
+    case.run_until_idle();
+    assert!((1..10).contains(&case.extent_count()), "{} extents", case.extent_count());
+    assert!(case.has_records("/log", 300));
 }
 
 #[test]
@@ -107,19 +87,20 @@ fn a_file_that_cannot_be_read_is_left_alone() {
 #[test]
 fn a_file_that_repeats_its_bytes_or_has_many_clones_is_left_alone() {
     for (clones, is_concatenated) in [(3, true), (20, false)] {
-        let mut case = Case::with(&[1; 3], &Config { merges_extents: false, ..quick_config() });
+        // A long lease delays the next scan until the clones exist.
+        let config = Config { lease: quick_config().lease * 8, ..quick_config() };
+        let mut case = Case::with(&[1; 3], &config);
         case.put("/log", 0);
         case.append_records([1, 2], 0..4);
         let paths: Vec<String> = (0..clones).map(|number| format!("/{number}")).collect();
         let changes = paths.iter().map(|path| Change::Clone { destination: path.clone() });
         let concat = is_concatenated.then(|| Change::Concat { sources: paths.clone() });
         changes.chain(concat).for_each(|it| assert_eq!(case.write(1, "/log", it, 0), DONE));
-        case.allow_merging();
         case.wait(20_000);
         assert_eq!(case.total(|it| it.compacted_bytes), 0, "{clones} clones");
         case.put("/log", 0);
         case.append_records([1, 2], 0..4);
-        case.wait(5_000);
+        case.wait(10_000);
         assert_eq!(case.total(|it| it.compacted_bytes), 40, "another file is merged");
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, RequestId, Time};
 use quorate_files::{
-    Config, DataDriver, DataNode, Health, Input, Knowledge, Master, Message, NodeInfo, Reply,
-    Request, Role, State, Ticket, Topology,
+    Config, DataDriver, DataNode, Health, Input, Master, Message, NodeInfo, Reply, Request, Role,
+    State, Ticket, Topology,
 };
 use quorate_namespace::Namespace;
 use quorate_sim::{World, WorldOptions};
@@ -123,7 +123,6 @@ pub(super) fn quick_config() -> Config {
         scrub_pause: Some(ms(3_000)),
         idle_after: ms(1_000),
         sweep_block_ids: 4,
-        merges_extents: true,
         ..Config::default()
     }
 }
@@ -151,7 +150,7 @@ impl Deployment {
         let hosts: BTreeMap<NodeId, Host> = (1..).map(NodeId).zip(hosts).collect();
         let nodes = hosts.iter().map(|(node, host)| (*node, describe(*node, host))).collect();
         Self {
-            topology: Arc::new(Topology { nodes, knowledge: Knowledge::All }),
+            topology: Arc::new(Topology { nodes, knows_workers: true }),
             unstarted: hosts
                 .iter()
                 .filter(|(_, host)| host.is_worker)
@@ -341,11 +340,8 @@ impl Deployment {
         let host = self.host(node);
         let mut data = DataNode::new(node, host.config.clone(), host.volumes.len(), seed);
         data.resume_scrub(host.scrub);
-        let mut driver =
+        let driver =
             if host.is_worker { DataDriver::on_worker(data) } else { DataDriver::new(data) };
-        if topology.knowledge != Knowledge::OldBuilds {
-            driver.input(Input::ReportHangs);
-        }
         host.generation = generation;
         host.driver = Some(driver);
         if host.is_worker {

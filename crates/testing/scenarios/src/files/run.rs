@@ -1,12 +1,11 @@
 //! Runs the scenario. After the fault phase and the recovery phase, one chunkserver fails under
 //! load. The final checks follow.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_files::{Config, Knowledge, Liveness};
+use quorate_files::{Config, Liveness};
 use quorate_sim::{Cluster, CoveragePoint};
 
 use super::audit;
@@ -15,7 +14,7 @@ use super::deployment::{Deployment, quick_config};
 use super::faults::Faults;
 use super::host::Host;
 use super::objects::Objects;
-use crate::namespace::disks::{Disks, allow_checkpoints};
+use crate::namespace::disks::Disks;
 use crate::raft::STORM;
 use crate::raft::plan::{Action, Planned, TICK};
 use crate::script::{Keep, Script, Scripted};
@@ -35,8 +34,6 @@ pub(super) struct Run {
     objects: Option<Objects>,
     faults: Faults,
     ticks: u32,
-    /// When checkpoints become allowed.
-    level_at: Time,
 }
 
 /// Generates a random configuration. Leases are short, so that a fault can make one expire at any
@@ -78,7 +75,6 @@ impl Run {
         let hosts = hosts.collect();
         let mut pages = random.derive("pages");
         let disks = Disks::new(&mut pages, members);
-        let level_at = Time::ZERO + Duration::from_millis(pages.below(STORM.as_millis() as u64));
         let state = move |node, seed| disks.start(node, seed);
         let mut site = Deployment::with_states(script.seed, options, hosts, state);
         site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
@@ -86,14 +82,12 @@ impl Run {
         if workers > 0 {
             site.link_fault_ppm = (random.below(3) * random.below(10_000)) as u32;
             gateways.drain(1..members as usize);
-        } else if script.seed.is_multiple_of(2) && !has_objects {
-            Arc::make_mut(&mut site.topology).knowledge = Knowledge::OldBuilds;
         }
         script.prepare(keep, &mut site.world);
         let clients = Clients::new(random.derive("clients"), gateways);
         let faults = Faults::draw(random.derive("faults"), &site);
         let objects = has_objects.then(|| Objects::new(random.derive("objects")));
-        Self { script, site, clients, objects, faults, ticks: 0, level_at }
+        Self { script, site, clients, objects, faults, ticks: 0 }
     }
 
     fn run_until(&mut self, end: Time) -> Result<(), Failure> {
@@ -112,9 +106,6 @@ impl Run {
     fn tick(&mut self) -> Result<(), Failure> {
         self.ticks += 1;
         self.check_masters()?;
-        if self.level_at <= self.now() {
-            allow_checkpoints(&self.site.world);
-        }
         if self.ticks.is_multiple_of(8) {
             audit::check_durability(&self.site, &self.faults)?;
         }

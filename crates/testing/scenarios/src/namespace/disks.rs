@@ -1,10 +1,7 @@
 //! The volumes of the masters' pages.
 
 use quorate_contracts::{NodeId, Random};
-use quorate_files::{Master, State};
-use quorate_raft::Replica;
-use quorate_sim::World;
-use quorate_storage::pages::Pool;
+use quorate_files::State;
 
 use crate::pages::volume::SimVolume;
 use crate::pages::{draw_options, open_pool};
@@ -32,13 +29,4 @@ impl Disks {
         self.of(node).lock().crash();
         State::with_pool(open_pool(self.of(node), options))
     }
-}
-
-pub(super) fn pool_of(replica: &Replica<Master>) -> &Pool {
-    replica.machine().namespace().pages().pool().expect("the namespace is on disk")
-}
-
-/// Tells the running masters that the cluster's level allows checkpoints.
-pub(crate) fn allow_checkpoints(world: &World<Master>) {
-    world.up().map(pool_of).for_each(Pool::allow_checkpoints);
 }

@@ -1,6 +1,7 @@
 //! Masters whose namespace is in pages, each with another size of cache. During the faults, the volume
-//! of one of them rots, loses writes and fails syncs. With odd seeds, the level that allows checkpoints
-//! comes meanwhile. The simulator compares the digests after each step.
+//! of one of them rots, loses writes and fails syncs. With even seeds, another one keeps its namespace in
+//! memory meanwhile, so that it has a whole snapshot to convert. The simulator compares the digests after
+//! each step.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -15,12 +16,14 @@ pub(crate) mod disks;
 mod misses;
 mod trials;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, RequestId, Time};
-use quorate_files::{Config, Master, Request};
+use quorate_files::{Config, Master, Request, State};
 use quorate_raft::Replica;
 use quorate_sim::{Cluster, Damage, World, WorldOptions};
 
@@ -32,7 +35,7 @@ use crate::raft::plan::{Planned, TICK};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use clients::{Clients, Counts};
-use disks::{Disks, allow_checkpoints};
+use disks::Disks;
 
 /// The scenario's name.
 pub const NAME: &str = "namespace";
@@ -63,8 +66,8 @@ struct Run {
     random: Random,
     disks: Disks,
     clients: Clients,
-    /// When checkpoints become allowed.
-    level_at: Option<Time>,
+    /// The node that starts without pages.
+    in_memory: Rc<Cell<Option<NodeId>>>,
     /// The only node that has a reason to fail.
     victim: Option<NodeId>,
     /// The process generation in which each node has got its settings.
@@ -88,16 +91,20 @@ impl Run {
         options.limits.snapshot_piece_bytes = random.between(300, 3_000) as usize;
         options.limits.window_bytes = random.between(2_000, 10_000) as usize;
         let disks = Disks::new(&mut random, options.nodes);
-        let victim = Some(NodeId(1 + random.below(options.nodes)));
-        let shared = disks.clone();
+        let victim = NodeId(1 + random.below(options.nodes));
+        let other = NodeId(victim.0 % options.nodes + 1);
+        let in_memory = Rc::new(Cell::new(script.seed.is_multiple_of(2).then_some(other)));
+        let (shared, without_pages) = (disks.clone(), in_memory.clone());
         let mut world = World::new(script.seed, options, move |node, seed| {
-            (shared.start(node, seed), Master::new(node, Config::default(), RequestId::first(seed)))
+            let state = match without_pages.get() == Some(node) {
+                true => State::default(),
+                false => shared.start(node, seed),
+            };
+            (state, Master::new(node, Config::default(), RequestId::first(seed)))
         });
         script.prepare(keep, &mut world);
-        let level_at = Time::ZERO + Duration::from_millis(random.below(10_000));
-        let level_at = (script.seed % 2 == 1).then_some(level_at);
         let (clients, configured) = Default::default();
-        Self { script, world, random, disks, clients, level_at, victim, configured }
+        Self { script, world, random, disks, clients, in_memory, victim: Some(victim), configured }
     }
 
     fn any_node(&mut self) -> NodeId {
@@ -108,14 +115,8 @@ impl Run {
     fn advance(&mut self, duration: Duration) -> Result<(), Failure> {
         self.world.run_for(duration)?;
         self.world.take_replies().into_iter().try_for_each(|(_, it)| self.clients.receive(it))?;
-        let has_level = self.level_at.is_some_and(|at| at <= self.now());
-        if has_level {
-            allow_checkpoints(&self.world);
-        }
         for node in self.world.ids() {
             self.configure(node)?;
-            let is_early = !has_level && self.disks.of(node).lock().syncs > 0;
-            require(!is_early, "checkpoints wait for the level", "pages were synced before it")?;
             if let Some(cause) = self.failure_of(node).filter(|_| self.victim != Some(node)) {
                 let what = format!("{node}: {cause}");
                 return Err(Failure::safety("only a faulty disk fails a replica", what));

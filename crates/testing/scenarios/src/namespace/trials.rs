@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_contracts::{DiskSpace, LogIndex, NodeId};
 use quorate_sim::{Damage, LinkProfile, NetworkOptions};
 
-use super::disks::{SMALLEST, pool_of};
+use super::disks::SMALLEST;
 use super::{DIRECTORIES, Load, Run};
 use crate::Failure;
 use crate::pages::require;
@@ -24,8 +24,8 @@ impl Run {
             run.clients.present.len() >= DIRECTORIES
                 && run.world.up().all(|it| it.raft().base().index > LogIndex::ZERO)
         })?;
-        if self.level_at.is_none() {
-            self.kill_conversion(self.other_than(victim))?;
+        if let Some(node) = self.in_memory.get() {
+            self.kill_conversion(node)?;
         }
         // This also ends any damage that the faults have left unnoticed.
         self.damage_stopped(victim, Damage::Missing)?;
@@ -34,7 +34,7 @@ impl Run {
         self.damage_running(SMALLEST)?;
         self.damage_running(self.other_than(SMALLEST))?;
         for steps in 5..12 {
-            self.kill_in_checkpoint(node, Load::Mixed, steps * STEP)?;
+            self.kill_in_checkpoint(node, steps * STEP)?;
         }
         self.converge(PROGRESS)?;
         self.fail_sync()?;
@@ -68,40 +68,44 @@ impl Run {
         Err(Failure::liveness("a sound replica can lead", self.describe()))
     }
 
-    /// Kills a node this long after its next checkpoint has begun.
-    fn kill_in_checkpoint(
-        &mut self,
-        node: NodeId,
-        load: Load,
-        delay: Duration,
-    ) -> Result<(), Failure> {
+    /// Runs until a node begins a checkpoint. Returns false if it begins none in that many steps.
+    fn begins_checkpoint(&mut self, node: NodeId, load: Load, steps: u32) -> Result<bool, Failure> {
         let syncs = self.disks.of(node).lock().syncs;
-        for step in 0..60_000 {
+        for step in 0..steps {
             if step % 20 == 0 {
                 self.advance(Duration::ZERO)?;
                 self.send(load)?;
             }
             self.world.run_for(STEP)?;
             if self.disks.of(node).lock().syncs > syncs {
-                self.advance(delay)?;
-                self.reboot(node);
-                return Ok(());
+                return Ok(true);
             }
         }
-        Err(Failure::liveness("checkpoints are taken", self.describe()))
+        Ok(false)
     }
 
-    /// Kills a node a millisecond later in each attempt at its first checkpoint, until it starts from one.
+    /// Kills a node this long after its next checkpoint has begun.
+    fn kill_in_checkpoint(&mut self, node: NodeId, delay: Duration) -> Result<(), Failure> {
+        if !self.begins_checkpoint(node, Load::Mixed, 60_000)? {
+            return Err(Failure::liveness("checkpoints are taken", self.describe()));
+        }
+        self.advance(delay)?;
+        self.reboot(node);
+        Ok(())
+    }
+
+    /// Gives a node its pages, and kills it a millisecond later in each attempt at its first checkpoint.
+    /// Once it starts from a checkpoint, it has no reason to take another.
     fn kill_conversion(&mut self, node: NodeId) -> Result<(), Failure> {
         self.converge(PROGRESS)?;
-        self.level_at = Some(self.world.now());
+        self.in_memory.set(None);
         for steps in 0..200 {
-            self.kill_in_checkpoint(node, Load::Idle, steps * STEP)?;
-            self.world.run_for(SECOND / 2)?;
-            // Nothing has told the new pool of the level, so it knows that only from a checkpoint.
-            if self.world.replica(node).is_some_and(|it| pool_of(it).allows_checkpoints()) {
+            self.reboot(node);
+            if !self.begins_checkpoint(node, Load::Idle, 10_000)? {
+                require(steps > 0, CONVERTS, "no checkpoint has begun")?;
                 return self.converge(CONVERTS);
             }
+            self.advance(steps * STEP)?;
         }
         Err(Failure::liveness(CONVERTS, "no checkpoint is finished".into()))
     }

@@ -70,7 +70,6 @@ impl Run {
         let volume = SimVolume::new(seed);
         volume.lock().images = Some(Vec::new());
         let pool = open_pool(&volume, options);
-        pool.allow_checkpoints();
         Self {
             store: Store::new(TABLES, Some(pool.clone())),
             volume,
@@ -205,7 +204,6 @@ impl Run {
         self.volume.lock().crash();
         self.options = draw_sizes(&mut self.random);
         self.pool = open_pool(&self.volume, self.options);
-        self.pool.allow_checkpoints();
         self.reopen()
     }
 

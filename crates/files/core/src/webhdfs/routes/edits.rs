@@ -45,7 +45,7 @@ pub(super) fn rename(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn clone(call: Call<'_>) -> Result<Operation> {
     let destination = call.request.destination()?;
-    call.attempt(Change::Clone { destination })
+    call.attempt(Change::Copy { destination })
 }
 
 pub(super) fn delete(call: Call<'_>) -> Result<Operation> {

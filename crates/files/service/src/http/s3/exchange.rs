@@ -60,16 +60,6 @@ impl<'a> Names<'a> {
     pub(super) fn new(api: &'a Rc<Api>) -> Self {
         Self { api, answer: Cell::new(None) }
     }
-
-    /// Refuses a request during an outage, or if older members cannot read its edits and queries.
-    async fn check_available(&self) -> Result<()> {
-        self.api.check_outage().map_err(unavailable)?;
-        let message = || "S3 needs all members to run this release; finish the upgrade".into();
-        let is_reached = self.api.reaches(Feature::UsersAndObjects).await;
-        is_reached
-            .then_some(())
-            .ok_or_else(|| Error { code: Code::ServiceUnavailable, message: message() })
-    }
 }
 
 impl ObjectStore for Names<'_> {
@@ -81,12 +71,8 @@ impl ObjectStore for Names<'_> {
         file_expiry_ms().is_some()
     }
 
-    fn has(&self, feature: Feature) -> bool {
-        self.api.has(feature)
-    }
-
     async fn query(&self, query: Query) -> Result<Answer> {
-        self.check_available().await?;
+        self.api.check_outage().map_err(unavailable)?;
         self.answer.take();
         let (answer, reserved) = self.api.query_reserving(query).await.map_err(unavailable)?;
         self.answer.set(reserved);
@@ -94,7 +80,7 @@ impl ObjectStore for Names<'_> {
     }
 
     async fn edit(&self, edit: Edit) -> Result<Done> {
-        self.check_available().await?;
+        self.api.check_outage().map_err(unavailable)?;
         settled(self.api.apply(edit).await)
     }
 }
@@ -208,10 +194,6 @@ impl ObjectStore for Connected<'_> {
         self.names.is_time_agreed()
     }
 
-    fn has(&self, feature: Feature) -> bool {
-        self.names.has(feature)
-    }
-
     fn query(&self, query: Query) -> impl Future<Output = Result<Answer>> {
         self.names.query(query)
     }
@@ -236,6 +218,10 @@ impl Exchange for Connected<'_> {
 
     fn client_address(&self) -> IpAddr {
         self.peer.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.names.api.has(feature)
     }
 
     fn has_tls(&self) -> bool {
@@ -296,7 +282,7 @@ impl Exchange for Connected<'_> {
         let result = if is_whole && last.bytes.is_empty() {
             Box::pin(self.edit(edit)).await
         } else {
-            self.names.check_available().await?;
+            self.names.api.check_outage().map_err(unavailable)?;
             settled(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
         };
         self.last = (is_whole && result.is_err()).then_some(last);

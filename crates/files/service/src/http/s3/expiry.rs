@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, NodeId};
+use quorate_contracts::NodeId;
 use quorate_namespace::{Answer, Done, Edit, Query};
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{Code, Error, ObjectStore, Result};
@@ -44,8 +44,7 @@ async fn repeat(
         tokio::time::sleep(next_pause).await;
         let is_leader = api.data_path.shared.activity().leader == Some(node);
         api.data_path.shared.activity().expiry_fails &= is_leader;
-        if !(is_leader && file_expiry_ms().is_some() && api.reaches(Feature::UsersAndObjects).await)
-        {
+        if !is_leader || file_expiry_ms().is_none() {
             continue;
         }
         next_pause = pause;
@@ -68,10 +67,6 @@ impl ObjectStore for Expiring<'_> {
 
     fn is_time_agreed(&self) -> bool {
         self.0.is_time_agreed()
-    }
-
-    fn has(&self, feature: Feature) -> bool {
-        self.0.has(feature)
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {

@@ -130,9 +130,6 @@ impl Gateway {
 
 /// Refuses an edit from WebHDFS that would make closed objects public, or let old files expire at once.
 pub(super) async fn check_move(api: &Rc<Api>, edit: &Edit) -> HandlerResult<()> {
-    if !api.has(Feature::Versions) {
-        return Ok(());
-    }
     let response = |error: quorate_s3::Error| match error.is_outage() {
         true => Response::unavailable(&error.message),
         false => Response::denied(&format!("Permission denied: {}", error.message)),
