@@ -5,7 +5,7 @@
 use md5::{Digest, Md5};
 use quorate_contracts::hex;
 
-use crate::webhdfs::json::{json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::response::Response;
 
 const CRC_BYTES: u64 = 512;
@@ -62,6 +62,6 @@ impl Checksum {
         let (per_crc, crc) = if blocks > 0 { (CRC_BYTES, "CRC32C") } else { (0, "CRC32") };
         let algorithm = format!("MD5-of-{per_block}MD5-of-{per_crc}{crc}");
         let bytes = format!("{per_crc:08x}{per_block:016x}{}00000000", hex(&self.file.finalize()));
-        reply!(r#"{"FileChecksum":{"algorithm":"# (algorithm) r#","bytes":"# (bytes) r#","length":28}}"#)
+        reply!(FileChecksum: object!(algorithm: algorithm, bytes: bytes, length: 28))
     }
 }

@@ -3,8 +3,9 @@
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{ChunkId, Extent, Slice};
+use serde::Serialize;
 
-use crate::webhdfs::json::{Each, Json, json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::operation::LocationsReply;
 use crate::webhdfs::response::Response;
 
@@ -34,78 +35,73 @@ impl Location {
     fn topology_path(&self) -> String {
         format!("{}/{}", self.rack_path(), self.name())
     }
-}
 
-impl Json for Location {
-    fn write(&self, out: &mut Vec<u8>) {
-        json!(out => r#"{"hostName":"# (self.host) r#","ipAddr":"# (self.host)
-            r#","infoPort":"# (self.port) r#","ipcPort":"# (self.port) r#","xferPort":"# (self.port)
-            r#","name":"# (self.name()) r#","networkLocation":"# (self.rack_path())
-            r#","storageID":"# (self.node.to_string()) "}");
+    fn to_json(&self) -> impl Serialize {
+        object!(
+            hostName: &self.host, ipAddr: &self.host,
+            infoPort: self.port, ipcPort: self.port, xferPort: self.port,
+            name: self.name(), networkLocation: self.rack_path(), storageID: self.node.to_string(),
+        )
     }
 }
 
 struct Block {
-    form: LocationsReply,
     chunk: ChunkId,
     offset: u64,
     length: u64,
     replicas: Vec<Location>,
 }
 
-impl Json for Block {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self.form {
-            LocationsReply::Located => self.write_located(out),
-            _ => self.write_location(out),
-        }
-        json!(out => r#","storageTypes":["# (Each(self.replicas.iter().map(|_| "DISK"))) "]}");
-    }
-}
-
 impl Block {
-    fn write_location(&self, out: &mut Vec<u8>) {
-        let replicas = || self.replicas.iter();
-        json!(out => r#"{"topologyPaths":["# (Each(replicas().map(Location::topology_path)))
-            r#"],"corrupt":"# (self.replicas.is_empty())
-            r#","cachedHosts":[],"names":["# (Each(replicas().map(Location::name)))
-            r#"],"offset":"# (self.offset) r#","hosts":["# (Each(replicas().map(|at| &at.host)))
-            r#"],"length":"# (self.length));
-        if self.form == LocationsReply::BlocksWithIds {
-            json!(out => r#","chunk":"# (self.chunk.0)
-                r#","nodes":["# (Each(replicas().map(|at| at.node.0))) "]");
-        }
+    fn each<'a, T>(&'a self, field: impl Fn(&'a Location) -> T) -> Vec<T> {
+        self.replicas.iter().map(field).collect()
     }
 
-    fn write_located(&self, out: &mut Vec<u8>) {
-        json!(out => r#"{"block":{"blockId":"# (self.chunk.0)
-            r#","blockPoolId":"quorate","generationStamp":1,"numBytes":"# (self.length)
-            r#"},"blockToken":{"urlString":"AAAAAA"},"cachedLocations":[]"#
-            r#","isCorrupt":"# (self.replicas.is_empty())
-            r#","locations":["# (Each(self.replicas.iter())) r#"],"startOffset":"# (self.offset));
+    fn location(&self, has_ids: bool) -> impl Serialize {
+        let ids = has_ids.then(|| object!(chunk: self.chunk.0, nodes: self.each(|at| at.node.0)));
+        object!(
+            topologyPaths: self.each(Location::topology_path), corrupt: self.replicas.is_empty(),
+            cachedHosts: [(); 0], names: self.each(Location::name), offset: self.offset,
+            hosts: self.each(|at| &at.host), length: self.length,
+            #[serde(flatten)] ids: ids,
+            storageTypes: self.each(|_| "DISK"),
+        )
+    }
+
+    fn located(&self) -> impl Serialize {
+        object!(
+            block: object!(
+                blockId: self.chunk.0, blockPoolId: "quorate", generationStamp: 1, numBytes: self.length,
+            ),
+            blockToken: object!(urlString: "AAAAAA"), cachedLocations: [(); 0],
+            isCorrupt: self.replicas.is_empty(), locations: self.each(Location::to_json),
+            startOffset: self.offset, storageTypes: self.each(|_| "DISK"),
+        )
     }
 }
 
 impl LocationsReply {
     /// The response for a slice. `locate` returns the live replicas of a chunk.
     pub fn reply(self, slice: &Slice, locate: &dyn Fn(ChunkId) -> Vec<Location>) -> Response {
-        let blocks = self.blocks(slice, locate);
+        let blocks = Self::blocks(slice, locate);
         if self != Self::Located {
-            return reply!(r#"{"BlockLocations":{"BlockLocation":["# (Each(blocks.iter())) "]}}");
+            let all = blocks.iter().map(|block| block.location(self == Self::BlocksWithIds));
+            return reply!(BlockLocations: object!(BlockLocation: Vec::from_iter(all)));
         }
-        reply!(r#"{"LocatedBlocks":{"fileLength":"# (slice.file_length)
-            r#","isLastBlockComplete":"# (slice.file_length > 0)
-            r#","isUnderConstruction":false,"lastLocatedBlock":"# (blocks.last())
-            r#","locatedBlocks":["# (Each(blocks.iter())) "]}}")
+        reply!(LocatedBlocks: object!(
+            fileLength: slice.file_length, isLastBlockComplete: slice.file_length > 0,
+            isUnderConstruction: false, lastLocatedBlock: blocks.last().map(Block::located),
+            locatedBlocks: Vec::from_iter(blocks.iter().map(Block::located)),
+        ))
     }
 
-    fn blocks(self, slice: &Slice, locate: &dyn Fn(ChunkId) -> Vec<Location>) -> Vec<Block> {
+    fn blocks(slice: &Slice, locate: &dyn Fn(ChunkId) -> Vec<Location>) -> Vec<Block> {
         let mut blocks = Vec::new();
         let mut offset = slice.offset;
         for run in slice.extents.chunk_by(|a, b| a.chunk == b.chunk) {
             let chunk = run[0].chunk;
             let length = Extent::total(run);
-            blocks.push(Block { form: self, chunk, offset, length, replicas: locate(chunk) });
+            blocks.push(Block { chunk, offset, length, replicas: locate(chunk) });
             offset += length;
         }
         // Hadoop fails unless the blocks cover the whole range. If the extents did not fit in one

@@ -4,8 +4,9 @@ use quorate_namespace::objects::{LostVersions, Position, RewindStep};
 use quorate_namespace::{
     Answer, Done, Error, ErrorKind, Inode, Outcome, Query, QueryKind, Slice, Trashed,
 };
+use serde::Serialize;
 
-use crate::webhdfs::json::{Each, Json, json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::operation::{EditReply, QueryReply};
 use crate::webhdfs::response::Response;
 use crate::webhdfs::snapshot_name::snapshot_name;
@@ -17,27 +18,24 @@ impl QueryReply {
             (Self::Redirect(step), result) => first_step(&step.0, result).err().unwrap_or(step.1),
             (_, Err(error)) => error.into(),
             (Self::Empty, Ok(_)) => Response::empty(),
-            (Self::Status, Ok(Answer::Status(inode))) => {
-                reply!(r#"{"FileStatus":"# (Status("", &inode)) "}")
-            }
-            (Self::Summary, Ok(Answer::Status(inode))) => {
-                reply!(r#"{"ContentSummary":"# (Summary(&inode)) "}")
-            }
+            (Self::Status, Ok(Answer::Status(inode))) => reply!(FileStatus: status("", &inode)),
+            (Self::Summary, Ok(Answer::Status(inode))) => reply!(ContentSummary: summary(&inode)),
             (Self::Quota, Ok(Answer::Status(inode))) => quota_usage(&inode),
             (Self::Acl, Ok(Answer::Status(inode))) => acl_status(&inode),
             (Self::Batch, Ok(Answer::Listing { entries, remaining })) => {
-                batch(statuses(&entries), remaining)
+                batch(entries.iter().map(|(name, inode)| status(name, inode)), remaining)
             }
             (Self::BatchWithTotals(caller), Ok(Answer::Listing { entries, remaining })) => {
                 let is_open = |inode: &Inode| inode.is_directory() && caller.may_list(inode);
-                let entries = entries
-                    .iter()
-                    .map(|(name, inode)| Totalled(Status(name, inode), is_open(inode)));
-                batch(Each(entries), remaining)
+                let entries = entries.iter().map(|(name, inode)| {
+                    let totals = is_open(inode).then(|| object!(ContentSummary: summary(inode)));
+                    object!(#[serde(flatten)] status: status(name, inode), #[serde(flatten)] totals: totals)
+                });
+                batch(entries, remaining)
             }
             (Self::Xattrs(form), Ok(Answer::Status(inode))) => form.reply(&inode.xattrs),
             (Self::Trash, Ok(Answer::Trash(entries))) => {
-                reply!(r#"{"Trash":["# (Each(entries.iter())) "]}")
+                reply!(Trash: Vec::from_iter(entries.iter().map(trashed)))
             }
             _ => mismatch(),
         }
@@ -48,21 +46,17 @@ impl EditReply {
     /// The response for an edit's outcome.
     pub fn reply(self, outcome: Outcome) -> Response {
         match (self, outcome) {
-            (Self::BooleanIfFound, Err(error)) if is_missing(&error) => {
-                reply!(r#"{"boolean":false}"#)
-            }
+            (Self::BooleanIfFound, Err(error)) if is_missing(&error) => reply!(boolean: false),
             (_, Err(error)) => error.into(),
             (Self::Empty, Ok(_)) => Response::empty(),
-            (Self::Boolean | Self::BooleanIfFound, Ok(Done::Bool(value))) => {
-                reply!(r#"{"boolean":"# (value) "}")
-            }
+            (Self::Boolean | Self::BooleanIfFound, Ok(Done::Bool(value))) => reply!(boolean: value),
             (Self::Created(location), Ok(_)) => Response::pointing(201, location),
             (Self::Snapshot(directory, name), Ok(Done::Snapshot(unix_ms))) => {
                 let name = name.unwrap_or_else(|| snapshot_name(unix_ms));
                 Response::path(&format!("{}/.snapshot/{name}", directory.trim_end_matches('/')))
             }
             (Self::Record, Ok(Done::Appended { offset, duplicate })) => {
-                reply!(r#"{"Record":{"offset":"# (offset) r#","duplicate":"# (duplicate) "}}")
+                reply!(Record: object!(offset: offset, duplicate: duplicate))
             }
             _ => Response::bad_request("This request id was used for another operation."),
         }
@@ -122,7 +116,10 @@ impl Listing {
         } else if !entries.is_empty() {
             body.push(b',');
         }
-        statuses(entries).write(&mut body);
+        for (index, (name, inode)) in entries.iter().enumerate() {
+            body.extend((index > 0).then_some(b','));
+            serde_json::to_writer(&mut body, &status(name, inode)).expect("all keys are strings");
+        }
         if *remaining == 0 {
             body.extend(b"]}}");
         }
@@ -130,92 +127,47 @@ impl Listing {
     }
 }
 
-fn batch(statuses: impl Json, remaining: u64) -> Response {
-    reply!(r#"{"DirectoryListing":{"partialListing":{"FileStatuses":{"FileStatus":["#
-        (statuses) r#"]}},"remainingEntries":"# (remaining) "}}")
+fn batch(statuses: impl Iterator<Item: Serialize>, remaining: u64) -> Response {
+    let listing = object!(FileStatuses: object!(FileStatus: Vec::from_iter(statuses)));
+    reply!(DirectoryListing: object!(partialListing: listing, remainingEntries: remaining))
 }
 
-fn statuses(entries: &[(String, Inode)]) -> impl Json {
-    Each(entries.iter().map(|(name, inode)| Status(name, inode)))
+fn status(name: &str, inode: &Inode) -> impl Serialize {
+    let file = inode.file();
+    let directory = inode.directory().unwrap_or_default();
+    object!(
+        accessTime: inode.accessed_ms,
+        #[serde(flatten)] acl: (!inode.acl.is_empty()).then_some(object!(aclBit: true)),
+        blockSize: file.map_or(0, |file| file.block_size), childrenNum: directory.children,
+        fileId: inode.id, group: &*inode.group, length: file.map_or(0, |file| file.length),
+        modificationTime: inode.modified_ms, owner: &*inode.owner, pathSuffix: name,
+        permission: permission(inode), replication: file.map_or(0, |file| file.replication),
+        #[serde(flatten)] snapshots: directory.snapshottable.then_some(object!(snapshotEnabled: true)),
+        storagePolicy: 0, r#type: type_name(inode),
+    )
 }
 
-struct Status<'a>(&'a str, &'a Inode);
-
-impl Json for Status<'_> {
-    fn write(&self, out: &mut Vec<u8>) {
-        let Self(name, inode) = self;
-        let file = inode.file();
-        let directory = inode.directory().unwrap_or_default();
-        json!(out => r#"{"accessTime":"# (inode.accessed_ms));
-        if !inode.acl.is_empty() {
-            json!(out => r#","aclBit":true"#);
-        }
-        json!(out =>
-            r#","blockSize":"# (file.map_or(0, |file| file.block_size))
-            r#","childrenNum":"# (directory.children)
-            r#","fileId":"# (inode.id)
-            r#","group":"# (*inode.group)
-            r#","length":"# (file.map_or(0, |file| file.length))
-            r#","modificationTime":"# (inode.modified_ms)
-            r#","owner":"# (*inode.owner)
-            r#","pathSuffix":"# (name)
-            r#","permission":"# (Octal(inode.permission))
-            r#","replication":"# (file.map_or(0, |file| file.replication)));
-        if directory.snapshottable {
-            json!(out => r#","snapshotEnabled":true"#);
-        }
-        json!(out => r#","storagePolicy":0,"type":"# (type_name(inode)) "}");
-    }
+fn permission(inode: &Inode) -> String {
+    format!("{:o}", inode.permission & 0o7777)
 }
 
-/// A status, and whether to add the totals to it.
-struct Totalled<'a>(Status<'a>, bool);
-
-impl Json for Totalled<'_> {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-        if self.1 {
-            out.pop();
-            json!(out => r#","ContentSummary":"# (Summary(self.0.1)) "}");
-        }
-    }
-}
-
-struct Octal(u16);
-
-impl Json for Octal {
-    fn write(&self, out: &mut Vec<u8>) {
-        let digits = [9, 6, 3, 0].iter().fold(0, |all, shift| all * 10 + (self.0 >> shift & 7));
-        json!(out => "\"" (digits) "\"");
-    }
-}
-
-impl Json for Trashed {
-    fn write(&self, out: &mut Vec<u8>) {
-        json!(out => r#"{"id":"# (self.id) r#","path":"# (self.path)
-            r#","type":"# (type_name(&self.inode)) r#","length":"# (self.inode.usage().length)
-            r#","deletionTime":"# (self.deleted_ms) r#","expiryTime":"# (self.expires_ms) "}");
-    }
+fn trashed(entry: &Trashed) -> impl Serialize {
+    object!(
+        id: entry.id, path: &entry.path, r#type: type_name(&entry.inode),
+        length: entry.inode.usage().length, deletionTime: entry.deleted_ms, expiryTime: entry.expires_ms,
+    )
 }
 
 impl Response {
     /// The reply with one page of a rewind.
     pub fn rewound(steps: &[RewindStep], lost: &LostVersions, next: Option<&Position>) -> Self {
-        reply!(r#"{"Rewind":{"steps":["# (Each(steps.iter())) r#"],"lost":["# (Each(lost.keys.iter()))
-            r#"],"erasedPrefix":"# (lost.erased_prefix) r#","next":"# (next) "}}")
-    }
-}
-
-impl Json for RewindStep {
-    fn write(&self, out: &mut Vec<u8>) {
-        json!(out => r#"{"key":"# (self.key) r#","version":"# (self.version.map(|id| id.to_string()))
-            r#","length":"# (self.length) "}");
-    }
-}
-
-impl Json for Position {
-    fn write(&self, out: &mut Vec<u8>) {
-        json!(out => r#"{"key":"# (self.key) r#","below":"# (self.below) "}");
+        let steps = steps.iter().map(|it| {
+            object!(key: &it.key, version: it.version.map(|id| id.to_string()), length: it.length)
+        });
+        reply!(Rewind: object!(
+            steps: Vec::from_iter(steps), lost: &lost.keys, erasedPrefix: &lost.erased_prefix,
+            next: next.map(|it| object!(key: &it.key, below: it.below)),
+        ))
     }
 }
 
@@ -229,31 +181,30 @@ fn quotas(inode: &Inode) -> [i64; 2] {
     [directory.name_quota, directory.space_quota].map(|quota| quota.map_or(-1, u64::cast_signed))
 }
 
-struct Summary<'a>(&'a Inode);
-
-impl Json for Summary<'_> {
-    fn write(&self, out: &mut Vec<u8>) {
-        let usage = self.0.usage();
-        let [names, space] = quotas(self.0);
-        json!(out => r#"{"directoryCount":"# (usage.directories)
-            r#","ecPolicy":"# (if self.0.is_directory() { "" } else { "Replicated" })
-            r#","fileCount":"# (usage.files) r#","length":"# (usage.length) r#","quota":"# (names)
-            r#","snapshotDirectoryCount":0,"snapshotFileCount":0,"snapshotLength":0"#
-            r#","snapshotSpaceConsumed":0,"spaceConsumed":"# (usage.space)
-            r#","spaceQuota":"# (space) r#","typeQuota":{}}"#);
-    }
+fn summary(inode: &Inode) -> impl Serialize {
+    let usage = inode.usage();
+    let [names, space] = quotas(inode);
+    object!(
+        directoryCount: usage.directories, ecPolicy: if inode.is_directory() { "" } else { "Replicated" },
+        fileCount: usage.files, length: usage.length, quota: names,
+        snapshotDirectoryCount: 0, snapshotFileCount: 0, snapshotLength: 0, snapshotSpaceConsumed: 0,
+        spaceConsumed: usage.space, spaceQuota: space, typeQuota: serde_json::Map::new(),
+    )
 }
 
 fn quota_usage(inode: &Inode) -> Response {
     let usage = inode.usage();
     let [names, space] = quotas(inode);
-    reply!(r#"{"QuotaUsage":{"fileAndDirectoryCount":"# (usage.names()) r#","quota":"# (names)
-        r#","spaceConsumed":"# (usage.space) r#","spaceQuota":"# (space) r#","typeQuota":{}}}"#)
+    reply!(QuotaUsage: object!(
+        fileAndDirectoryCount: usage.names(), quota: names,
+        spaceConsumed: usage.space, spaceQuota: space, typeQuota: serde_json::Map::new(),
+    ))
 }
 
 fn acl_status(inode: &Inode) -> Response {
-    reply!(r#"{"AclStatus":{"entries":["# (Each(inode.acl.iter().map(ToString::to_string)))
-        r#"],"group":"# (*inode.group) r#","owner":"# (*inode.owner)
-        r#","permission":"# (Octal(inode.permission))
-        r#","stickyBit":"# (inode.permission > 0o777) "}}")
+    reply!(AclStatus: object!(
+        entries: Vec::from_iter(inode.acl.iter().map(ToString::to_string)),
+        group: &*inode.group, owner: &*inode.owner,
+        permission: permission(inode), stickyBit: inode.permission > 0o777,
+    ))
 }

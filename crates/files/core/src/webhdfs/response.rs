@@ -3,7 +3,7 @@
 
 use quorate_namespace::{Error, ErrorKind};
 
-use crate::webhdfs::json::{json, reply};
+use crate::webhdfs::json::{object, reply};
 
 /// A complete reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,8 +31,8 @@ impl Response {
 
     /// Builds the reply to `GETSTATUS` from the total used and free space of all chunkservers.
     pub fn capacity(used: u64, remaining: u64) -> Self {
-        reply!(r#"{"FsStatus":{"used":"# (used) r#","remaining":"# (remaining)
-            r#","capacity":"# (used.saturating_add(remaining)) "}}")
+        let capacity = used.saturating_add(remaining);
+        reply!(FsStatus: object!(used: used, remaining: remaining, capacity: capacity))
     }
 
     /// The request was refused and had no effect, for example because a disk is full.
@@ -84,12 +84,13 @@ impl Response {
     }
 
     pub(crate) fn path(path: &str) -> Self {
-        reply!(r#"{"Path":"# (path) "}")
+        reply!(Path: path)
     }
 
     pub(crate) fn exception(status: u16, class: &str, message: &str) -> Self {
-        let reply = reply!(r#"{"RemoteException":{"exception":"# (class.rsplit(['.', '$']).next())
-            r#","javaClassName":"# (class) r#","message":"# (message) "}}");
+        let reply = reply!(RemoteException: object!(
+            exception: class.rsplit(['.', '$']).next(), javaClassName: class, message: message,
+        ));
         Self { status, error: Some(message.into()), ..reply }
     }
 }

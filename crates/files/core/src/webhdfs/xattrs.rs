@@ -5,7 +5,7 @@ use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
 use quorate_contracts::{from_hex, hex};
 use quorate_namespace::{Caller, Xattrs};
 
-use crate::webhdfs::json::{Each, Json, json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::request::{Result, invalid};
 use crate::webhdfs::response::Response;
 
@@ -58,15 +58,15 @@ impl XattrsReply {
                 "At least one of the attributes provided was not found.",
             );
         }
-        let pairs = names.iter().map(|name| Pair(name, encode(&xattrs[*name], encoding)));
-        reply!(r#"{"XAttrs":["# (Each(pairs)) "]}")
+        let pair =
+            |name: &String| object!(name: name.clone(), value: encode(&xattrs[name], encoding));
+        reply!(XAttrs: Vec::from_iter(names.into_iter().map(pair)))
     }
 }
 
 /// HDFS sends the list of names as a string that holds JSON.
 fn list(names: &[&String]) -> Response {
-    let list = reply!("[" (Each(names.iter())) "]").body;
-    reply!(r#"{"XAttrNames":"# (*String::from_utf8_lossy(&list)) "}")
+    reply!(XAttrNames: serde_json::json!(names).to_string())
 }
 
 fn encode(value: &[u8], encoding: &str) -> String {
@@ -74,13 +74,5 @@ fn encode(value: &[u8], encoding: &str) -> String {
         "HEX" => format!("0x{}", hex(value)),
         "BASE64" => format!("0s{}", BASE64_STANDARD.encode(value)),
         _ => format!("\"{}\"", String::from_utf8_lossy(value)),
-    }
-}
-
-struct Pair<'a>(&'a str, String);
-
-impl Json for Pair<'_> {
-    fn write(&self, out: &mut Vec<u8>) {
-        json!(out => r#"{"name":"# (self.0) r#","value":"# (self.1) "}");
     }
 }

@@ -6,7 +6,7 @@ use quorate_namespace::{Change, CreateOptions, Edit, QueryKind};
 
 use super::Call;
 use super::edits::{mode, replication};
-use crate::webhdfs::json::{json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::operation::{EditReply, Operation, QueryReply};
 use crate::webhdfs::request::{PREFIX, Result, invalid};
 use crate::webhdfs::response::Response;
@@ -98,11 +98,7 @@ impl Call<'_> {
         let mut url = self.url(if self.context.tls { "https://" } else { "http://" }, PREFIX);
         self.request.push_data_query(&mut url);
         let in_body = self.request.flag("noredirect", false)?;
-        Ok(Some(if in_body {
-            reply!(r#"{"Location":"# (url) "}")
-        } else {
-            Response::pointing(307, url)
-        }))
+        Ok(Some(if in_body { reply!(Location: url) } else { Response::pointing(307, url) }))
     }
 
     fn redirect_after(self, check: QueryKind, redirect: Response) -> Operation {

@@ -6,7 +6,7 @@ mod queries;
 
 use quorate_namespace::{AclChange, CallId, Change, Edit, Query, QueryKind, XattrChange};
 
-use crate::webhdfs::json::{json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::operation::{Context, EditReply, LocationsReply, Operation, QueryReply};
 use crate::webhdfs::request::{Request, Result, invalid};
 use crate::webhdfs::response::Response;
@@ -42,7 +42,7 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     ("GET", "GET_BLOCK_LOCATIONS", |call| queries::locations(call, LocationsReply::Located)),
     ("GET", "GETHOMEDIRECTORY", |call| queries::home(&call, "")),
     ("GET", "GETTRASHROOT", |call| queries::home(&call, "/.Trash")),
-    ("GET", "GETDELEGATIONTOKEN", |_| Ok(Operation::Respond(reply!(r#"{"Token":null}"#)))),
+    ("GET", "GETDELEGATIONTOKEN", |_| Ok(Operation::Respond(reply!(Token: ())))),
     ("GET", "GETSERVERDEFAULTS", queries::server_defaults),
     ("GET", "GETSTATUS", |_| Ok(Operation::Capacity)),
     ("POST", "CONCAT", edits::concat),

@@ -5,7 +5,7 @@ use quorate_namespace::objects::{ObjectQuery, Position, Rewind};
 use quorate_namespace::{CreateOptions, Query, QueryKind, parse_rwx};
 
 use super::Call;
-use crate::webhdfs::json::{json, reply};
+use crate::webhdfs::json::{object, reply};
 use crate::webhdfs::operation::{LocationsReply, Operation, QueryReply};
 use crate::webhdfs::request::{Result, invalid};
 use crate::webhdfs::response::Response;
@@ -88,10 +88,10 @@ pub(super) fn home(call: &Call<'_>, below: &str) -> Result<Operation> {
 
 /// A `trashInterval` of 0 makes Hadoop's shell send a plain `DELETE`, which uses the server's trash.
 pub(super) fn server_defaults(call: Call<'_>) -> Result<Operation> {
-    Ok(Operation::Respond(reply!(
-        r#"{"FsServerDefaults":{"replication":"# (call.context.settings.replication)
-        r#","encryptDataTransfer":false,"defaultStoragePolicyId":7,"writePacketSize":65536"#
-        r#","fileBufferSize":4096,"checksumType":2,"trashInterval":0,"keyProviderUri":"""#
-        r#","blockSize":"# (CreateOptions::default().block_size) r#","bytesPerChecksum":512}}"#
-    )))
+    Ok(Operation::Respond(reply!(FsServerDefaults: object!(
+        replication: call.context.settings.replication, encryptDataTransfer: false,
+        defaultStoragePolicyId: 7, writePacketSize: 65_536, fileBufferSize: 4_096, checksumType: 2,
+        trashInterval: 0, keyProviderUri: "", blockSize: CreateOptions::default().block_size,
+        bytesPerChecksum: 512,
+    ))))
 }
