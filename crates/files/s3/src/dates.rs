@@ -2,7 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use time::{Date, Month, OffsetDateTime};
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime};
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 /// The end of the year 9999. A file's time can be set to any number.
@@ -70,20 +71,29 @@ pub(crate) fn parse_http(text: &str) -> Option<i64> {
     time.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
 }
 
-/// Parses the formats of [`iso`] and [`compact`], and drops fractions of a second.
+/// Parses the formats of [`iso`] and [`compact`], and drops fractions of a second. Stored rules and
+/// policies may have separators anywhere, and `+` for a leading zero, which RFC 3339 forbids.
 pub(crate) fn parse_iso(text: &str) -> Option<i64> {
-    let text = text.strip_suffix('Z').or(text.strip_suffix("+00:00"))?.replace(['-', ':'], "");
-    let (date, time) =
-        text.split('.').next()?.split_once('T').filter(|it| (it.0.len(), it.1.len()) == (8, 6))?;
-    let pair = |text: &str, at: usize| text.get(at..at + 2)?.parse::<u8>().ok();
-    let month = Month::try_from(pair(date, 4)?).ok()?;
-    let date =
-        Date::from_calendar_date(date.get(..4)?.parse().ok()?, month, pair(date, 6)?).ok()?;
-    Some(
-        date.with_hms(pair(time, 0)?, pair(time, 2)?, pair(time, 4)?)
-            .ok()?
-            .assume_utc()
-            .unix_timestamp()
-            * 1_000,
-    )
+    let text = text.strip_suffix('Z').or(text.strip_suffix("+00:00"))?.split('.').next()?;
+    let digits = text.replace(['-', ':'], "").replace('+', "0");
+    let format = format_description!("[year][month][day]T[hour][minute][second]");
+    Some(PrimitiveDateTime::parse(&digits, format).ok()?.assume_utc().unix_timestamp() * 1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_times_keep_their_meaning() {
+        const MS: i64 = 1_893_542_400_000;
+        for text in ["2030-01-02T00:00:00Z", "20300102T000000+00:00", "2030:+1:02T00-00-00.Z"] {
+            assert_eq!([parse_iso(text), parse_zoned(text)], [Some(MS); 2], "{text}");
+        }
+        assert_eq!(parse_iso("2030-01-02T00:00:00.999Z"), Some(MS));
+        assert_eq!(parse_zoned("2030-01-03T06:30:00.1239+30:30"), Some(MS + 123));
+        for text in ["2030-02-29T00:00:00Z", "2030-06-30T23:59:60Z", "+2030-01-02T00:00:00Z", "Z"] {
+            assert_eq!([parse_iso(text), parse_zoned(text)], [None; 2], "{text}");
+        }
+    }
 }
