@@ -11,9 +11,9 @@ use super::maintenance::probe;
 use crate::Status;
 
 /// All values of a query parameter.
-fn asked<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
-    let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)
+fn asked(query: &str, name: &str) -> impl Iterator<Item = String> {
+    let pairs = form_urlencoded::parse(query.as_bytes());
+    pairs.filter(move |(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
 
 /// Answers `/health`. The node is healthy if it has a leader, no alarm is active, and a read
@@ -163,7 +163,7 @@ mod tests {
     fn query_parameters_may_repeat_or_have_no_value() {
         let values: Vec<_> = asked("exclude=a&verbose&exclude=b", "exclude").collect();
         assert_eq!(values, ["a", "b"]);
-        assert_eq!(asked("verbose", "verbose").next(), Some(""));
+        assert_eq!(asked("verbose", "verbose").next().as_deref(), Some(""));
         assert_eq!(asked("verbosely=1", "verbose").next(), None);
     }
 }

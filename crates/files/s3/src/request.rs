@@ -40,12 +40,9 @@ pub(crate) fn decode(text: &str) -> Result<String> {
 }
 
 pub(crate) fn parse_pairs(query: &str) -> Result<Vec<(String, String)>> {
-    let query = query.replace('+', " ");
-    let pairs = query
-        .split('&')
-        .filter(|it| !it.is_empty())
-        .map(|it| it.split_once('=').unwrap_or((it, "")));
-    pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect()
+    // The parser would replace invalid UTF-8, so that two keys became one.
+    decode(query)?;
+    Ok(form_urlencoded::parse(query.as_bytes()).into_owned().collect())
 }
 
 /// The bucket that a host names. The longest domain decides.
@@ -136,4 +133,22 @@ fn number<T: FromStr>(name: &str, text: Option<&str>) -> Result<Option<T>> {
         text.parse().map_err(|_| error!(InvalidArgument, "{name} is not a number in range"))
     };
     text.map(parse).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A signature covers the parameters as they are decoded here.
+    #[test]
+    fn plus_is_a_space_only_in_parameters_and_invalid_utf8_is_refused() {
+        let parse = |target| {
+            Request::parse(http::Request::get(target).body(()).unwrap().into_parts().0, &[])
+        };
+        let request = parse("/b/k+%2B?acl&&a+b=c+%2B%2520=%&=%C3%A9;").unwrap();
+        let pairs = Vec::from_iter(request.parameters.iter().map(|(name, it)| (&**name, &**it)));
+        assert_eq!(request.key, "k++");
+        assert_eq!(pairs, [("acl", ""), ("a b", "c +%20=%"), ("", "é;")]);
+        assert!(["/b?prefix=%ff", "/b?%C3=%A9"].into_iter().all(|it| parse(it).is_err()));
+    }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use crate::webhdfs::response::Response;
-use crate::webhdfs::url::{COMPONENT, decode_path, decode_value, encode, normalized};
+use crate::webhdfs::url::{COMPONENT, decode_path, encode, normalized};
 
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
 
@@ -17,7 +17,7 @@ pub(crate) type Result<T> = std::result::Result<T, Response>;
 pub struct Request<'a> {
     pub(crate) method: &'a str,
     encoded_path: &'a str,
-    parameters: Vec<(&'a str, Cow<'a, str>)>,
+    parameters: Vec<(Cow<'a, str>, Cow<'a, str>)>,
 }
 
 impl<'a> Request<'a> {
@@ -25,8 +25,7 @@ impl<'a> Request<'a> {
     /// later by [`Request::operation`].
     pub fn parse(method: &'a str, target: &'a str) -> Self {
         let (encoded_path, query) = target.split_once('?').unwrap_or((target, ""));
-        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-        let parameters = pairs.map(|(name, value)| (name, decode_value(value))).collect();
+        let parameters = form_urlencoded::parse(query.as_bytes()).collect();
         Self { method, encoded_path, parameters }
     }
 

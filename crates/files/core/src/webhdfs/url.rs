@@ -16,13 +16,6 @@ pub(crate) fn decode_path(text: &str) -> Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 
-pub(crate) fn decode_value(text: &str) -> Cow<'_, str> {
-    if text.contains('+') {
-        return decode_path(&text.replace('+', " ")).into_owned().into();
-    }
-    decode_path(text)
-}
-
 /// Joins each run of slashes into one, as HDFS does when it looks up a path.
 pub(crate) fn single_slashes(mut path: String) -> String {
     let mut previous = '\0';
@@ -51,10 +44,11 @@ pub(crate) fn encode(text: &str, escaped: &'static AsciiSet, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::webhdfs::Request;
 
     #[test]
     fn stray_percent_signs_stay_and_plus_is_a_space_only_in_values() {
         assert_eq!(decode_path("a+%2b%%41%2541%+5%ff%4"), "a++%A%41%+5\u{fffd}%4");
-        assert_eq!(decode_value("a+%2B%"), "a +%");
+        assert_eq!(Request::parse("GET", "/?&x&doas=a+%2B%=%ff").doas(), Some("a +%=\u{fffd}"));
     }
 }
