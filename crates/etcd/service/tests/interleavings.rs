@@ -23,7 +23,7 @@ fn a_page_reads_the_same_while_it_moves_and_its_neighbour_is_dropped() {
         let [old, new] = ["old page", "new page"].map(|text| FilePage::new(text.into()));
         let queue = [&old, &new].map(|page| Arc::downgrade(&page.0));
         let archive = spawn(move || {
-            let mut segments = vec![Segment::new(unnamed_file())];
+            let mut segments = vec![Segment::new(tempfile::tempfile().unwrap())];
             let mut end = 0;
             for place in queue.iter().filter_map(|place| place.upgrade()) {
                 end = place.move_to(&segments[0], end).unwrap();
@@ -41,11 +41,4 @@ fn a_page_reads_the_same_while_it_moves_and_its_neighbour_is_dropped() {
         Segment::delete_unused(&mut segments);
         assert!(segments.is_empty());
     });
-}
-
-fn unnamed_file() -> std::fs::File {
-    let path = std::env::temp_dir().join(format!("quorate-page-{}", std::process::id()));
-    let file = std::fs::File::create_new(&path).unwrap();
-    std::fs::remove_file(path).unwrap();
-    file
 }

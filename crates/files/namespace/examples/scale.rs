@@ -20,23 +20,17 @@ const FILE_BYTES: u32 = 1 << 10;
 const CHUNK_BYTES: u32 = 64 << 20;
 
 /// A temporary directory.
-struct Directory(PathBuf);
+struct Directory(tempfile::TempDir);
 
 impl Directory {
     fn path(&self, segment: SegmentId) -> PathBuf {
-        self.0.join(segment.to_string())
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.0);
+        self.0.path().join(segment.to_string())
     }
 }
 
 impl PageVolume for Directory {
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
-        fs::create_dir(&self.0).map(|()| Vec::new())
+        Ok(Vec::new())
     }
 
     fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -112,8 +106,7 @@ fn microseconds_each(numbers: Range<u64>, work: impl FnMut(u64)) -> f64 {
 
 fn main() -> io::Result<()> {
     let files = std::env::args().nth(1).map_or(10_000_000, |word| word.parse().expect("a number"));
-    let directory = std::env::temp_dir().join(format!("quorate-scale-{}", std::process::id()));
-    let pool = Pool::open(Directory(directory), Options::default())?;
+    let pool = Pool::open(Directory(tempfile::tempdir()?), Options::default())?;
     let mut namespace = Namespace::new(Some(pool.clone()));
     let mut random = Random::new(1);
     println!(

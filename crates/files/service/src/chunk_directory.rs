@@ -255,19 +255,22 @@ mod tests {
     use super::*;
 
     /// A data directory, and beside it the chunk directories.
-    struct Host(PathBuf);
+    struct Host(tempfile::TempDir);
 
     impl Host {
         fn new() -> Self {
-            let root =
-                std::env::temp_dir().join(format!("quorate-disks-{}", random_u64().unwrap()));
-            fs::create_dir_all(root.join("data")).unwrap();
+            let root = tempfile::tempdir().unwrap();
+            fs::create_dir(root.path().join("data")).unwrap();
             Self(root)
         }
 
+        fn path(&self, name: &str) -> PathBuf {
+            self.0.path().join(name)
+        }
+
         fn start(&self, names: &[&str]) -> Vec<ChunkDirectory> {
-            let paths = names.iter().map(|name| self.0.join(name)).collect();
-            ChunkDirectory::check_all(paths, &self.0.join("data"), 42, false).unwrap()
+            let paths = names.iter().map(|name| self.path(name)).collect();
+            ChunkDirectory::check_all(paths, &self.path("data"), 42, false).unwrap()
         }
 
         /// Starts the node, and returns which of its directories it uses.
@@ -276,23 +279,17 @@ mod tests {
         }
 
         fn rename(&self, from: &str, to: &str) {
-            fs::rename(self.0.join(from), self.0.join(to)).unwrap();
+            fs::rename(self.path(from), self.path(to)).unwrap();
         }
 
         /// Leaves an empty mount point.
         fn unmount(&self, name: &str) {
             self.rename(name, "unmounted");
-            fs::create_dir(self.0.join(name)).unwrap();
+            fs::create_dir(self.path(name)).unwrap();
         }
 
         fn files(&self, name: &str) -> usize {
-            fs::read_dir(self.0.join(name)).unwrap().count()
-        }
-    }
-
-    impl Drop for Host {
-        fn drop(&mut self) {
-            _ = fs::remove_dir_all(&self.0);
+            fs::read_dir(self.path(name)).unwrap().count()
         }
     }
 
@@ -331,7 +328,7 @@ mod tests {
         host.rename("data/files", "unmounted");
         let directory = host.start(&["data/files/chunks"]).remove(0);
         assert!(directory.was_any_used() && !is_usable(&directory));
-        assert!(!host.0.join("data/files").exists());
+        assert!(!host.path("data/files").exists());
     }
 
     #[test]
@@ -339,9 +336,9 @@ mod tests {
         let host = Host::new();
         assert_eq!(host.uses(&["a"]), [true]);
         host.unmount("a");
-        fs::write(host.0.join("a").join(REPLACEMENT_FILE), "").unwrap();
+        fs::write(host.path("a").join(REPLACEMENT_FILE), "").unwrap();
         assert_eq!(host.uses(&["a"]), [true]);
-        assert!(!host.0.join("a").join(REPLACEMENT_FILE).exists());
+        assert!(!host.path("a").join(REPLACEMENT_FILE).exists());
         assert_eq!(host.uses(&["a"]), [true]);
         host.rename("a", "replacement");
         host.rename("unmounted", "a");
@@ -367,15 +364,15 @@ mod tests {
         let host = Host::new();
         let stamp = r#"{"format":1,"cluster":42}"#;
         for name in ["a", "data/files"] {
-            fs::create_dir(host.0.join(name)).unwrap();
-            fs::write(host.0.join(name).join(STAMP_FILE), stamp).unwrap();
+            fs::create_dir(host.path(name)).unwrap();
+            fs::write(host.path(name).join(STAMP_FILE), stamp).unwrap();
         }
         let directory = host.start(&["a"]).remove(0);
         assert!(is_usable(&directory) && is_usable(&directory));
         drop(directory);
         host.unmount("a");
         assert_eq!(host.uses(&["a"]), [false]);
-        fs::write(host.0.join("a").join(STAMP_FILE), stamp).unwrap();
+        fs::write(host.path("a").join(STAMP_FILE), stamp).unwrap();
         assert_eq!(host.uses(&["a"]), [false], "an older build has filled the mount point");
     }
 

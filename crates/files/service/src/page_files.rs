@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn a_stored_checkpoint_opens_and_its_export_becomes_one_again() {
-        let root = std::env::temp_dir().join(format!("quorate-pages-{}", std::process::id()));
-        let [old, new] = ["old", "new"].map(|name| root.join(name));
+        let root = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|name| root.path().join(name));
         PageFiles::new(&old, 0).append(1, 0, PAGES).unwrap();
         let stored = load(&old, SnapshotContent::open(MANIFEST).unwrap().2);
         let names = (0..46).map(|number| format!("/d/{number:0200}"));
@@ -241,6 +241,5 @@ mod tests {
         let manifest = std::iter::repeat_with(|| checkpoint.poll().unwrap()).flatten().next();
         let reopened = load(&new, &manifest.unwrap()[..]);
         assert_eq!((paths(&reopened), reopened.digest()), (expected, stored.digest()));
-        fs::remove_dir_all(root).unwrap();
     }
 }

@@ -2,20 +2,20 @@
 //! name, so their space comes back when the state is dropped or the process is killed.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 use quorate_contracts::{Progress, Snapshottable};
 use quorate_files::State;
-use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::sync::lock;
 use quorate_storage::SnapshotContent;
 use quorate_storage::pages::{Options, PageVolume, PendingSync, Pool, SegmentId, Store};
 use rustix::fs::{Access, access};
+use tempfile::tempfile_in;
 
 /// Segments take the file's space in blocks of this size.
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -76,13 +76,7 @@ fn directory() -> PathBuf {
 
 /// A private file without a name, for data that a command reads more than once.
 pub fn temporary_file() -> io::Result<File> {
-    unlinked_file(&directory())
-}
-
-fn unlinked_file(directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!("quorate-scratch-{:016x}", random_u64()?));
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(path).map(|()| file)
+    tempfile_in(directory())
 }
 
 struct Scratch {
@@ -147,7 +141,7 @@ impl PageVolume for Scratch {
         let Blocks { file, by_segment, free, count } = &mut *lock(&self.blocks);
         let file = match file {
             Some(file) => file,
-            None => file.insert(unlinked_file(&self.directory).map_err(|it| self.explain(&it))?),
+            None => file.insert(tempfile_in(&self.directory).map_err(|it| self.explain(&it))?),
         };
         let blocks = by_segment.entry(segment).or_default();
         while (blocks.len() as u64) * BLOCK_BYTES < offset + bytes.len() as u64 {

@@ -178,8 +178,6 @@ impl Volume for ChunkFiles<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_runtime::os::random_u64;
-
     use super::*;
 
     const OLD: &str = "0000000000000001.chunk";
@@ -194,11 +192,11 @@ mod tests {
 
     #[test]
     fn a_crowded_directory_gets_subdirectories_and_no_file_is_in_two_places() {
-        let directory = std::env::temp_dir().join(format!("quorate-{:x}", random_u64().unwrap()));
-        fs::create_dir(&directory).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
         let spreading = Spreading::default();
         let buffers = Buffers::default();
-        let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
+        let mut files = ChunkFiles::new(Ok(directory), &spreading, &buffers);
         (1..=10_000).for_each(|id| files.create(&format!("{id:016x}.chunk")).unwrap());
         assert_eq!(files.list().unwrap().len(), 10_000);
         files.create(NEW).unwrap();
@@ -208,12 +206,11 @@ mod tests {
 
         // After a restart, the directory is not crowded.
         let spreading = Spreading::default();
-        let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
+        let mut files = ChunkFiles::new(Ok(directory), &spreading, &buffers);
         assert_eq!(files.list().unwrap().len(), 10_000);
         put(&mut files, NEW, "new");
         assert_eq!([OLD, NEW].map(|name| files.read(name, 0, 9).unwrap()), ["old", "new"]);
         [OLD, NEW].into_iter().for_each(|name| files.remove(name).unwrap());
         assert_eq!(files.list().unwrap().len(), 9_998);
-        fs::remove_dir_all(&directory).unwrap();
     }
 }

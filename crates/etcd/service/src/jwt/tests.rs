@@ -3,19 +3,12 @@
 use std::fs;
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
+use tempfile::{TempDir, tempdir};
 
 use super::*;
 
-/// A fresh temporary directory.
-fn directory() -> PathBuf {
-    let name = format!("quorate-jwt-{:x}", quorate_runtime::os::random_u64().unwrap());
-    let directory = std::env::temp_dir().join(name);
-    fs::create_dir_all(&directory).unwrap();
-    directory
-}
-
-fn file(directory: &Path, name: &str, text: impl AsRef<[u8]>) -> Option<PathBuf> {
-    let path = directory.join(name);
+fn file(directory: &TempDir, name: &str, text: impl AsRef<[u8]>) -> Option<PathBuf> {
+    let path = directory.path().join(name);
     fs::write(&path, text).unwrap();
     Some(path)
 }
@@ -48,7 +41,7 @@ fn sign(signed: &Signed) -> String {
 /// KV-8: the public key is enough to identify the user, and tokens signed with other keys are rejected.
 #[test]
 fn a_verified_token_identifies_its_user() {
-    let directory = directory();
+    let directory = tempdir().unwrap();
     let secret = file(&directory, "secret", "a secret of some length, the same on all members");
     let other_secret = file(&directory, "other", "another secret, which somebody has guessed");
     let mut cases = vec![
@@ -96,7 +89,8 @@ fn a_verified_token_identifies_its_user() {
 
 #[test]
 fn a_token_is_valid_until_it_expires() {
-    let secret = file(&directory(), "secret", "a secret of some length, the same on all members");
+    let directory = tempdir().unwrap();
+    let secret = file(&directory, "secret", "a secret of some length, the same on all members");
     let keys = jwt(Algorithm::HS256, &None, &secret).keys().unwrap();
     let token = |exp| {
         let claims = Claims { username: "bob".to_string(), revision: 7, exp };
@@ -109,7 +103,7 @@ fn a_token_is_valid_until_it_expires() {
 /// Rotating the key clears the cache of verified tokens.
 #[test]
 fn key_rotation_invalidates_old_tokens() {
-    let directory = directory();
+    let directory = tempdir().unwrap();
     let secret = file(&directory, "secret", "a secret of some length, the same on all members");
     let mut loader = CertificateLoader::default();
     let mut signed = Signed::new(&jwt(Algorithm::HS256, &None, &secret), &mut loader).unwrap();
@@ -128,10 +122,10 @@ fn key_rotation_invalidates_old_tokens() {
 
 #[test]
 fn key_errors_name_the_file() {
-    let directory = directory();
+    let directory = tempdir().unwrap();
     let nothing = jwt(Algorithm::RS256, &None, &None).check().unwrap_err();
     assert!(nothing.to_string().contains("private_key"), "{nothing}");
-    let missing = jwt(Algorithm::RS256, &None, &Some(directory.join("missing"))).check();
+    let missing = jwt(Algorithm::RS256, &None, &Some(directory.path().join("missing"))).check();
     assert!(missing.unwrap_err().to_string().contains("missing: "));
     let other_kind = file(&directory, "ec.key", KeyPair::generate().unwrap().serialize_pem());
     let message = jwt(Algorithm::EdDSA, &None, &other_kind).check().unwrap_err().to_string();
