@@ -51,7 +51,7 @@ def redis_rows(durability: str, options: Options, binary: str) -> Iterator[Rows]
         redis_compare.measure_chain(servers, seen)
         return select(seen, {"all capacity 0": "reads per CPU second", "all reads 5000": "reads a second beside writes", "zookeeper beside": BESIDE})
 
-    with redis_compare.quorate(Options(quorate=binary, old=options.old), durability) as servers:
+    with redis_compare.quorate(Options(quorate=binary), durability) as servers:
         servers.options = options
         servers.fill(KEYS)
         verbs = {"SET": 0, "GET": 100} if durability == "always" else {"SET": 0}

@@ -115,9 +115,7 @@ def named_instance(options: argparse.Namespace) -> Iterator[Servers]:
 
 @contextlib.contextmanager
 def quorate(options: argparse.Namespace, durability: str) -> Iterator[Servers]:
-    # Older builds refuse a scoped user the CONFIG GET that redis-benchmark starts with, so two builds are compared without a scope.
-    grants = ("redis", "zookeeper") if vars(options).get("old") else production.GRANTS
-    with production.started(options.quorate, {"redis.durability": durability}, grants) as cluster:
+    with production.started(options.quorate, {"redis.durability": durability}) as cluster:
         # The chain forms when the first client connects.
         flags = client_flags(cluster[1].address("redis"), production.credentials(cluster))
         wait_until("Quorate", lambda: "PONG" in output("redis-cli", *flags, "ping"))
