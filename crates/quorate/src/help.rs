@@ -18,7 +18,7 @@ Cluster      up                            try one on this machine
              init, invite, join            create one for production; add hosts
              status, top, dashboard, view  see how it is doing
              node, address                 change or remove nodes
-             config, upgrade               change its settings or its version
+             config, upgrade, migrate      change its settings or its version
              user, apply, authority        grant access, also by file; new CA
              serve, format, certs, token   set one up by hand
 
@@ -58,6 +58,7 @@ const LOCAL: &[&str] = &[
     "log inspect",
     "log verify",
     "man",
+    "migrate",
     "node start",
     "recover",
     "serve",

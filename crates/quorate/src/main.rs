@@ -101,6 +101,8 @@ enum Verb {
     /// Restart the nodes one by one, to load a new binary or new settings
     #[command(visible_alias = "restart")]
     Upgrade(cluster::Upgrade),
+    /// Prepare a stopped node's data from version 0.1.0 for this build
+    Migrate(cluster::Migrate),
     /// Show the state of each node
     Status(cluster::Status),
     /// Show which nodes serve each replication chain
@@ -193,7 +195,7 @@ impl Verb {
             Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
             Self::Restore(restore) => restore.is_local(),
             Self::Import(import) => import.is_local(),
-            Self::Recover(_) | Self::Address(_) => true,
+            Self::Recover(_) | Self::Migrate(_) | Self::Address(_) => true,
             Self::Lesson(_) | Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
             Self::Init(_) | Self::Join(_) | Self::Completions(_) | Self::Man(_) => true,
             _ => false,
@@ -283,6 +285,7 @@ fn main() -> ExitCode {
         Verb::Backup(backup) => backup.run(),
         Verb::Restore(restore) => restore.run(),
         Verb::Recover(recover) => recover.run(),
+        Verb::Migrate(migrate) => migrate.run(),
         Verb::Import(import) => import.run(),
         Verb::Export(export) => export.run(),
         Verb::Bench(bench) => {

@@ -46,7 +46,9 @@ pub use quorate_runtime::config::{
     AdminAccess, BudgetConfig, ConfigError, DashboardEdits, MemberAddress, ShareConfig,
     TracingConfig,
 };
-pub use quorate_runtime::disk::{DataDir, DataDirError, LockError, RealDisk, absolute, lock_file};
+pub use quorate_runtime::disk::{
+    DataDir, DataDirError, LockError, RealDisk, StoredLevel, absolute, lock_file,
+};
 pub use quorate_runtime::error::ServeError;
 pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
@@ -75,6 +77,8 @@ pub fn serve(
     stop: impl Future<Output = Stop>,
 ) -> Result<Ended, ServeError> {
     config.check()?;
+    // Even the lock would change a directory that this build refuses.
+    StoredLevel::read(&config.data_dir)?;
     let (config, cluster_settings) = settings::apply_stored(config)?;
     let mut config = config.with_one_rack();
     config.take_stored_role();

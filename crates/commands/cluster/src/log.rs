@@ -54,7 +54,7 @@ pub(crate) struct Target {
 }
 
 /// Parses a data directory. That of a node from `init` or `join` can be named by the one above it.
-fn data_directory() -> impl TypedValueParser<Value = PathBuf> {
+pub(crate) fn data_directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| {
         let below = path.join(NewNode::DATA);
         if !DataDir::is_formatted(&path) && is_managed(&below) { below } else { path }

@@ -14,7 +14,8 @@ use quorate_runtime::threads::supervision::{
     continue_after_restart, flush_backtraces, install_panic_hook,
 };
 use quorate_server::{
-    ConfigError, DataDir, Ended, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
+    ConfigError, DataDir, Ended, ServeConfig, ServeError, Stop, StoredLevel, ZooCfg, absolute,
+    raise_open_files,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
@@ -156,7 +157,9 @@ impl Source {
         let owner =
             DataDir::identity_of(&config.data_dir).map_err(|error| explained(error.into()))?.node;
         if owner == config.node {
-            return Ok(());
+            return StoredLevel::read(&config.data_dir)
+                .map(drop)
+                .map_err(|it| explained(it.into()));
         }
         let cause = format!("{} belongs to node {}", config.data_dir.display(), owner.0);
         Err(explained(ConfigError::Invalid(cause).into()))

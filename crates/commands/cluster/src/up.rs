@@ -29,13 +29,12 @@ use quorate_cli::data_dir::{explain_data_dir, random_id, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
-use quorate_management::bootstrap_level;
 use quorate_management::roles::REMOVED;
 use quorate_runtime::disk::{RESTORED_USERS, make_private_directory, write_privately};
 use quorate_runtime::net::owner::set_owner_only;
 use quorate_server::{
-    DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
-    lock_file,
+    DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, StoredLevel,
+    absolute, lock_file,
 };
 use rustix::process::Signal;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -171,6 +170,7 @@ impl Up {
             ));
         }
         layout.moves.iter().for_each(|moved| print_message(moved));
+        migrate(cluster.nodes.iter().map(|it| (it.id, node_directory(&directory, it.id))))?;
         let mut playground = self.open_playground(&directory, &cluster, &layout)?;
         let stop = handle_signals()?;
         let mut children = Children::default();
@@ -327,7 +327,7 @@ impl Up {
             usable.map_err(|error| explain_data_dir(&what, error))?;
             make_private_directory(&node).map_err(|error| unwritable(&node, error))?;
             if there == 0 {
-                bootstrap_level(&node).map_err(|error| unwritable(&node, error))?;
+                StoredLevel::NEWEST.write(&node).map_err(|error| explain_data_dir(&what, error))?;
             }
             let mut config = local_config(&base, directory, entry, &entries);
             self.listen.open_ports(&mut config);
@@ -342,6 +342,19 @@ impl Up {
         entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);
         Ok(ClusterFile { nodes: entries, workers, ..ClusterFile::default() })
     }
+}
+
+/// Migrates the data directories that need it. It fails before that if a node runs outside `quorate up`.
+fn migrate(nodes: impl Iterator<Item = (NodeId, PathBuf)>) -> Result<(), Failure> {
+    let failed = |id: NodeId, error| explain_data_dir(&format!("start node {}", id.0), error);
+    let locked = nodes.map(|(id, path)| DataDir::open(&path, id).map_err(|it| failed(id, it)));
+    for data_dir in locked.collect::<Result<Vec<_>, _>>()? {
+        let id = data_dir.identity().node;
+        if let Some(level) = data_dir.migrate().map_err(|it| failed(id, it))? {
+            print_message(&format!("node {} is migrated from format level {level}", id.0));
+        }
+    }
+    Ok(())
 }
 
 fn become_ready(directory: &Path, declaration: Option<&Declaration>) -> Result<(), Failure> {

@@ -52,6 +52,12 @@ pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
             "mount its disk, or a new one. To use the data directory's disk instead, delete parts.json there"
         }
         DataDirError::Version { .. } => "use a build that reads this format",
+        DataDirError::OldLevel { .. } => {
+            "nothing was changed. Take a backup, stop every node, and run `quorate migrate` on each. To avoid that \
+             downtime, first upgrade to 0.2.0, and run `quorate upgrade --finish`"
+        }
+        DataDirError::NewLevel { .. } => "run a newer build",
+        DataDirError::DamagedLevel { .. } => "copy the file from another node",
         DataDirError::Io { .. } => {
             "does the directory exist, does it belong to this user, and is there free space?"
         }

@@ -1,83 +1,55 @@
 //! Learns the cluster's level. A node stores it, and never goes back.
 //!
-//! The controller raises the level by a record. Records need level 4, so a node takes the levels up
-//! to that one as soon as it has seen them on all members. It also takes the level of any member.
+//! The controller raises the level by a record. A node also takes the level of any member, because a
+//! cluster that has never been upgraded may have no record.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_contracts::Feature;
 use quorate_controller::levels::Level;
-use quorate_runtime::cluster::level::{ClusterLevel, FIRST};
-use quorate_runtime::disk::{DataDir, write_atomically};
+use quorate_runtime::cluster::level::ClusterLevel;
+use quorate_runtime::disk::{DataDir, DataDirError, StoredLevel};
 use quorate_runtime::groups::Incoming;
 use quorate_runtime::status::BUILD_LEVEL;
 use quorate_runtime::threads::tasks::{keep_running, spawn_blocking};
-use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::calls::{ClusterStatus, MemberClient};
 
-const FILE: &str = "level";
-/// The file in a member's data directory that holds the level. Older builds ignore it.
+/// The file in a member's data directory that holds the level.
 pub const HOLD_FILE: &str = "hold-level";
 
 /// The first and the longest delay between two rounds of questions.
 const ASK_AFTER: Duration = Duration::from_millis(20);
 const ASK_AFTER_MAX: Duration = Duration::from_secs(1);
 
-/// Reads the stored level, and fails unless this build knows it. `quorate format` and the first
-/// releases store none.
-pub(crate) fn stored(data_dir: &Path) -> io::Result<u32> {
-    let file = data_dir.join(FILE);
-    let bytes = match std::fs::read(&file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FIRST),
-        read => read?,
-    };
-    let file = file.display();
-    let Ok(stored @ FIRST..) = String::from_utf8_lossy(&bytes).trim().parse::<u32>() else {
-        return Err(io::Error::other(format!(
-            "{file} is damaged, so the formats in use are unknown; copy it from another node, or \
-             delete it if no newer build has run here"
-        )));
-    };
-    if stored > BUILD_LEVEL {
-        return Err(io::Error::other(format!(
-            "{file}: the cluster uses formats of level {stored}, and this build knows only \
-                 level {BUILD_LEVEL}; run a newer build"
-        )));
-    }
-    Ok(stored)
-}
-
 /// Starts at the stored level, and asks the members until all have this build's level.
-pub(crate) fn start(data_dir: &DataDir, client: MemberClient) -> io::Result<ClusterLevel> {
-    let file = data_dir.path().join(FILE);
-    let (sender, receiver) = watch::channel(stored(data_dir.path())?);
-    keep_running("cluster level", move || raise(sender.clone(), client.clone(), file.clone()));
+pub(crate) fn start(
+    data_dir: &DataDir,
+    client: MemberClient,
+) -> Result<ClusterLevel, DataDirError> {
+    let path = data_dir.path().to_owned();
+    let StoredLevel { level, is_migrated } = StoredLevel::read(&path)?;
+    let (sender, receiver) = watch::channel(level);
+    keep_running("cluster level", move || {
+        raise(sender.clone(), client.clone(), path.clone(), is_migrated)
+    });
     Ok(ClusterLevel::new(receiver))
 }
 
-/// Gives a new cluster this build's level.
-pub fn bootstrap(data_dir: &Path) -> io::Result<()> {
-    write_atomically(&data_dir.join(FILE), format!("{BUILD_LEVEL}\n").as_bytes())
-}
-
-async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
+async fn raise(level: watch::Sender<u32>, client: MemberClient, path: PathBuf, is_migrated: bool) {
     let mut delay = ASK_AFTER;
     let mut records = client.members.watch_records();
     client.inbox.push(Incoming::Level(*level.borrow()));
     while *level.borrow() < BUILD_LEVEL {
         let recorded = Level::stored(&records.borrow_and_update());
-        let mut found = recorded.map_or(FIRST, |it| it.level.min(BUILD_LEVEL));
+        let mut found = recorded.map_or(0, |it| it.level.min(BUILD_LEVEL));
         if found <= *level.borrow() {
-            found = common_level(&client.cluster().await);
+            found = highest_level(&client.cluster().await);
         }
         if found > *level.borrow() {
-            let file = file.clone();
-            let text = format!("{found}\n");
-            let write = move || write_atomically(&file, text.as_bytes());
+            let path = path.clone();
+            let write = move || StoredLevel { level: found, is_migrated }.write(&path);
             if let Ok(Err(error)) = spawn_blocking(write).await {
                 tracing::warn!(%error, "cannot store the cluster's level; it is asked for again at the next start");
             }
@@ -89,52 +61,29 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
     }
 }
 
-fn common_level(cluster: &ClusterStatus) -> u32 {
-    let levels = |key| {
-        let level = move |node: &Value| node[key].as_u64().map_or(FIRST, |it| it as u32);
-        cluster.nodes.iter().map(level)
-    };
-    let of_all = levels("build_level").min().filter(|_| cluster.unreachable.is_empty());
-    let of_all = of_all.map(|level| level.min(Feature::UsersAndObjects.level()));
-    levels("cluster_level").chain(of_all).fold(FIRST, u32::max).min(BUILD_LEVEL)
+/// The highest level that a node has reached, as far as this build knows it.
+fn highest_level(cluster: &ClusterStatus) -> u32 {
+    let levels = cluster.nodes.iter().filter_map(|node| node["cluster_level"].as_u64());
+    levels.max().map_or(0, |level| level.min(BUILD_LEVEL.into()) as u32)
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::NodeId;
+    use quorate_contracts::LOWEST_LEVEL;
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn the_level_rises_once_all_members_have_it_or_one_has_seen_that() {
-        let old = json!({});
-        let new = json!({ "build_level": 2, "cluster_level": 1 });
-        let witness = json!({ "build_level": 2, "cluster_level": 2 });
-        let newest = json!({ "build_level": BUILD_LEVEL, "cluster_level": 1 });
-        for (nodes, unreachable, expected) in [
-            (vec![&newest, &newest], vec![], Feature::UsersAndObjects.level()),
-            (vec![&new, &new, &old], vec![], 1),
-            (vec![&new, &new], vec![NodeId(3)], 1),
-            (vec![&new, &new, &new], vec![], 2),
-            (vec![&new, &witness], vec![NodeId(3)], 2),
+    fn a_node_takes_the_level_that_another_has_reached_and_not_that_of_its_build() {
+        for (levels, expected) in [
+            ([LOWEST_LEVEL, LOWEST_LEVEL], LOWEST_LEVEL),
+            ([LOWEST_LEVEL, BUILD_LEVEL], BUILD_LEVEL),
+            ([LOWEST_LEVEL, BUILD_LEVEL + 1], BUILD_LEVEL),
         ] {
-            let nodes = nodes.into_iter().cloned().collect();
-            let cluster = ClusterStatus { nodes, unreachable, ..ClusterStatus::default() };
-            assert_eq!(common_level(&cluster), expected, "{cluster:?}");
-        }
-    }
-
-    #[test]
-    fn only_a_missing_file_stands_for_the_first_level() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = scratch.path();
-        assert_eq!(stored(directory).unwrap(), FIRST);
-        for (text, expected) in
-            [("4\n", Some(4)), ("999\n", None), ("9x9\n", None), ("0\n", None), ("", None)]
-        {
-            std::fs::write(directory.join(FILE), text).unwrap();
-            assert_eq!(stored(directory).ok(), expected, "{text:?}");
+            let node = |level| json!({ "build_level": BUILD_LEVEL, "cluster_level": level });
+            let cluster = ClusterStatus { nodes: levels.map(node).into(), ..Default::default() };
+            assert_eq!(highest_level(&cluster), expected, "{levels:?}");
         }
     }
 }

@@ -41,5 +41,3 @@ mod skip_file;
 mod test_support;
 pub mod timekeeping;
 mod workers;
-
-pub use level::bootstrap as bootstrap_level;

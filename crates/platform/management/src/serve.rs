@@ -21,7 +21,7 @@ use quorate_runtime::cluster::records::{ClusterRecords, Requests};
 use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::cluster::views::ViewService;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
-use quorate_runtime::disk::{DataDir, RealDisk};
+use quorate_runtime::disk::{DataDir, RealDisk, StoredLevel};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::idle::{self, Closed, Idle};
 use quorate_runtime::groups::{
@@ -130,7 +130,7 @@ pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, Se
     set_owner_only(setup.config.owner_only);
     let mut data_dir = DataDir::open(&setup.config.data_dir, setup.config.node)?;
     // Recovery writes to the log, so the formats must be known first.
-    crate::level::stored(data_dir.path())?;
+    StoredLevel::read(data_dir.path())?;
     parts::check(&data_dir, !setup.config.is_worker())?;
     data_dir.discard_former_log()?;
     if setup.config.join || setup.config.is_worker() {
@@ -450,7 +450,8 @@ fn start(
         groups.service = "system";
         host_own_groups(config, catalog, Registry::new(&membership, known.clone()), &mut groups)?;
         views.host(&mut groups, &links)?;
-        let admission = Admission::start(known.clone(), links, level.clone(), membership.clone());
+        let admission =
+            Admission::start(known.clone(), links, data_dir.is_migrated(), membership.clone());
         lanes.open(Lane::LINK, move |worker, channel| {
             if let Ok(channel) = channel.attach() {
                 spawn_local(admission.clone().serve(worker, channel));

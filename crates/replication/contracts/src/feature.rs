@@ -1,5 +1,9 @@
 //! The format levels, and what each one turns on. A level's number is stored and sent, so it never changes.
 
+/// The lowest level at which this build runs, which is that of version 0.2.0. It reads the stored data
+/// of all levels.
+pub const LOWEST_LEVEL: u32 = 14;
+
 /// What a cluster may do once all its members have a level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {

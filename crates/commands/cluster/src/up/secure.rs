@@ -9,7 +9,6 @@ use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{
     ClusterFile, NodeEntry, Role, ask_status, is_enrolled, node_config, node_data, node_directory,
 };
-use quorate_cli::data_dir::explain_data_dir;
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::process::Stop;
 use quorate_cli::target;
@@ -19,7 +18,7 @@ use quorate_server::{DataDir, NewNode, NodeStatus, OFFSET_MAX};
 use super::enrolment::Enrolment;
 use super::{
     Children, Late, POLL, TIMEOUT, Up, announce, become_ready, did_not_start, handle_signals,
-    start, stop_all, watch_over,
+    migrate, start, stop_all, watch_over,
 };
 use crate::apply::Declaration;
 use crate::serve::read_config;
@@ -44,11 +43,7 @@ pub(super) fn run(
     }
     let (old, new): (Vec<_>, Vec<_>) =
         (0..cluster.nodes.len()).partition(|at| is_enrolled(directory, cluster.nodes[*at].id));
-    // This fails if a node runs outside `quorate up`.
-    for id in old.iter().map(|at| cluster.nodes[*at].id) {
-        let opened = DataDir::open(&node_data(directory, id), id);
-        opened.map_err(|error| explain_data_dir(&format!("start node {}", id.0), error))?;
-    }
+    migrate(old.iter().map(|at| cluster.nodes[*at].id).map(|id| (id, node_data(directory, id))))?;
     cluster.write(directory)?;
     target::select(Some(directory.display().to_string()));
 

@@ -18,7 +18,7 @@ use quorate_roster::Registry;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState};
 use quorate_runtime::chains::{ChainName, Directory};
 use quorate_runtime::cluster::records::Records;
-use quorate_runtime::disk::{DataDir, DataDirError};
+use quorate_runtime::disk::{DataDir, DataDirError, StoredLevel};
 use quorate_runtime::members::Lane;
 use quorate_storage::{Identity, StorageOptions};
 use thiserror::Error;
@@ -119,8 +119,8 @@ impl Bootstrap {
         self.add(GroupId::SYSTEM, &mut Registry::of_records(records.clone()))?;
         for Seed { path, .. } in &self.seeds {
             records::store(&path.join("records"), records)
-                .and_then(|()| crate::level::bootstrap(path))
                 .map_err(|error| DataDirError::Io { path: path.clone(), error })?;
+            StoredLevel::NEWEST.write(path)?;
         }
         Ok(())
     }

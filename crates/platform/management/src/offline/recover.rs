@@ -27,7 +27,7 @@ use quorate_roster::{List, Member, Roster, RosterVersion, replacement};
 use quorate_runtime::catalog::{Catalog, TokenJump};
 use quorate_runtime::cluster::views;
 use quorate_runtime::config::NodeConfig;
-use quorate_runtime::disk::{DataDir, DataDirError, Generation, MemberState};
+use quorate_runtime::disk::{DataDir, DataDirError, Generation, MemberState, StoredLevel};
 use quorate_storage::{SnapshotContent, StorageOptions, finished_name};
 use thiserror::Error;
 
@@ -178,7 +178,7 @@ impl Survivor {
         let roster = Roster { version, members: self.alone() };
         self.data_dir.turn_to(&generation, &roster, MemberState::survivor())?;
         // The appended entries have this build's formats, so an older build must refuse the directory.
-        if let Err(error) = crate::level::bootstrap(&root) {
+        if let Err(error) = StoredLevel::NEWEST.write(&root) {
             tracing::warn!(%error, "cannot store the cluster's level; start the node with this build");
         }
         Ok(Recovery { cluster, old_files })
@@ -429,8 +429,7 @@ mod tests {
         assert_eq!(coordination.tail[2].data, "kept");
         assert_eq!(coordination.last, EntryId::new(LogIndex(5), Term(5)));
         assert_eq!(coordination.tail[4].data, "77");
-        let level = crate::level::stored(&config.data_dir).unwrap();
-        assert_eq!(level, quorate_runtime::status::BUILD_LEVEL);
+        assert_eq!(StoredLevel::read(&config.data_dir).unwrap(), StoredLevel::NEWEST);
         let kv = &groups[&GroupId::KEY_VALUE];
         let (meta, bytes) = kv.snapshot.clone().unwrap();
         assert_eq!((meta.last.index, bytes, meta.membership), (LogIndex(9), 7, alone));

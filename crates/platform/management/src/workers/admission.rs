@@ -7,9 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Feature, Incarnation, LogIndex, NodeId, WireFormat};
+use quorate_contracts::{Feature, Incarnation, LOWEST_LEVEL, LogIndex, NodeId, WireFormat};
 use quorate_roster::{Placement, Registration, TableEdit};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::members::{Connection, KnownMembers, Links};
 use quorate_runtime::net::Channel;
@@ -24,8 +23,6 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL_PER_WORKER: Duration = Duration::from_millis(1);
 /// The maximum number of workers in one log entry.
 const BATCH_MAX: usize = 256;
-/// How long a worker waits for the members of a new cluster to see each other's builds.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 const REGISTRATION_BYTES_MAX: usize = 8 << 10;
 
 /// A worker that has sent its registration.
@@ -42,7 +39,8 @@ struct Worker {
 pub(crate) struct Admission {
     known: KnownMembers,
     links: Links,
-    level: ClusterLevel,
+    /// The lowest level that a worker's build must know.
+    level_min: u32,
     membership: MembershipHandle,
     /// The workers whose rows the table lacks.
     waiting: RefCell<Vec<Worker>>,
@@ -54,12 +52,14 @@ impl Admission {
     pub(crate) fn start(
         known: KnownMembers,
         links: Links,
-        level: ClusterLevel,
+        is_migrated: bool,
         membership: MembershipHandle,
     ) -> Rc<Self> {
+        // Earlier releases refuse the connections of a migrated node.
+        let level_min = if is_migrated { Feature::SixthRelease.level() } else { LOWEST_LEVEL };
         let (waiting, admitted, has_waiting) = Default::default();
         let admission =
-            Rc::new(Self { known, links, level, membership, waiting, admitted, has_waiting });
+            Rc::new(Self { known, links, level_min, membership, waiting, admitted, has_waiting });
         let own = admission.clone();
         keep_running("worker registration", move || own.clone().register_waiting());
         spawn_essential("worker admission", admission.clone().follow_table());
@@ -70,7 +70,6 @@ impl Admission {
 
     /// Serves a worker's link until it ends.
     pub(crate) async fn serve(self: Rc<Self>, worker: NodeId, channel: Channel) {
-        _ = tokio::time::timeout(LEVEL_TIMEOUT, self.level.reached(Feature::Workers)).await;
         let connection = Connection::new(worker, channel);
         self.links.run(&connection, &|body| self.receive(&connection, &body)).await;
         let is_other = |worker: &Worker| !Rc::ptr_eq(&worker.connection, &connection);
@@ -80,15 +79,15 @@ impl Admission {
 
     fn receive(self: &Rc<Self>, connection: &Rc<Connection>, body: &Bytes) {
         match Control::from_bytes(body) {
-            _ if !self.level.has(Feature::Workers) => refuse(
-                connection,
-                "not every voter and learner has been seen with a build that supports workers",
-            ),
             _ if body.len() > REGISTRATION_BYTES_MAX => {
                 refuse(connection, "its addresses and rack are longer than 8 KiB");
             }
             Ok(Control::AskRelease(directory)) => {
                 spawn_local(self.clone().release(connection.clone(), directory));
+            }
+            Ok(Control::Register { registration, .. }) if registration.level() < self.level_min => {
+                let reason = "its build is too old; stop it, install the voters' build, and run `quorate migrate`";
+                refuse(connection, reason);
             }
             Ok(Control::Register { registration, version }) => {
                 let connection = connection.clone();
@@ -137,9 +136,7 @@ impl Admission {
 
     fn send_records(&self, worker: &mut Worker) {
         let records = self.known.records();
-        if records.version() > worker.records
-            && Feature::UsersAndObjects.is_on(worker.registration.level())
-        {
+        if records.version() > worker.records {
             worker.connection.send(&Control::Records(records.since(worker.records)));
             worker.records = records.version();
         }

@@ -4,9 +4,6 @@
 use quorate_contracts::Feature;
 use tokio::sync::watch;
 
-/// The level of a build that reports none.
-pub const FIRST: u32 = 1;
-
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]
 pub struct ClusterLevel(watch::Receiver<u32>);

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster; its role
+//! DIR/level           the formats that the directory may hold
 //! DIR/lock            held while a process uses the directory; holds its pid
 //! DIR/parts.json      whether the node has a log, and which subdirectories are mounts
 //! DIR/peers.json      the incarnations of the other members, as first seen
@@ -22,14 +23,15 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, Incarnation, NodeId};
+use quorate_contracts::{ClusterId, Incarnation, LOWEST_LEVEL, NodeId};
 use quorate_roster::{Member, Roster, RosterVersion};
 use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{MemberState, make_private_directory};
+use super::{MemberState, StoredLevel, make_private_directory};
 use crate::os::random_u64;
+use crate::status::BUILD_LEVEL;
 
 const FORMAT: u32 = 1;
 /// How many times to try to acquire a lock that another process holds, and how long to pause
@@ -45,6 +47,7 @@ pub struct DataDir {
     home: PathBuf,
     identity: Identity,
     member_state: MemberState,
+    is_migrated: bool,
     lock: File,
 }
 
@@ -96,6 +99,12 @@ pub enum DataDirError {
     NotMounted { path: PathBuf },
     #[error("{path} has format {found}; this build reads {FORMAT}")]
     Version { path: PathBuf, found: u32 },
+    #[error("{path} has format level {level}, and this build needs at least {LOWEST_LEVEL}")]
+    OldLevel { path: PathBuf, level: u32 },
+    #[error("{path} has format level {level}, and this build knows only level {BUILD_LEVEL}")]
+    NewLevel { path: PathBuf, level: u32 },
+    #[error("{path} is damaged, so the formats in use are unknown")]
+    DamagedLevel { path: PathBuf },
     #[error("{path}: {error}")]
     Io { path: PathBuf, error: io::Error },
     #[error("cannot read {path}: {error}")]
@@ -167,6 +176,7 @@ impl DataDir {
         Self::check_is_not_restored(path)?;
         make_private_directory(path).map_err(io)?;
         fs::create_dir_all(path.join("log")).map_err(io)?;
+        StoredLevel::NEW.write(path)?;
         let incarnation = Incarnation(random_u64().map_err(io)?);
         Ok(Identity { cluster, node, incarnation })
     }
@@ -213,7 +223,7 @@ impl DataDir {
 
     /// Checks that this is a data directory. An unreadable directory is reported as an I/O error
     /// rather than as unformatted.
-    fn check_is_data_dir(path: &Path) -> Result<(), DataDirError> {
+    pub(super) fn check_is_data_dir(path: &Path) -> Result<(), DataDirError> {
         let path = &absolute(path);
         match path.join("identity.json").try_exists() {
             Ok(true) => Ok(()),
@@ -242,7 +252,14 @@ impl DataDir {
             let wanted = node.to_string();
             return Err(DataDirError::Foreign { path: path.to_path_buf(), found, wanted });
         }
-        Ok(Self { path: path.to_path_buf(), home, identity, member_state, lock })
+        // Offline commands also open directories on which this build cannot run a node.
+        let is_migrated = StoredLevel::read(path).is_ok_and(|it| it.is_migrated);
+        Ok(Self { path: path.to_path_buf(), home, identity, member_state, is_migrated, lock })
+    }
+
+    /// Whether `quorate migrate` has raised the directory's level.
+    pub fn is_migrated(&self) -> bool {
+        self.is_migrated
     }
 
     /// Returns a descriptor that keeps the directory locked while any process has it open.

@@ -6,6 +6,7 @@ mod appending;
 mod data_dir;
 mod member_state;
 mod private;
+mod stored_level;
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -39,6 +40,7 @@ pub use member_state::MemberState;
 pub use private::make_private_directory;
 pub use quorate_bulk::{rename_durably, sync_parent, write_then_rename};
 pub use quorate_storage::is_shortage;
+pub use stored_level::StoredLevel;
 
 /// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]

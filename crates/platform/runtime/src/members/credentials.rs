@@ -15,10 +15,11 @@ pub(crate) struct Credentials {
     pub(crate) node: NodeId,
     incarnation: Incarnation,
     joined: bool,
+    migrated: bool,
     secret: Option<Vec<u8>>,
 }
 
-wire_format!(struct Credentials { cluster, node, incarnation, joined, secret });
+wire_format!(struct Credentials { cluster, node, incarnation, joined, migrated, secret });
 
 impl Credentials {
     pub(crate) fn connector(
@@ -26,10 +27,10 @@ impl Credentials {
         lane: Lane,
         tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
     ) -> Connector {
-        let Self { cluster, node, incarnation, joined, ref secret } = *self;
+        let Self { cluster, node, incarnation, joined, migrated, ref secret } = *self;
         let identity = Identity { cluster, node, incarnation };
         let auth = MemberAuth { secret: secret.as_deref().map(Secret::new), tls };
-        let own = LocalMember { identity, joined, lane };
+        let own = LocalMember { identity, joined, migrated, lane };
         Connector {
             own,
             auth,
@@ -42,10 +43,11 @@ impl Credentials {
 
 impl Connector {
     pub(crate) fn credentials(&self) -> Credentials {
-        let LocalMember { identity: Identity { cluster, node, incarnation }, joined, .. } =
-            self.own;
+        let LocalMember {
+            identity: Identity { cluster, node, incarnation }, joined, migrated, ..
+        } = self.own;
         let secret = self.auth.secret.as_ref().map(|secret| secret.bytes().to_vec());
-        Credentials { cluster, node, incarnation, joined, secret }
+        Credentials { cluster, node, incarnation, joined, migrated, secret }
     }
 
     /// The TLS configuration of the member port, if it has one.

@@ -14,6 +14,11 @@
 //! a member is accepted, because Raft can tell its incarnations apart. Raft identifies founding
 //! members only by id, so the handshake accepts only their first incarnation.
 //!
+//! `quorate migrate` raises the level without the cluster's consent, so a forgotten member may still run
+//! an earlier release. A migrated node therefore sets a second flag, which all those releases refuse. In
+//! turn, it accepts a control connection without that flag only if a *greeting* follows: a keepalive that
+//! those releases never send, and that 0.2.0 ignores.
+//!
 //! On a worker's link and on a group's connection, the dialler waits for one more byte: 0, or the reason for a rejection.
 //!
 //! The secret only authenticates the handshake. Encryption and protection against tampering require TLS.
@@ -28,7 +33,7 @@ use ring::hmac;
 use thiserror::Error;
 
 use super::rejection::Rejection;
-use super::{Certified, KnownMembers, Lane};
+use super::{Certified, KEEPALIVE_GROUP, KnownMembers, Lane, with_frame};
 use crate::disk::DataDir;
 use crate::net::Channel;
 
@@ -38,6 +43,8 @@ const PLAIN: u32 = 1;
 const WITH_SECRET: u32 = 2;
 /// A flag in the version field that is set if the connecting node joined a running cluster.
 const JOINED: u32 = 1 << 16;
+/// A flag in the version field that is set if the connecting node has been migrated.
+const MIGRATED: u32 = 1 << 17;
 /// The offset of the lane number, which is stored in the most significant byte of the version
 /// field.
 const LANE_AT: usize = 4;
@@ -54,6 +61,8 @@ pub(crate) struct LocalMember {
     pub(crate) identity: Identity,
     /// Whether the member joined a running cluster.
     pub(crate) joined: bool,
+    /// Whether `quorate migrate` has raised its level.
+    pub(crate) migrated: bool,
     pub(crate) lane: Lane,
 }
 
@@ -130,6 +139,8 @@ pub(super) enum Refused {
         "{0} has come back with an empty or foreign data directory ({1}); it must be removed, added again, and started with `join = true`"
     )]
     NewIncarnation(NodeId, Incarnation),
+    #[error("{0} runs an earlier release; stop it, install this build, and run `quorate migrate`")]
+    EarlierRelease(NodeId),
     #[error("its certificate is revoked, or is not that of {0}")]
     Revoked(NodeId),
     #[error("its message is damaged: {0}")]
@@ -149,17 +160,26 @@ pub(super) async fn send_hello(
 ) -> io::Result<()> {
     let hello = hello(own, to, secret.is_some());
     channel.write_all(&hello).await?;
-    let Some(secret) = secret else { return Ok(()) };
+    if let Some(secret) = secret {
+        prove_secret(channel, &hello, secret).await?;
+    }
+    if own.lane == Lane::CONTROL && !own.migrated {
+        channel.write_all(&greeting()).await?;
+    }
+    Ok(())
+}
+
+async fn prove_secret(channel: &Channel, hello: &Hello, secret: &Secret) -> io::Result<()> {
     let nonce = nonce()?;
     channel.write_all(&nonce).await?;
     let mut theirs = [0; NONCE_BYTES];
     let mut proof = [0; PROOF_BYTES];
     channel.read_exact(&mut theirs).await?;
     channel.read_exact(&mut proof).await?;
-    if !secret.is_proven(&proof, Prover::Dialled, &hello, (&nonce, &theirs)) {
+    if !secret.is_proven(&proof, Prover::Dialled, hello, (&nonce, &theirs)) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, Refused::WrongSecret.to_string()));
     }
-    channel.write_all(&secret.prove(Prover::Dials, &hello, &nonce, &theirs)).await
+    channel.write_all(&secret.prove(Prover::Dials, hello, &nonce, &theirs)).await
 }
 
 /// Runs the handshake on an incoming connection, and returns the member's id.
@@ -172,7 +192,7 @@ pub(super) async fn receive_hello(
 ) -> Result<(NodeId, Lane), Refused> {
     let mut hello = [0; HELLO_BYTES];
     channel.read_exact(&mut hello).await.map_err(Refused::Silent)?;
-    let (version, joined) = version(&hello)?;
+    let (version, flags) = version(&hello)?;
     match (version, secret) {
         (PLAIN, None) => {}
         (PLAIN, Some(_)) => return Err(Refused::NoSecret),
@@ -183,7 +203,7 @@ pub(super) async fn receive_hello(
     let from = NodeId(WireReader::from_slice(&hello[16..]).u64().unwrap_or_default());
     let checked = certified
         .map_or(Ok(()), |it| it.admit(from, channel))
-        .and_then(|()| check_identity(&hello, joined, data_dir, members))
+        .and_then(|()| check_identity(&hello, flags & JOINED != 0, data_dir, members))
         .map(|member| (member, Lane(hello[LANE_AT])));
     let rejection = match checked {
         Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
@@ -192,10 +212,24 @@ pub(super) async fn receive_hello(
         Ok((_, Lane::LINK | Lane::GROUP)) => {
             return channel.write_all(&[0]).await.map_err(Refused::Silent).and(checked);
         }
+        Ok((member, Lane::CONTROL)) if data_dir.is_migrated() && flags & MIGRATED == 0 => {
+            return require_greeting(channel, member).await.and(checked);
+        }
         _ => return checked,
     };
     let _ = channel.write_all(&[rejection as u8]).await; // the dialler may have closed already
     checked
+}
+
+fn greeting() -> Vec<u8> {
+    with_frame(KEEPALIVE_GROUP, |out| out.raw(MAGIC), <[u8]>::to_vec)
+}
+
+async fn require_greeting(channel: &Channel, member: NodeId) -> Result<(), Refused> {
+    let expected = greeting();
+    let mut found = vec![0; expected.len()];
+    channel.read_exact(&mut found).await.map_err(Refused::Silent)?;
+    if found == expected { Ok(()) } else { Err(Refused::EarlierRelease(member)) }
 }
 
 async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> Result<(), Refused> {
@@ -222,9 +256,10 @@ fn nonce() -> io::Result<Nonce> {
 }
 
 fn hello(own: LocalMember, to: NodeId, with_secret: bool) -> Hello {
-    let LocalMember { identity, joined, lane } = own;
+    let LocalMember { identity, joined, migrated, lane } = own;
     let version = if with_secret { WITH_SECRET } else { PLAIN };
     let version = if joined { version | JOINED } else { version };
+    let version = if migrated { version | MIGRATED } else { version };
     let mut out = BytesMut::with_capacity(HELLO_BYTES);
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&version.to_be_bytes());
@@ -237,13 +272,14 @@ fn hello(own: LocalMember, to: NodeId, with_secret: bool) -> Hello {
     hello
 }
 
-/// Returns the protocol version, and whether the connecting node joined a running cluster.
-fn version(hello: &Hello) -> Result<(u32, bool), Refused> {
+/// Returns the protocol version and the flags.
+fn version(hello: &Hello) -> Result<(u32, u32), Refused> {
     if &hello[..4] != MAGIC {
         return Err(Refused::Stranger);
     }
     let word = u32::from_be_bytes([0, hello[5], hello[6], hello[7]]);
-    Ok((word & !JOINED, word & JOINED != 0))
+    let flags = word & (JOINED | MIGRATED);
+    Ok((word & !flags, flags))
 }
 
 fn check_identity(
@@ -319,7 +355,7 @@ mod tests {
             own: Option<&str>,
         ) -> (Result<NodeId, String>, bool) {
             self.meets_one(
-                LocalMember { identity, joined: false, lane: Lane::CONTROL },
+                LocalMember { identity, joined: false, migrated: false, lane: Lane::CONTROL },
                 theirs,
                 own,
             )
@@ -396,9 +432,53 @@ mod tests {
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         let identity = Identity { incarnation: Incarnation(21), ..member() };
         assert!(own.meets(identity, None, None).0.is_err());
-        let joined = LocalMember { identity, joined: true, lane: Lane::CONTROL };
+        let joined = LocalMember { identity, joined: true, migrated: false, lane: Lane::CONTROL };
         assert_eq!(own.meets_one(joined, None, None).0, Ok(NodeId(2)));
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)), "nor is the first forgotten");
+    }
+
+    /// The releases up to 0.2.0 know the flag `JOINED`, and refuse any version but 1 and 2.
+    #[test]
+    fn earlier_releases_refuse_only_the_hello_of_a_migrated_node() {
+        for bits in 0..8 {
+            let [joined, migrated, with_secret] = [1, 2, 4].map(|bit| bits & bit != 0);
+            let own = LocalMember { identity: member(), joined, migrated, lane: Lane::LINK };
+            let hello = hello(own, NodeId(1), with_secret);
+            let version = u32::from_be_bytes([0, hello[5], hello[6], hello[7]]) & !(1 << 16);
+            assert_eq!(matches!(version, 1 | 2), !migrated, "{own:?}");
+        }
+    }
+
+    #[test]
+    fn a_migrated_node_accepts_every_member_of_this_build_and_none_of_an_earlier_release() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || DataDir::open(directory.path(), NodeId(1)).unwrap();
+        DataDir::format(directory.path(), ClusterId(7), NodeId(1)).unwrap();
+        std::fs::write(directory.path().join("level"), "13\n").unwrap();
+        open().migrate().unwrap();
+        let data_dir = open();
+        let hear = async |stream| {
+            let known = KnownMembers::default();
+            known.allow([NodeId(1), NodeId(2)]);
+            receive_hello(&Channel::plain(stream), &data_dir, &known, None, None).await
+        };
+        let other = |migrated| LocalMember {
+            identity: member(),
+            joined: true,
+            migrated,
+            lane: Lane::CONTROL,
+        };
+        for migrated in [false, true] {
+            let (heard, _) = both(&hear, async |stream| {
+                send_hello(&Channel::plain(stream), other(migrated), NodeId(1), None).await
+            });
+            assert_eq!(heard.unwrap().0, NodeId(2));
+        }
+        let keepalive = with_frame(KEEPALIVE_GROUP, |_| {}, <[u8]>::to_vec);
+        let earlier = [&hello(other(false), NodeId(1), false)[..], &keepalive, &keepalive].concat();
+        let (heard, _) =
+            both(&hear, async |stream| Channel::plain(stream).write_all(&earlier).await);
+        assert!(matches!(heard, Err(Refused::EarlierRelease(NodeId(2)))), "{heard:?}");
     }
 
     /// A proof cannot be replayed by the other side or in another handshake.

@@ -542,8 +542,9 @@ impl Connector {
     pub fn new(data_dir: &DataDir, auth: MemberAuth) -> Self {
         let identity = data_dir.identity();
         let joined = data_dir.has_joined();
+        let migrated = data_dir.is_migrated();
         Self {
-            own: LocalMember { identity, joined, lane: Lane::CONTROL },
+            own: LocalMember { identity, joined, migrated, lane: Lane::CONTROL },
             auth,
             moves: Moves::default(),
             preamble: Vec::new(),
