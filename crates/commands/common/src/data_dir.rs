@@ -57,7 +57,9 @@ pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
              downtime, first upgrade to 0.2.0, and run `quorate upgrade --finish`"
         }
         DataDirError::NewLevel { .. } => "run a newer build",
-        DataDirError::DamagedLevel { .. } => "copy the file from another node",
+        DataDirError::DamagedLevel { .. } => {
+            "copy it from another node; or, if no newer build has run here, delete it and run `quorate migrate`"
+        }
         DataDirError::Io { .. } => {
             "does the directory exist, does it belong to this user, and is there free space?"
         }

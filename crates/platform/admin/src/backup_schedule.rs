@@ -3,7 +3,6 @@
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Extension, RawQuery, State};
 use bytes::Bytes;
-use quorate_contracts::Feature;
 use quorate_management::api::{self, KeepRequest, KeptAuthority, Scheduled};
 use quorate_management::authority::RecoveryKey;
 use quorate_management::backups::{Schedule, ScheduleRequest, obstacle};
@@ -14,7 +13,7 @@ use quorate_runtime::config::NodeConfig;
 use quorate_runtime::os::unix_ms;
 use serde::de::DeserializeOwned;
 
-use crate::{AdminHandle, Answer, ApiError, AuditDetail, Audited, Json, Serve, TIMEOUT};
+use crate::{AdminHandle, Answer, ApiError, AuditDetail, Audited, Json, Serve};
 
 const BODY_BYTES_MAX: usize = 60 << 10;
 
@@ -66,12 +65,6 @@ async fn change(
 ) -> Result<(), ApiError> {
     if node.is_worker {
         return Err(ApiError::conflict("this node is a worker; ask a voter"));
-    }
-    let level = admin.ask(TIMEOUT, async |node| node.roles.level().level).await;
-    if !level.is_ok_and(|it| Feature::ScheduledBackups.is_on(it)) {
-        return Err(ApiError::conflict(
-            "this needs all members to run this release; finish the upgrade",
-        ));
     }
     Ok(admin.records().update(|records| Ok((plan(records)?, ()))).await?)
 }

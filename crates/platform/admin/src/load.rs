@@ -5,10 +5,10 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use quorate_contracts::load::{Action, ITEMS_MAX, Step, Verdict};
-use quorate_contracts::{Feature, WireFormat, WireReader};
+use quorate_contracts::{WireFormat, WireReader};
 use quorate_runtime::catalog::Backup;
 
-use crate::{AdminHandle, ApiError, AuditDetail, TIMEOUT, read_body};
+use crate::{AdminHandle, ApiError, AuditDetail, read_body};
 
 /// A batch is much smaller, but its last item can be as large as a request.
 const BODY_BYTES_MAX: usize = 32 << 20;
@@ -22,10 +22,6 @@ pub(super) async fn take_step(
     let Some(Backup::Group(group, _)) = service.map(|service| service.backup) else {
         return Err(ApiError::not_found("no service of this name takes loads"));
     };
-    let level = admin.ask(TIMEOUT, async |node| node.roles.level().level).await?;
-    if !Feature::FifthRelease.is_on(level) {
-        return Err(ApiError::conflict("all members must run this release; finish the upgrade"));
-    }
     let body = read_body(body, BODY_BYTES_MAX).await;
     let body = body.map_err(|_| ApiError::invalid("the body is incomplete, or too large"))?;
     let step: Step = WireReader::new(&body).get().map_err(ApiError::invalid)?;

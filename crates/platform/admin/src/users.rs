@@ -16,7 +16,7 @@ use quorate_management::api::users::{
 };
 use quorate_runtime::cluster::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::cluster::users::{
-    ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
+    ADMIN, Certificate, Credential, Grant, GrantKind, Login, Refusal, Secrets, User, Users,
     check_name, check_not_removed, listed_user, new_access_key, new_user, put_user, read_users,
     remember_removed,
 };
@@ -181,19 +181,6 @@ impl Call {
         level.is_ok_and(|it| feature.is_on(it))
     }
 
-    /// Refuses what an older member would not enforce, or would drop from the user's record.
-    async fn require_level(&self, what: &str) -> Result<(), ApiError> {
-        let cause = format!("{what} needs all members to run this release; finish the upgrade");
-        self.has(Feature::Versions).await.then_some(()).ok_or(ApiError::conflict(cause))
-    }
-
-    async fn check_modes(&self) -> Result<(), ApiError> {
-        match self.body.grants.iter().find(|grant| grant.mode() != Mode::Full) {
-            Some(narrow) => self.require_level(&format!("the grant `{narrow}`")).await,
-            None => Ok(()),
-        }
-    }
-
     fn missing(&self) -> String {
         format!("there is no user {:?}", self.name)
     }
@@ -346,7 +333,6 @@ async fn list(call: Call) -> Json<Vec<Described>> {
 }
 
 async fn add(call: Call) -> Audited<Changed> {
-    call.check_modes().await?;
     let (secrets, credential) = call.issue().await?;
     let added = call.store(|old, users| {
         if old.is_some() {
@@ -376,7 +362,6 @@ async fn remove(call: Call) -> Answer<Removed> {
 async fn declare(call: Call) -> Audited<Declared> {
     let UserRequest { grants, keys, dry_run, .. } = &call.body;
     check_name(&call.name).map_err(ApiError::invalid)?;
-    call.require_level("a declared user").await?;
     let users = read_users(&call.admin.records().current());
     let known = users.by_name(&call.name).map(|user| User::clone(user));
     if known.is_none() {
@@ -403,7 +388,6 @@ async fn declare(call: Call) -> Audited<Declared> {
 }
 
 async fn grant(call: Call) -> Audited<Changed> {
-    call.check_modes().await?;
     let user = call.change(|user| user.grant(&call.body.grants, &call.kinds)).await?;
     call.answer(user.as_ref(), None, call.prepare(user.clone()).await)
 }
@@ -473,7 +457,6 @@ async fn renewed(call: Call) -> Audited<Changed> {
 }
 
 async fn add_key(call: Call) -> Audited<AddedKey> {
-    call.require_level("a further access key").await?;
     let key = new_access_key().map_err(|error| RecordError::Refused(error.to_string()))?;
     call.change(|user| user.add_access_key(key.clone())).await?;
     let added = AddedKey { access_key: key.access_key.clone(), secret_key: key.secret_key };

@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, NodeId};
+use quorate_contracts::NodeId;
 use quorate_controller::lending::{Claims, Grant, LoanRequest, Pool, Terms};
 use quorate_roster::{NodeRow, Placement, Replicas, Role};
 use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceCapacity, Plan};
 use quorate_runtime::chains::Instances;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::records::{ClusterRecords, RecordError, Records};
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::members::PlacementWatch;
@@ -91,8 +90,7 @@ impl Lending {
     }
 
     /// Keeps the claims of the services that this node leads in line with their demand.
-    pub(crate) async fn claim(mut self, level: ClusterLevel) {
-        level.reached(Feature::MemoryPool).await;
+    pub(crate) async fn claim(mut self) {
         let mut records = self.records.watch();
         let mut excess_since = BTreeMap::new();
         loop {
@@ -211,7 +209,6 @@ fn capacity_for_instances(
         all.saturating_sub(plan.shares().map(|(name, share)| kept(name, share.memory_bytes)).sum())
     };
     let bytes = placement.table.nodes.iter().map(|(node, row)| match placement.role(*node) {
-        _ if !Feature::Instances.is_on(row.registration.level()) => (*node, 0),
         Some(Role::Worker) => (*node, on_worker(node, row)),
         _ => (*node, pool.unclaimed(&claims)),
     });

@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::Feature;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::disk::{DataDir, DataDirError, write_atomically};
 use quorate_runtime::threads::tasks::spawn_blocking;
 use serde::{Deserialize, Serialize};
@@ -48,9 +46,8 @@ pub(crate) fn check(data_dir: &DataDir, has_log: bool) -> Result<(), DataDirErro
     unmounted.map_or(Ok(()), |path| Err(DataDirError::NotMounted { path }))
 }
 
-/// Records the parts, once the level allows it and the log has its first segment.
-pub(crate) async fn keep_recorded(data_dir: Rc<DataDir>, has_log: bool, level: ClusterLevel) {
-    level.reached(Feature::Safeguards).await;
+/// Records the parts, once the log has its first segment.
+pub(crate) async fn keep_recorded(data_dir: Rc<DataDir>, has_log: bool) {
     let log_of = has_log.then(|| log_owner(&data_dir));
     loop {
         let path = data_dir.path().to_path_buf();

@@ -9,19 +9,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, GroupId, NoState, Recovered};
+use quorate_contracts::{GroupId, NoState, Recovered};
 use quorate_controller::RunId;
 use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::{MembershipHandle, Registry};
 use quorate_runtime::cluster::records::{ClusterRecords, Requests};
 use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::cluster::views::ViewService;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
-use quorate_runtime::disk::{DataDir, RealDisk, StoredLevel};
+use quorate_runtime::disk::{DataDir, RealDisk, SECTOR_BYTES, StoredLevel};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::idle::{self, Closed, Idle};
 use quorate_runtime::groups::{
@@ -350,11 +349,12 @@ fn start(
     };
     let reporter = Reporter::new(client.clone(), incarnation);
     let level = crate::level::start(data_dir, client.clone())?;
-    compare_digests(config, level.clone(), inbox.clone());
-    let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone());
+    if let Some(interval) = config.digest_interval() {
+        inbox.push(Incoming::CompareDigests(interval));
+    }
+    let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker());
     spawn_essential("data directory record", recording);
-    report_failures(level.clone(), inbox.clone());
-    spawn_essential("claims of memory", opened.lending.claim(level.clone()));
+    spawn_essential("claims of memory", opened.lending.claim());
     let ask_address = client.clone().into_ask_address();
     let membership = MembershipHandle::new(inbox.clone(), catalog, opened.own, ask_address);
     let connector = Connector::new(data_dir, opened.auth.clone());
@@ -362,13 +362,12 @@ fn start(
 
     let links = Links::default();
     let (records, requests) = opened.records;
-    let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
+    let timekeeping = Timekeeping::start(data_dir, known.clone(), &inbox, &links)?;
     let clock = timekeeping.clock.clone();
     let keeper = RecordsDriver {
         client: client.clone(),
         membership: membership.clone(),
         links: links.clone(),
-        level: level.clone(),
         is_worker: config.is_worker(),
     };
 
@@ -411,7 +410,7 @@ fn start(
         membership: membership.clone(),
         services: services.clone(),
         links: links.clone(),
-        level: level.clone(),
+        level,
         moves: connector.moves().clone(),
         cluster: data_dir.identity().cluster,
         run: RunId(incarnation),
@@ -431,7 +430,6 @@ fn start(
         is_worker: config.is_worker(),
         known: known.clone(),
         connector: connector.on_lane(Lane::LINK),
-        level: level.clone(),
         configured: catalog.roster(&config.members),
     };
     let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
@@ -466,7 +464,6 @@ fn start(
                 registration,
                 rows,
                 placement,
-                level,
                 data_dir.has_joined(),
                 membership.clone(),
             ),
@@ -514,23 +511,6 @@ fn start(
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
     let inputs = Inputs { inbox, events, completions, batches };
     Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
-}
-
-/// Makes the groups compare their digests, once every member understands the messages.
-fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
-    let Some(interval) = config.digest_interval() else { return };
-    spawn_essential("start of digests", async move {
-        level.reached(Feature::BoundedWork).await;
-        inbox.push(Incoming::CompareDigests(interval));
-    });
-}
-
-/// Lets failed and stalled replicas tell the others, once every member understands that.
-fn report_failures(level: ClusterLevel, inbox: Inbox) {
-    spawn_essential("reports of failed replicas", async move {
-        level.reached(Feature::Containment).await;
-        inbox.push(Incoming::ReportFailures);
-    });
 }
 
 /// Starts the system group, which stores the member list. Also starts any idle groups that a
@@ -636,7 +616,9 @@ fn open_log(
     let delay = config.disk_delay_file.as_deref();
     let completed = move |completion| completions.push(completion);
     let disk = RealDisk::delayed(&data_dir.log(), delay, completed)?;
-    let mut options = StorageOptions { alone: roster.members.len() == 1, ..config.storage() };
+    let alone = roster.members.len() == 1;
+    let mut options =
+        StorageOptions { alone, sector_bytes: Some(SECTOR_BYTES), ..config.storage() };
     buffers.fit_storage(&mut options);
     let (storage, recovered) =
         Storage::open(disk, data_dir.identity(), options).map_err(|error| {

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{EntryId, Feature, GroupId, LogIndex, NodeId, Term};
+use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term};
 use quorate_raft::{Skip, Skips};
 use quorate_roster::{Change, MalformedRecord, Section};
 use serde::{Deserialize, Serialize};
@@ -87,10 +87,6 @@ pub fn propose(
 ) -> Result<Change, Refusal> {
     let view = survey.view;
     let key = key(survey.view, group, entry);
-    if !Feature::Containment.is_on(view.level) {
-        let needed = Feature::Containment.level();
-        return Err(Refused(format!("the cluster has level {}, and needs {needed}", view.level)));
-    }
     if group == GroupId::SYSTEM {
         return Err(Refused("the system group cannot record a skip of its own entry".into()));
     }

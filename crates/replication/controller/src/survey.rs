@@ -119,19 +119,12 @@ pub struct Report {
     pub impairment: Option<Impairment>,
     /// Data that lacks replicas, as far as the node knows, in words for an operator.
     pub shortfall: Option<String>,
-    /// Its replicas. Only [`Self::to_full_bytes`] encodes them, because builds of level 6 refuse
-    /// trailing bytes.
+    /// Its replicas. Only [`Self::to_full_bytes`] encodes them, because version 0.2.0 asks workers
+    /// for a report without them.
     pub replicas: BTreeMap<GroupId, ReplicaReport>,
 }
 
 impl Report {
-    /// The report with only what a build of level 6 can decode.
-    #[must_use]
-    pub fn for_level_6(self) -> Self {
-        let known = |it| if it == Impairment::ReplicaFailed { Impairment::NotServing } else { it };
-        Self { impairment: self.impairment.map(known), replicas: BTreeMap::new(), ..self }
-    }
-
     /// Encodes the report with its replicas.
     pub fn to_full_bytes(&self) -> Bytes {
         (self.clone(), self.replicas.clone()).to_bytes()

@@ -380,7 +380,6 @@ where
             Event::Announce(to) => Input::Requested(ReplicaRequest::Announce(to)),
             Event::Bootstrap(members) => Input::Requested(ReplicaRequest::Bootstrap(members)),
             Event::CompareDigests(every) => Input::Requested(ReplicaRequest::CompareDigests(every)),
-            Event::ReportFailures => Input::Requested(ReplicaRequest::ReportFailures),
             Event::Skip(skips) => Input::Requested(ReplicaRequest::Skip(skips)),
             Event::HandOver => return self.hand_over(now, environment),
             Event::Members(roster) => return self.front.members(&roster),

@@ -67,8 +67,6 @@ pub enum Event {
     Bootstrap(Membership),
     /// Compare digests with the other replicas at this interval from now on.
     CompareDigests(Duration),
-    /// Every member understands the reports of failed and stalled replicas.
-    ReportFailures,
     /// These are all the entries of the group that an operator skips.
     Skip(Skips),
 }

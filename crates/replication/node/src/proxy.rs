@@ -85,8 +85,6 @@ pub struct Proxy<P> {
     watch: Option<Watch>,
     /// The size of the messages that were posted during the stall.
     backlog_bytes: usize,
-    /// Whether every member understands a [`Condition`].
-    may_report: bool,
     /// Whether [`Event::Bootstrap`] has been posted. From then on, changes of the members must wait
     /// for the group, even if its summary is older.
     is_bootstrapped: bool,
@@ -104,7 +102,6 @@ impl<P: DeliveryQueue> Proxy<P> {
             summary,
             watch: None,
             backlog_bytes: 0,
-            may_report: false,
             is_bootstrapped: false,
             shutdown_steps: 0,
         }
@@ -161,7 +158,7 @@ impl<P: DeliveryQueue> Proxy<P> {
             }
         }
         // A follower that has another leader by now ignores this.
-        if watch.checks >= CHECKS_MAX && self.summary.leads && self.may_report {
+        if watch.checks >= CHECKS_MAX && self.summary.leads {
             let GroupMembers { voters, learners } = &self.summary.members;
             for to in voters.union(learners).filter(|it| **it != self.node) {
                 let message = ReplicaMessage::<Infallible>::Condition(Condition::Stalled);
@@ -186,7 +183,6 @@ impl<P: DeliveryQueue, E: Environment> Hosted<E> for Proxy<P> {
             Event::Second { .. } | Event::Announce(_) if self.stalled_since().is_some() => return,
             Event::HandOver | Event::Drain => self.shutdown_steps += 1,
             Event::Bootstrap(_) => self.is_bootstrapped = true,
-            Event::ReportFailures => self.may_report = true,
             _ => {}
         }
         self.post(now, Delivery::Event(event));

@@ -41,8 +41,6 @@ wire_format!(enum Condition { 1 => Well, 2 => Rebuilding, 3 => Stuck(entry), 4 =
 /// One replica's knowledge of the failures in its group.
 #[derive(Debug, Default)]
 pub(crate) struct Parking {
-    /// Whether every member understands a [`Condition`].
-    pub(crate) may_report: bool,
     /// The failed replicas, and until when their reports count.
     failed: BTreeMap<NodeId, (Condition, Time)>,
     report_at: Option<Time>,
@@ -123,9 +121,7 @@ impl<S: RaftService> Replica<S> {
             Some(recovery) => recovery.stuck_at().map_or(Condition::Rebuilding, Condition::Stuck),
         };
         let members: BTreeSet<NodeId> = self.raft.membership().everyone().into_iter().collect();
-        for to in
-            members.into_iter().filter(|it| *it != self.raft.node() && self.parking.may_report)
-        {
+        for to in members.into_iter().filter(|it| *it != self.raft.node()) {
             out.push(Output::Send {
                 when: When::Now,
                 to,
@@ -166,7 +162,7 @@ impl<S: RaftService> Replica<S> {
         // The log may begin at the snapshot, even if that could never be loaded.
         let at_least = recovery.resumes_after.max(self.raft.snapshot_index().unwrap_or_default());
         let is_arriving = self.raft.wanted_snapshot.is_some_and(|(_, ask_at)| now < ask_at);
-        if !is_arriving && !self.loading.is_on() && self.parking.may_report {
+        if !is_arriving && !self.loading.is_on() {
             self.raft.wanted_snapshot = Some((at_least, now));
             let message = ReplicaMessage::Rebuild { since: at_least, at_least };
             out.push(Output::Send { when: When::Now, to, message });

@@ -138,7 +138,6 @@ impl<S: RaftService> Process for Replica<S> {
             Input::Requested(ReplicaRequest::CompareDigests(interval)) => {
                 self.digests.start(now, interval);
             }
-            Input::Requested(ReplicaRequest::ReportFailures) => self.parking.may_report = true,
             Input::Requested(ReplicaRequest::Skip(skips)) => self.set_skips(now, skips),
             Input::Requested(ReplicaRequest::Fail(cause)) => self.fail(now, None, Box::new(cause)),
             Input::Persisted { mark } => self.raft_step(now, Input::Persisted { mark }),

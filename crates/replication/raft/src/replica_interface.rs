@@ -83,12 +83,8 @@ pub enum ReplicaRequest<R> {
     Announce(Vec<NodeId>),
     /// Bootstrap the group with these members, unless it has already started. There is no reply.
     Bootstrap(Membership),
-    /// Compare digests at this interval from now on. Every member must understand
-    /// [`ReplicaMessage::Digest`]. There is no reply.
+    /// Compare digests at this interval from now on. There is no reply.
     CompareDigests(Duration),
-    /// Report failures to the other replicas from now on. Every member must understand
-    /// [`ReplicaMessage::Condition`]. There is no reply.
-    ReportFailures,
     /// These are all the skips of the group. There is no reply.
     Skip(Skips),
     /// Code outside the replica has panicked with this message while it read the state. There is no

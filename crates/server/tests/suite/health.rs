@@ -18,6 +18,7 @@ fn healthy(id: u64) -> Value {
         |name| json!({ "name": name, "service": name, "role": role, "leader": 1, "voters": ALL });
     json!({
         "id": id, "cluster": "5f", "uptime_ms": 60_000, "unix_ms": NOW_S * 1_000,
+        "clock": { "unix_ms": NOW_S * 1_000 },
         "hears": Vec::from_iter(ALL.iter().filter(|it| **it != id)),
         "voters_wanted": 3, "backed_up_unix_s": NOW_S - 60, "disk_free_bytes": 1_u64 << 40,
         "serving": true, "kv": { "serving": true },

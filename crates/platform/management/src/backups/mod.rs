@@ -10,7 +10,7 @@ mod run;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{Feature, Time, hex};
+use quorate_contracts::{Time, hex};
 use quorate_controller::backups::{Outcome, Runner, Step};
 use quorate_runtime::cluster::records::ClusterRecords;
 use quorate_runtime::config::NodeConfig;
@@ -50,7 +50,6 @@ async fn rounds(site: Rc<Site>, roles: Rc<Roles>, records: ClusterRecords) {
     if site.is_worker {
         return;
     }
-    roles.node.level.reached(Feature::ScheduledBackups).await;
     let start = Instant::now();
     let mut changes = records.watch();
     let mut runner = Runner::default();

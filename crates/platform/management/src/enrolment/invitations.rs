@@ -1,6 +1,5 @@
 //! The operations on tokens.
 
-use quorate_contracts::Feature;
 use quorate_controller::joining::Invitation;
 use quorate_runtime::cluster::records::{RecordError, Records, Section};
 
@@ -31,7 +30,6 @@ impl Enrolment {
 
     /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
     pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<NewToken, EnrolError> {
-        let inviter = inviter.filter(|_| self.roles.node.level.has(Feature::Safeguards));
         let (_, authority) = self.authority()?;
         let now_s = unix_s();
         let addresses = self.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_contracts::NodeId;
-use quorate_runtime::status::{BackupSchedule, ClockStatus, NodeStatus, TimeSource, duration};
+use quorate_runtime::status::{BackupSchedule, ClockStatus, TimeSource, duration};
 
 use crate::health::{Cluster, Findings, Name};
 
@@ -22,10 +22,7 @@ pub(crate) fn examine<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
 }
 
 fn median_time_s<S>(cluster: &Cluster<'_, S>) -> Option<u64> {
-    // Older builds have only their host's clock.
-    let time_of =
-        |it: &NodeStatus<S>| if it.clock.unix_ms > 0 { it.clock.unix_ms } else { it.unix_ms };
-    let mut times_ms = Vec::from_iter(cluster.answers().map(time_of));
+    let mut times_ms = Vec::from_iter(cluster.answers().map(|it| it.clock.unix_ms));
     times_ms.sort_unstable();
     times_ms.get(times_ms.len() / 2).map(|ms| ms / 1_000)
 }

@@ -4,9 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Feature, WireFormat};
+use quorate_contracts::WireFormat;
 use quorate_node::rpc::Outcome;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::cluster::records::RecordError::{Refused, Unknown};
 use quorate_runtime::cluster::records::{QUEUE_MAX, RecordEdit, Reply, Request, Requests, Section};
@@ -21,8 +20,7 @@ use crate::malformed::check_edits;
 
 /// Longer than a member waits for a majority.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long a request waits for the members of a new cluster to see each other's builds, and how
-/// long a worker waits to see its own change.
+/// How long a worker waits to see its own change.
 const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// The control thread's side of `ClusterRecords`.
@@ -30,7 +28,6 @@ pub(crate) struct RecordsDriver {
     pub(crate) client: MemberClient,
     pub(crate) membership: MembershipHandle,
     pub(crate) links: Links,
-    pub(crate) level: ClusterLevel,
     pub(crate) is_worker: bool,
 }
 
@@ -56,9 +53,6 @@ impl RecordsDriver {
     }
 
     async fn serve(&self, request: Request) -> Reply {
-        let reached = tokio::time::timeout(CATCH_UP, self.level.reached(Feature::UsersAndObjects));
-        let cause = "not every voter and learner has been seen with a build that supports this";
-        reached.await.map_err(|_| Refused(cause.into()))?;
         let records = self.client.members.records();
         match &request {
             Request::Commit(edits) => check_edits(&records, edits)?,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, NodeId, WireFormat};
+use quorate_contracts::{NodeId, WireFormat};
 use quorate_controller::levels::{self, Level};
 use quorate_controller::{Controller, Decision, Policy, RosterReport, RunId, Step, View, restarts};
 use quorate_roster::{Edit, Promotion, RoleChange};
@@ -35,7 +35,6 @@ pub(super) fn delay_in_file(settings: &Settings) -> Option<Duration> {
 
 impl Roles {
     pub(super) async fn run(self: Rc<Self>) {
-        self.node.level.reached(Feature::Workers).await;
         let mut controller = Controller::new(BUILD_LEVEL);
         let mut pause = ROUND_MIN;
         let mut successors = BTreeMap::new();
@@ -150,7 +149,7 @@ impl Roles {
 
     /// Turns a hold in the data directory into the cluster's, which outlasts this node.
     async fn pass_on_hold(&self) -> Option<()> {
-        (self.holds_level.get() && self.node.level.has(Feature::UsersAndObjects)).then_some(())?;
+        self.holds_level.get().then_some(())?;
         self.node.membership.has_converged().await?.1.then_some(())?;
         let known = self.knowledge();
         // An unchanged record is written too, because this node's copy may be out of date.

@@ -39,7 +39,7 @@ use quorate_runtime::service::Services;
 use quorate_runtime::threads::tasks::keep_running;
 use serde::Serialize;
 
-use crate::calls::{CallResult, Handler, MemberClient, MemberRequest};
+use crate::calls::{Handler, MemberClient, MemberRequest};
 use crate::level::HOLD_FILE;
 use crate::malformed::check_edits;
 use crate::settings::Settings;
@@ -57,7 +57,7 @@ pub use skipping::{SkipRequest, Skipped};
 
 /// A request about roles from another node.
 enum Request {
-    /// Returns the member's `RosterReport`. Builds without a controller ask for it.
+    /// Returns the member's `RosterReport`.
     RosterReport,
     /// Returns the free bytes on the disk of the data directory.
     FreeDisk,
@@ -65,11 +65,11 @@ enum Request {
     Holdings(NodeId),
     /// Performs an operation for a worker, and returns the result as JSON.
     Operate(Operation),
-    /// Returns the node's `Report`, as builds of level 6 read it.
+    /// Returns the node's `Report` without its replicas. Version 0.2.0 asks workers for it.
     Report,
     /// Ends this run, if it is the node's turn. Returns the cause of a refusal, or nothing.
     Restart(RunId),
-    /// Returns the member's `Report` with its replicas.
+    /// Returns the node's `Report` with its replicas.
     FullReport,
 }
 
@@ -175,7 +175,7 @@ impl Roles {
             Request::Holdings(node) => json(&self.holdings(node).await),
             Request::Operate(_) if self.is_worker => None,
             Request::Operate(operation) => json(&self.perform(operation).await),
-            Request::Report => Some(self.report().await?.for_level_6().to_bytes()),
+            Request::Report => Some(self.report().await?.to_bytes()),
             Request::FullReport => Some(self.report().await?.to_full_bytes()),
             Request::Restart(run) => {
                 Some(self.restart_in_turn(run).await.unwrap_or_default().into())
@@ -190,25 +190,16 @@ impl Roles {
         request: &Request,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Bytes> {
-        let results = self.call(nodes, MemberRequest::Roles(request.to_bytes()), timeout).await;
-        results.into_iter().filter_map(|(node, result)| Some((node, result.ok()?))).collect()
-    }
-
-    async fn call(
-        &self,
-        nodes: impl IntoIterator<Item = NodeId>,
-        request: MemberRequest,
-        timeout: Duration,
-    ) -> BTreeMap<NodeId, CallResult> {
+        let request = MemberRequest::Roles(request.to_bytes());
         let client = &self.node.client;
         let others = nodes.into_iter().filter(|it| *it != client.own);
         let asked: Vec<_> =
             others.map(|to| (to, client.ask(to, request.clone(), timeout))).collect();
-        let mut results = BTreeMap::new();
+        let mut answers = BTreeMap::new();
         for (node, answer) in asked {
-            results.extend(answer.await.ok().map(|result| (node, result)));
+            answers.extend(answer.await.ok().and_then(Result::ok).map(|body| (node, body)));
         }
-        results
+        answers
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, NodeId, wire_format};
+use quorate_contracts::{NodeId, wire_format};
 use quorate_controller::guard::departure;
 use quorate_controller::joining::dismissal;
 use quorate_controller::levels::{self, Level};
@@ -56,18 +56,6 @@ pub enum Operation {
 impl Operation {
     /// The longest time that an operation takes.
     pub const TIMEOUT: Duration = Duration::from_secs(25);
-
-    /// The level that the cluster needs for it.
-    fn feature(&self) -> Feature {
-        match self {
-            Self::Progress(_) | Self::Drain(..) | Self::Remove { .. } | Self::Demote(_) => {
-                Feature::Workers
-            }
-            Self::HoldLevel | Self::FinishUpgrade => Feature::UsersAndObjects,
-            Self::Restart(_) | Self::RestartProgress | Self::CancelRestart => Feature::Controller,
-            Self::Skip(_) => Feature::Containment,
-        }
-    }
 }
 
 wire_format!(enum Operation {
@@ -164,10 +152,6 @@ impl Roles {
     }
 
     pub(super) async fn perform(&self, operation: Operation) -> Outcome {
-        if !self.node.level.has(operation.feature()) {
-            let cause = "not every voter and learner has been seen with a build that supports this";
-            return Err(Refused(cause.into()));
-        }
         if self.placement().table.nodes.is_empty() {
             return Err(Refused("this node has not caught up yet; try again".into()));
         }
@@ -245,18 +229,13 @@ impl Roles {
     async fn demote(&self, node: NodeId) -> Result<Value, Attempt> {
         self.placement().role(node).ok_or(NotFound)?;
         let Demotion { wish, change } = demote(self.survey_members().await.survey(), node)?;
-        // Older builds have no records, and no operation that could be under way.
-        if !self.node.level.has(Feature::UsersAndObjects) {
-            self.propose(change).await.map_err(OperationError::from)?;
-        } else {
-            self.propose(wish).await?;
-            // The leader may come first.
-            _ = self.propose(change).await;
-            let mut placement = self.node.client.members.watch();
-            let has_left = placement.wait_for(|it| !it.roster.members.contains_key(&node));
-            if timeout(DEMOTION_TIMEOUT, has_left).await.is_err() {
-                return Err(Unknown("the demotion has begun, but is not finished".into()).into());
-            }
+        self.propose(wish).await?;
+        // The leader may come first.
+        _ = self.propose(change).await;
+        let mut placement = self.node.client.members.watch();
+        let has_left = placement.wait_for(|it| !it.roster.members.contains_key(&node));
+        if timeout(DEMOTION_TIMEOUT, has_left).await.is_err() {
+            return Err(Unknown("the demotion has begun, but is not finished".into()).into());
         }
         Ok(json!(Completed { done: format!("node {} is a worker", node.0) }))
     }

@@ -4,19 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, Feature, GroupId, LogIndex, NodeId, WireFormat};
+use quorate_contracts::{ClusterId, GroupId, LogIndex, NodeId};
 use quorate_controller::{Impairment, ReplicaReport, Report, RosterReport, Survey, View};
-use quorate_node::rpc::Failure;
 use quorate_roster::{Placement, Records};
 use quorate_runtime::catalog::{Backup, Descriptor};
-use quorate_runtime::cluster::level::FIRST;
 use quorate_runtime::cluster::views;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::{GroupStatus, NodeStatus, ServiceStatuses};
-use serde::de::IgnoredAny;
 
 use super::{Request, Roles};
-use crate::calls::MemberRequest;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A disk hangs if a committed entry is not on it after this many pauses.
@@ -64,22 +60,7 @@ impl Roles {
     /// Asks the members, once this node has had the time to hear all that run.
     pub(crate) async fn survey_members(&self) -> LocalState {
         self.wait_for_connections().await;
-        let roster = self.placement().roster;
-        if self.node.level.has(Feature::Workers) {
-            return self.survey(roster.members.into_keys().collect()).await;
-        }
-        // The oldest builds send no report, so each member that is heard counts as well.
-        let roster = RosterReport {
-            version: roster.version,
-            has_converged: true,
-            ..RosterReport::default()
-        };
-        let well = Report { roster, ..Report::default() };
-        let running = self.heard().into_iter().chain([self.node.client.own]);
-        LocalState {
-            reports: running.map(|node| (node, well.clone())).collect(),
-            ..self.knowledge()
-        }
+        self.survey(self.placement().roster.members.into_keys().collect()).await
     }
 
     /// Asks all nodes.
@@ -96,43 +77,14 @@ impl Roles {
         let members = self.placement().roster.members;
         let heard = self.heard();
         nodes.retain(|node| heard.contains(node) || !members.contains_key(node));
-        // The level says nothing about the builds of workers.
-        let has_full_report =
-            |node: &NodeId| members.contains_key(node) && self.node.level.has(Feature::Containment);
-        let (full, short): (Vec<_>, Vec<_>) = nodes.into_iter().partition(has_full_report);
-        let short = self.call(short, MemberRequest::Roles(Request::Report.to_bytes()), TIMEOUT);
-        let (full, results, own) =
-            tokio::join!(self.ask(full, &Request::FullReport, TIMEOUT), short, self.report());
+        let (answers, own) =
+            tokio::join!(self.ask(nodes, &Request::FullReport, TIMEOUT), self.report());
         let mut reports = BTreeMap::from_iter(own.map(|own| (self.node.client.own, own)));
-        for (node, body) in full {
+        for (node, body) in answers {
             reports.extend(Report::from_full_bytes(&body).ok().map(|it| (node, it)));
         }
-        let mut older = Vec::new();
-        for (node, result) in results {
-            match result {
-                Ok(body) => reports.extend(Report::from_bytes(&body).ok().map(|it| (node, it))),
-                Err(Failure::Failed(_)) => older.push(node),
-                Err(_) => {}
-            }
-        }
-        reports.extend(self.ask_older(older).await);
         // The view is read last, so it holds all that the own report has caught up with.
         LocalState { reports, ..self.knowledge() }
-    }
-
-    /// Makes reports from what builds without a controller tell.
-    async fn ask_older(&self, nodes: Vec<NodeId>) -> BTreeMap<NodeId, Report> {
-        let statuses = self.call(nodes.clone(), MemberRequest::Status, TIMEOUT);
-        let (statuses, rosters) =
-            tokio::join!(statuses, self.ask(nodes, &Request::RosterReport, TIMEOUT));
-        let report = |(node, status): (NodeId, Result<bytes::Bytes, _>)| {
-            let status: NodeStatus<BTreeMap<String, IgnoredAny>> =
-                serde_json::from_slice(&status.ok()?).ok()?;
-            let roster = RosterReport::from_bytes(rosters.get(&node)?).ok()?;
-            let hears = status.links.iter().copied().collect();
-            Some((node, Report { roster, hears, ..from_status(&status) }))
-        };
-        statuses.into_iter().filter_map(report).collect()
     }
 
     pub(super) fn heard(&self) -> BTreeSet<NodeId> {
@@ -168,16 +120,20 @@ impl Roles {
             () if !self.syncs(&status).await? => Some(Impairment::DiskHangs),
             () => crate::health::impairment(&status),
         };
+        let member = status.certificates.iter().find(|it| it.table == "member_tls");
+        let led = status.groups.iter().filter(|group| group.leader == Some(status.id));
         Some(Report {
             run: self.node.run,
+            build_level: status.build_level,
             holds_level: self.holds_level.get(),
             roster: self.roster_report().await?,
             records,
             hears: self.heard(),
+            leaderships: led.count() as u32,
+            issuer: member.map(|it| it.issuer.clone()).unwrap_or_default(),
             impairment,
             shortfall,
             replicas: status.groups.iter().map(|it| replica_report(it, has_all_skips)).collect(),
-            ..from_status(&status)
         })
     }
 
@@ -222,16 +178,4 @@ fn replica_report(group: &GroupStatus, has_all_skips: bool) -> (GroupId, Replica
         has_promised: is_current && group.outage.is_some_and(|it| it.has_promised),
     };
     (group.id, report)
-}
-
-/// The part of a report that every build has in its status.
-fn from_status<S>(status: &NodeStatus<S>) -> Report {
-    let member = status.certificates.iter().find(|it| it.table == "member_tls");
-    let led = status.groups.iter().filter(|group| group.leader == Some(status.id));
-    Report {
-        build_level: status.build_level.max(FIRST),
-        leaderships: led.count() as u32,
-        issuer: member.map(|it| it.issuer.clone()).unwrap_or_default(),
-        ..Report::default()
-    }
 }

@@ -1,5 +1,4 @@
-//! Drives a node's [`Timekeeper`], and gives its time to the whole process (`os::unix_ms`). Until
-//! the cluster has the level `Feature::Safeguards`, the node asks nobody and uses its own wall clock.
+//! Drives a node's [`Timekeeper`], and gives its time to the whole process (`os::unix_ms`).
 
 mod stored;
 
@@ -10,17 +9,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Feature, GroupId, Malformed, NodeId, Time, WireFormat};
+use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
 use quorate_node::Event;
 use quorate_node::clock::{Clocks, Message, NotConfirmed, Reading, TOLERANCE, Timekeeper};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::groups::{Administered, Inbox, Incoming, Shared};
 use quorate_runtime::members::{KnownMembers, Link, LinkEvent, Links};
 use quorate_runtime::os::{boot_clock, cluster_time, random_u64, read_clocks, set_cluster_time};
 use quorate_runtime::status::{ClockStatus, NodeStatus};
 use quorate_runtime::threads::event_loop::RequestQueue;
-use quorate_runtime::threads::tasks::{spawn_blocking, spawn_essential, spawn_local};
+use quorate_runtime::threads::tasks::{spawn_blocking, spawn_local};
 use thiserror::Error;
 use tokio::sync::Mutex;
 
@@ -33,8 +31,6 @@ const STEP_MIN: Duration = Duration::from_millis(50);
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum ConfirmError {
-    #[error("the cluster has no common time until all members run this release")]
-    OldLevel,
     #[error("this node is not a voter")]
     NotAVoter,
     #[error("the clocks of the voters that this node reaches do not agree")]
@@ -48,7 +44,6 @@ pub enum ConfirmError {
 /// A node's timekeeper and its file.
 pub struct ClusterClock {
     keeper: RefCell<Timekeeper>,
-    level: ClusterLevel,
     file: PathBuf,
     /// Keeps the writes of the file in order.
     writing: Mutex<()>,
@@ -58,9 +53,6 @@ impl ClusterClock {
     /// Accepts a jump of cluster time, if it has led to about `unix_ms`. The other nodes learn of that
     /// from their next heartbeats.
     pub async fn confirm(&self, unix_ms: i64) -> Result<(), ConfirmError> {
-        if !self.is_on() {
-            return Err(ConfirmError::OldLevel);
-        }
         let now = boot_clock();
         self.keeper.borrow_mut().confirm(now, unix_ms).map_err(|refusal| match refusal {
             NotConfirmed::NotAVoter => ConfirmError::NotAVoter,
@@ -71,10 +63,6 @@ impl ClusterClock {
         self.publish();
         let unstored = self.keeper.borrow_mut().take_unstored(now);
         self.store(unstored).await.map_err(ConfirmError::NotStored)
-    }
-
-    fn is_on(&self) -> bool {
-        self.level.has(Feature::Safeguards)
     }
 
     /// Gives the time to the process. Returns whether it has stepped.
@@ -124,7 +112,6 @@ impl Timekeeping {
     /// Reads the stored time. Call this before the services start, so that none sees a wrong clock.
     pub(crate) fn start(
         data_dir: &DataDir,
-        level: ClusterLevel,
         known: KnownMembers,
         inbox: &Inbox,
         links: &Links,
@@ -137,10 +124,8 @@ impl Timekeeping {
         // The only voter agrees with itself at once. The others have no connections yet.
         keeper.wake(clocks, known.roster().voters());
         let keeper = RefCell::new(keeper);
-        let clock = Rc::new(ClusterClock { keeper, level, file, writing: Mutex::new(()) });
-        if clock.is_on() {
-            clock.publish();
-        }
+        let clock = Rc::new(ClusterClock { keeper, file, writing: Mutex::new(()) });
+        clock.publish();
         let arrivals = inbox.requests(CLOCK);
         let queue = arrivals.clone();
         let link = links.open(CLOCK, move |event| {
@@ -148,12 +133,8 @@ impl Timekeeping {
                 queue.push((from, body));
             }
         });
-        let level = clock.level.clone();
-        let inbox = inbox.clone();
-        spawn_essential("start of cluster time", async move {
-            level.reached(Feature::Safeguards).await;
-            inbox.push(Incoming::Requests(CLOCK));
-        });
+        // This starts the heartbeats.
+        inbox.push(Incoming::Requests(CLOCK));
         Ok(Self { clock, known, link, arrivals, due: None, is_wall_wrong: false })
     }
 
@@ -172,9 +153,6 @@ impl Timekeeping {
 
     /// Asks the voters if that is due, and passes the result on.
     fn reconcile(&mut self, now: Time, shared: &mut Shared) {
-        if !self.clock.is_on() {
-            return;
-        }
         let clocks = read_clocks();
         if self.clock.keeper.borrow().deadline() <= clocks.now {
             let asks = self.clock.keeper.borrow_mut().wake(clocks, self.known.roster().voters());

@@ -1,12 +1,11 @@
 //! Keeps a member's own row in the placement table, and the rows of its groups. So a cluster that is
-//! older than the table gets one that describes it, as soon as all members can read it.
+//! older than the table gets one that describes it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, GroupId, NodeId};
+use quorate_contracts::{GroupId, NodeId};
 use quorate_roster::{GroupRow, Placement, Registration, RosterVersion, TableEdit};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::threads::tasks::spawn_essential;
@@ -39,11 +38,9 @@ pub(crate) async fn keep_registered(
     mut own: watch::Receiver<Registration>,
     groups: BTreeMap<GroupId, GroupRow>,
     mut placement: PlacementWatch,
-    level: ClusterLevel,
     has_joined: bool,
     membership: MembershipHandle,
 ) {
-    level.reached(Feature::Workers).await;
     // A node that has joined gets a roster from the log. One that has lost its data directory never
     // does, and must not replace the row by which the others notice that.
     _ = placement.wait_for(|it| !has_joined || it.roster.version > RosterVersion(0)).await;

@@ -8,9 +8,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, NodeId, WireFormat};
+use quorate_contracts::{NodeId, WireFormat};
 use quorate_roster::{Placement, Roster};
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::{Connection, Connector, KnownMembers, Links};
 use tokio::task::JoinSet;
 
@@ -25,7 +24,6 @@ pub(crate) struct Switch {
     pub(crate) known: KnownMembers,
     /// Connects on the lane for links.
     pub(crate) connector: Connector,
-    pub(crate) level: ClusterLevel,
     /// The members in the configuration. It may name some that the stored roster lacks.
     pub(crate) configured: Roster,
 }
@@ -47,7 +45,6 @@ impl Switch {
     }
 
     async fn released(&self) -> Roster {
-        self.level.reached(Feature::Workers).await;
         loop {
             tokio::time::sleep(ASK_EVERY).await;
             let mut asked = JoinSet::new();

@@ -105,8 +105,8 @@ impl Uplinks {
         let reason = match (read.ok()?, Rejection::decode(answer[0])) {
             (Ok(()), None) => return Some(Connection::new(voter, channel)),
             (Ok(()), Some(rejection)) => rejection.to_string(),
-            (Err(_), _) => "it closes the connection. Check that its build supports workers, and \
-                            that both nodes have the same `member_secret_file` and `member_tls`"
+            (Err(_), _) => "it closes the connection. Check that it runs the same release, and that both nodes have \
+                            the same `member_secret_file` and `member_tls`"
                 .to_owned(),
         };
         self.record_refusal(voter, reason);

@@ -62,7 +62,7 @@ struct Urgency {
 /// A larger append is slow by itself, so it says nothing about its neighbours.
 const URGENT_BYTES_MAX: usize = 64 << 10;
 /// The physical sector of current disks: the unit in which they lose data.
-pub(crate) const SECTOR_BYTES: u64 = 4 << 10;
+pub const SECTOR_BYTES: u64 = 4 << 10;
 /// How long a thread waits before it repeats an operation after a shortage.
 const SHORTAGE_DELAY: Duration = Duration::from_millis(10);
 const READ_ATTEMPTS: usize = 3;

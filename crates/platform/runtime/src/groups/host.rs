@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{DiskSpace, Feature, GroupId, NodeId, SnapshotInput, Time};
+use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::{Event, Node};
 use quorate_roster::Roster;
 use quorate_storage::{Completion, Storage, StorageEvent};
@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
-use crate::disk::{RealDisk, SECTOR_BYTES};
+use crate::disk::RealDisk;
 use crate::groups::{Administered, Batch, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms, wall_ms};
@@ -242,15 +242,8 @@ impl Host {
             Incoming::IsThrough(answer) => {
                 _ = answer.send((self.node.tracker().roster().version, self.node.has_converged()));
             }
-            Incoming::Level(level) => {
-                self.cluster_level = level;
-                // This level allows the log to write a mark with every batch.
-                if Feature::Safeguards.is_on(level) {
-                    self.shared.storage.iter_mut().for_each(|it| it.set_sector_bytes(SECTOR_BYTES));
-                }
-            }
+            Incoming::Level(level) => self.cluster_level = level,
             Incoming::CompareDigests(every) => self.step_named(|| Event::CompareDigests(every)),
-            Incoming::ReportFailures => self.step_named(|| Event::ReportFailures),
             Incoming::Skip(group, skips) => self.step(group, Event::Skip(skips)),
             Incoming::Status(answer) => self.status_requests.push(answer),
         }

@@ -43,8 +43,6 @@ pub enum Incoming {
     Level(u32),
     /// Compare the groups' digests at this interval from now on.
     CompareDigests(Duration),
-    /// Every member understands the reports of failed and stalled replicas.
-    ReportFailures,
     /// These are all the skips of a group. They are stored on this node.
     Skip(GroupId, Skips),
     /// Report this node's status.

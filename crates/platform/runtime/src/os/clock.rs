@@ -12,7 +12,7 @@ use quorate_node::clock::{Clocks, Reading, Source, Timeline};
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const WAIT_STEP: Duration = Duration::from_millis(10);
 
-/// It is `None` in commands, and in nodes whose cluster is below `Feature::Safeguards`.
+/// It is `None` in commands.
 static CLUSTER_TIME: RwLock<Option<Reading>> = RwLock::new(None);
 
 /// The cluster time in Unix milliseconds. A process that has none reads the host's wall clock.

@@ -11,7 +11,7 @@ use super::Metrics;
 pub struct ClockStatus {
     /// Where the time comes from.
     pub source: TimeSource,
-    /// The time in Unix milliseconds. The value is 0 if the node runs an older build.
+    /// The time in Unix milliseconds.
     pub unix_ms: u64,
     /// How far the host's clock is ahead of it.
     pub host_ahead_ms: i64,
@@ -24,7 +24,7 @@ pub struct ClockStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimeSource {
-    /// The host's clock, because some member runs an older build.
+    /// The host's clock, because the process has no cluster time.
     #[default]
     Host,
     /// A guess, because the voters have not agreed since the host booted.

@@ -14,7 +14,7 @@ use super::clients::run;
 use super::cluster::{Cluster, until};
 use super::formats::{Format, formats_in};
 use super::served::Served;
-use crate::{Ran, quorate};
+use crate::{Ran, exits_with, quorate};
 
 const RELEASES: &str = "tests/release-formats";
 const HOST: &str = "127.0.0.1";
@@ -33,6 +33,7 @@ fn the_data_directory_of_each_release_is_read() {
         // The node issues this folder again, so that its certificate is valid on any date.
         _ = fs::remove_dir_all(format!("{directory}/local"));
         let config = with_offset(&config_of(&served), served.offset).replace("DIR", &directory);
+        exits_with(0, &["migrate", &directory]);
         Node::start(&release, &mut served, &config).compare("n1.json");
     }
 }

@@ -1,7 +1,7 @@
 //! The two steps of a skip.
 
 use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term, WireFormat};
-use quorate_controller::{Impairment, Refusal, ReplicaReport, Report, Survey, View, skips};
+use quorate_controller::{Impairment, Refusal, ReplicaReport, Report, Survey, skips};
 use quorate_raft::Skip;
 use quorate_roster::{Change, Edit, NotChanged, RoleChange, Section};
 
@@ -71,14 +71,8 @@ fn a_skip_is_proposed_only_if_every_replica_is_stuck_at_the_entry_or_given_up() 
         setup(&mut cluster);
         assert_outcome(what, propose(&cluster, give_up), expected);
     }
-    let at_level = |level, group| {
-        parked().survey(|it| {
-            let survey = Survey { view: View { level, ..it.view }, ..it };
-            skips::propose(survey, group, ENTRY, &[].into())
-        })
-    };
-    assert_outcome("an old level", at_level(6, GROUP), "needs 7");
-    assert_outcome("the system group", at_level(7, GroupId::SYSTEM), "its own entry");
+    let of_system = parked().survey(|it| skips::propose(it, GroupId::SYSTEM, ENTRY, &[].into()));
+    assert_outcome("the system group", of_system, "its own entry");
 }
 
 #[test]
@@ -141,10 +135,10 @@ fn the_record_of_level_7_keeps_its_meaning() {
 }
 
 #[test]
-fn a_report_reaches_builds_of_level_6_in_their_format() {
-    let old = Report { impairment: Some(Impairment::NotServing), ..Report::default() };
+fn only_the_full_report_has_the_replicas() {
+    let short = Report { impairment: Some(Impairment::ReplicaFailed), ..Report::default() };
     let replicas = parked().report(1).replicas.clone();
-    let new = Report { impairment: Some(Impairment::ReplicaFailed), replicas, ..old.clone() };
-    assert_eq!(new.clone().for_level_6().to_bytes(), old.to_bytes());
-    assert_eq!(Report::from_full_bytes(&new.to_full_bytes()), Ok(new));
+    let full = Report { replicas, ..short.clone() };
+    assert_eq!(full.to_bytes(), short.to_bytes());
+    assert_eq!(Report::from_full_bytes(&full.to_full_bytes()), Ok(full));
 }

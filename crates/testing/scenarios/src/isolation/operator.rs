@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{ClusterId, Feature, GroupId, NodeId};
+use quorate_contracts::{ClusterId, GroupId, LOWEST_LEVEL, NodeId};
 use quorate_controller::{ReplicaReport, Report, RunId, Survey, View, skips};
 use quorate_raft::{Outage, Raft};
 use quorate_roster::{Change, Placement, RegistrarRequest, Ticket};
@@ -73,7 +73,7 @@ impl Run {
         let view = View {
             node,
             cluster: ClusterId(1),
-            level: Feature::Containment.level(),
+            level: LOWEST_LEVEL,
             unix_s,
             placement: &placement,
             records,

@@ -8,7 +8,7 @@ use quorate_controller::{addresses, hosts, levels};
 use quorate_roster::users::Credential;
 use quorate_roster::{Change, Edit, Member, TableEdit, node_name};
 
-use super::host::{CONTROLLER, Host, Trust};
+use super::host::{Host, Trust};
 use super::site::{Site, Then};
 use crate::Failure;
 
@@ -41,12 +41,10 @@ impl Site {
         }
         self.listen(node);
         self.find_moved_members(node);
-        if self.hosts[&node].build() >= CONTROLLER {
-            self.pass_on_hold(node);
-            self.keep_host_folder(node);
-            self.give_up_leadership(node)?;
-            self.lead(node)?;
-        }
+        self.pass_on_hold(node);
+        self.keep_host_folder(node);
+        self.give_up_leadership(node)?;
+        self.lead(node)?;
         self.ask_for_release(node)
     }
 

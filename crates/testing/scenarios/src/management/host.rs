@@ -11,8 +11,6 @@ use quorate_roster::{Placement, RecordEdit, Records, Registration, Section};
 
 pub(super) const DAY_S: u64 = 86_400;
 const CERTIFICATE_S: u64 = 90 * DAY_S;
-/// The level of the first build that has a controller.
-pub(super) const CONTROLLER: u32 = 6;
 
 /// The authority's record. A CA is the generation that has created it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,7 +159,7 @@ impl Host {
             run,
             generation,
             build: self.installed,
-            holds_level: self.has_hold_file && self.installed >= CONTROLLER,
+            holds_level: self.has_hold_file,
             silences: Silences::default(),
             controller: Controller::new(self.installed),
             successors: BTreeMap::new(),

@@ -23,7 +23,7 @@ mod site;
 
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Random, Time};
+use quorate_contracts::{LOWEST_LEVEL, NodeId, Random, Time};
 use quorate_controller::joining::Replaces;
 
 use crate::raft::fault_profile::FaultProfile;
@@ -32,7 +32,7 @@ use crate::roster::FOUNDERS;
 use crate::roster::cluster::Cluster;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
-use host::{CONTROLLER, DAY_S};
+use host::DAY_S;
 use operator::{JOINS_MAX, Operator, first_records};
 pub(crate) use site::Site;
 
@@ -43,8 +43,6 @@ const STORM: Duration = Duration::from_secs(60);
 /// Faults come in waves, between which operations can make progress.
 const WAVE: Duration = Duration::from_secs(10);
 const OPERATION_EVERY: Duration = Duration::from_millis(300);
-/// The level of the last build without a controller.
-const OLD_BUILD: u32 = 4;
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
@@ -95,10 +93,7 @@ impl Run {
         let mut kinds = vec![Join, Restart, Upgrade, Rotate, Drain, Grow, PassTime];
         kinds.retain(|kind| site.random.chance_ppm(if *kind == Join { 800_000 } else { 500_000 }));
         kinds.push(site.pick(&[Demote, Lose, Replace, Move]));
-        let builds = match kinds.contains(&Upgrade) {
-            true => site.pick(&[[OLD_BUILD, CONTROLLER], [CONTROLLER, CONTROLLER + 1]]),
-            false => [CONTROLLER; 2],
-        };
+        let builds = [LOWEST_LEVEL, LOWEST_LEVEL + u32::from(kinds.contains(&Upgrade))];
         let operator = Operator::new(builds[0]);
         Self { script, site, operator, kinds, builds, voters: None }
     }
@@ -139,9 +134,9 @@ impl Run {
             }
             Ok(run.site.cluster.agreement().err())
         })?;
-        if self.builds[0] == OLD_BUILD && self.site.random.chance_ppm(500_000) {
+        if self.kinds.contains(&Kind::Upgrade) && self.site.random.chance_ppm(250_000) {
             self.site.hosts.values_mut().for_each(|host| host.has_hold_file = true);
-            self.site.checks.held = Some(OLD_BUILD);
+            self.site.checks.held = Some(LOWEST_LEVEL);
         }
         self.site.cluster.make_network(self.script.profile.world(false).network);
         Ok(())

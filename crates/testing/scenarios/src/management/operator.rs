@@ -15,7 +15,7 @@ use quorate_roster::users::User;
 use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section, TableEdit};
 
 use super::chores::credential;
-use super::host::{CONTROLLER, DAY_S, Host, Trust, applicant};
+use super::host::{DAY_S, Host, Trust, applicant};
 use super::site::{Knowledge, Site, Then};
 use crate::Failure;
 use crate::report::ensure;
@@ -241,12 +241,10 @@ impl Site {
         all[self.random.below(all.len() as u64) as usize]
     }
 
-    /// A running member that has a controller, if there is one.
+    /// A running member, if there is one.
     pub(super) fn any_member(&mut self) -> Option<NodeId> {
         let mut members = self.ids();
-        members.retain(|it| {
-            self.is_awake(*it) && !self.is_worker(*it) && self.hosts[it].build() >= CONTROLLER
-        });
+        members.retain(|it| self.is_awake(*it) && !self.is_worker(*it));
         (!members.is_empty()).then(|| self.pick(&members))
     }
 
@@ -265,9 +263,7 @@ impl Site {
     pub(super) fn begin_restart(&mut self, at: NodeId, timeout_s: u64) {
         let known = self.knowledge(at);
         let request = RestartRequest { timeout_s, ..RestartRequest::default() };
-        if known.view().level >= CONTROLLER
-            && let Ok((_, Some(change))) = restarts::begin(known.survey(), request)
-        {
+        if let Ok((_, Some(change))) = restarts::begin(known.survey(), request) {
             self.propose(at, "begins a rolling restart", change, Then::Nothing);
         }
     }

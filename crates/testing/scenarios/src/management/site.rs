@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, GroupId, NodeId, Random, Time};
+use quorate_contracts::{ClusterId, GroupId, LOWEST_LEVEL, NodeId, Random, Time};
 use quorate_controller::levels::Level;
 use quorate_controller::{Impairment, Report, RosterReport, RunId, Step, Survey, View};
 use quorate_roster::{Change, Convergence, Edit, Placement, Records};
 
 use super::checks::Checks;
-use super::host::{CONTROLLER, Certificate, Host, Trust, applicant};
+use super::host::{Certificate, Host, Trust, applicant};
 use crate::Failure;
 use crate::roster::FOUNDERS;
 use crate::roster::cluster::Cluster;
@@ -117,9 +117,9 @@ impl Site {
         for node in (1..=FOUNDERS + workers).map(NodeId) {
             let applicant = applicant(node.0);
             let certificate = Trust::FIRST.issue(&applicant.address, site.unix_s());
-            let host = Host::new(applicant, certificate, CONTROLLER);
+            let host = Host::new(applicant, certificate, LOWEST_LEVEL);
             site.hosts
-                .insert(node, Host { is_worker: node.0 > FOUNDERS, level: CONTROLLER, ..host });
+                .insert(node, Host { is_worker: node.0 > FOUNDERS, level: LOWEST_LEVEL, ..host });
             site.start(node);
         }
         site

@@ -176,13 +176,7 @@ impl Cluster {
             let config = config.clone();
             groups.push(make(Start { config, recovered, seed }, &mut self.env));
         }
-        let mut node = Node::new(groups, self.start_tracker(id));
-        if self.env.options.threads || self.env.options.contains_panics {
-            let now = self.clock(id);
-            let report = || quorate_node::Event::ReportFailures;
-            let groups = self.group_ids().into_iter().filter(|group| *group != GroupId::SYSTEM);
-            groups.for_each(|group| node.step(now, group, report(), &mut self.env));
-        }
+        let node = Node::new(groups, self.start_tracker(id));
         self.nodes.put(id, Some(node));
         let Some(machine) = self.env.machines.get_mut(id) else { return };
         machine.is_up = true;

@@ -156,8 +156,7 @@ impl MembershipHandle {
         if is_done || changes_role { Ok(roster) } else { Err(NotChanged::Unknown) }
     }
 
-    /// Changes the placement table. Call this only on a member, and only once the cluster has the
-    /// `Feature::Workers`.
+    /// Changes the placement table. Call this only on a member.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
         self.commit(Change { from: None, edit: Edit::Table(edit) }).await
     }
@@ -170,7 +169,7 @@ impl MembershipHandle {
         Ok(())
     }
 
-    /// Changes records. Call this only on a member, at `Feature::UsersAndObjects`.
+    /// Changes records. Call this only on a member.
     pub async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
         self.propose(Change { from: None, edit: Edit::Records(edits) }).await.map(drop)
     }
