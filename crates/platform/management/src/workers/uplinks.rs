@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, Random, WireFormat};
+use quorate_contracts::{LOWEST_LEVEL, NodeId, Random, WireFormat};
 use quorate_roster::{Placement, Registration, Roster, RosterVersion};
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::members::{Connection, Connector, KnownMembers, Links, Rejection};
@@ -123,8 +123,15 @@ impl Uplinks {
         match Control::from_bytes(body) {
             Ok(Control::Update { roster, table: update }) => {
                 let Placement { roster: known, table } = self.known.placement();
+                let updated = table.updated(*update);
+                let row = updated.as_ref().unwrap_or(&table).nodes.get(&connection.peer);
+                if row.is_some_and(|row| row.registration.level() < LOWEST_LEVEL) {
+                    let reason = "it runs a release before 0.2.0; migrate the cluster first";
+                    self.record_refusal(connection.peer, reason.to_owned());
+                    return connection.close();
+                }
                 self.take_roster(known, roster);
-                if let Some(table) = table.updated(*update) {
+                if let Some(table) = updated {
                     self.known.place(Arc::new(table));
                 }
                 self.refusals.borrow_mut().remove(&connection.peer);
