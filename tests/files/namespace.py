@@ -4,7 +4,7 @@ import contextlib
 import hashlib
 import itertools
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -63,7 +63,8 @@ class Notes:
     """Objects with much metadata, so that a few of them fill many pages. boto3 would take more CPU than the nodes."""
 
     def __init__(self, cluster: Nodes, note_bytes: int = 2_000) -> None:
-        self.cluster, self.note_bytes, self.numbers = cluster, note_bytes, itertools.count()
+        self.cluster, self.note_bytes = cluster, note_bytes
+        self.numbers: Iterator[int] = itertools.count()
         self.keys: set[str] = set()
         cluster.admin.s3().create_bucket(Bucket="notes")
         self.grow(200)

@@ -20,7 +20,7 @@ import json
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -50,16 +50,17 @@ def has_verb(binary: Path, verb: str) -> bool:
 
 
 @contextlib.contextmanager
-def initialised(binary: Path, voters: int) -> Iterator[Cluster]:
+def initialised(binary: Path, voters: int, prepare: Callable[[Node], None] = lambda _: None) -> Iterator[Cluster]:
     """A cluster from `init`, on loopback and with small log segments."""
 
-    def prepare(node: Node) -> None:
+    def shrink(node: Node) -> None:
         node.config_file.write_text(node.config_file.read_text().replace("0.0.0.0", HOST))
         # The node allocates them again, in the small size.
         for spare in [*node.data_dir.glob("log/*.prepared"), *node.data_dir.glob("log/reserve")]:
             spare.unlink()
+        prepare(node)
 
-    with Cluster(0, hosts=False, prepare=prepare, binary=binary, config=SMALL_LOG, compare_digests=False) as cluster:
+    with Cluster(0, hosts=False, prepare=shrink, binary=binary, config=SMALL_LOG, compare_digests=False) as cluster:
         # The CA is valid from ten years ago, so a test machine's clock may be behind this one.
         in_the_past = cluster.admin.but(variables=faults.preload_variables(cluster.dir / "clock"))
         faults.set_clock(cluster.dir / "clock", -3650 * 86_400)

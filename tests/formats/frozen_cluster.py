@@ -23,7 +23,7 @@ from tests.harness import PATIENCE_S, Cluster, Node, User, eventually, expect_er
 from tests.workloads.guests import Lines
 
 from .fixtures import pack, unpack
-from .freeze import Writer, initialised
+from .freeze import Writer, initialised, stable
 
 CLUSTERS = Path(__file__).with_name("clusters")
 GUEST = "kv"
@@ -39,6 +39,12 @@ def ask_guest(cluster: Cluster, line: str) -> str:
 def write_round(cluster: Cluster, writer: Writer, name: str) -> None:
     writer.write(name)
     assert ask_guest(cluster, f"SET {name} kept") == "+OK"
+
+
+def pack_nodes(cluster: Cluster, to: Path) -> None:
+    for node in cluster:
+        node.config_file.write_text(node.config_file.read_text().replace(str(node.dir), "DIR"))
+        pack(node.dir, to / node.dir.name)
 
 
 def freeze(binary: Path, to: Path) -> None:
@@ -57,15 +63,24 @@ def freeze(binary: Path, to: Path) -> None:
         write_round(cluster, writer, "second")
         (writer.place / "reads.json").write_text(json.dumps(reads | {"nodes": json.loads(writer.answers())}, indent=1))
         cluster.kill()
-        for node in cluster:
-            node.config_file.write_text(node.config_file.read_text().replace(str(node.dir), "DIR"))
-            pack(node.dir, to / node.dir.name)
+        pack_nodes(cluster, to)
         for name in ("reads.json", "backup", "password", "recovery-secret", "app.json"):
             pack(writer.place / name, to / name)
 
 
 def thaw(cluster: Cluster, frozen: Path, holds_level: bool = False) -> Any:
     """Starts the frozen nodes in a cluster that has none. Returns `reads.json`; the other files are in the administrator's home."""
+    reads = unpack_nodes(cluster, frozen)
+    for node in cluster:
+        if holds_level:
+            (node.data_dir / "hold-level").touch()
+        node.spawn()
+    wait_until_thawed(cluster, *cluster)
+    return reads
+
+
+def unpack_nodes(cluster: Cluster, frozen: Path) -> Any:
+    """Like `thaw`, but starts no node."""
     home = cluster.admin.home
     unpack(frozen, home)
     reads = json.loads((home / "reads.json").read_text())
@@ -77,22 +92,39 @@ def thaw(cluster: Cluster, frozen: Path, holds_level: bool = False) -> Any:
         node.configure(cluster.config)
         # The node issues this folder again, so that its certificate is valid on any date.
         shutil.rmtree(node.dir / "local")
-        if holds_level:
-            (node.data_dir / "hold-level").touch()
         cluster.nodes.append(node)
-        node.spawn()
-    cluster.admin = host_administrator(cluster[1])
     # The cluster may have been down for years.
     expect_error("the cluster's time has jumped")
-    for node in cluster:
+    return reads
+
+
+def wait_until_thawed(cluster: Cluster, *started: Node) -> None:
+    cluster.admin = host_administrator(started[0])
+    for node in started:
         node.wait_until_answering()
     eventually(lambda: cluster.quorate("clock confirm $(date -u +%F)"))
-    return reads
 
 
 def host_administrator(node: Node) -> User:
     wait_until("the host's folder", (node.dir / "local/user.json").exists)
     return node.cluster.admin.with_folder(node.dir / "local")
+
+
+def known_part(found: Any, expected: Any) -> Any:
+    """A later build may add fields."""
+    if isinstance(found, dict) and isinstance(expected, dict):
+        return {key: known_part(it, expected[key]) for key, it in found.items() if key in expected}
+    if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
+        return [known_part(*pair) for pair in zip(found, expected, strict=True)]
+    return found
+
+
+def check_reads(node: Node, reads: Any) -> None:
+    """The user `app` logs in with the secrets that the release gave it."""
+    writer, app = Writer(node), json.loads((node.cluster.admin.home / "app.json").read_text())
+    writer.app = writer.admin.but(s3_key=(app["access_key"], app["secret_key"]))
+    for kind, request, expected in stable(reads):
+        assert known_part(writer.answer(kind, request), expected) == expected, request
 
 
 if __name__ == "__main__":

@@ -7,28 +7,12 @@ import pytest
 from tests.harness import Cluster, eventually, tools, wait_until
 
 from .fixtures import unpack
-from .freeze import Writer, stable
-from .frozen_cluster import CLUSTERS, ask_guest, thaw
+from .frozen_cluster import CLUSTERS, ask_guest, check_reads, thaw
 
-pytestmark = [pytest.mark.needs(tools.GUESTS), pytest.mark.parametrize("frozen", sorted(CLUSTERS.iterdir()), ids=lambda it: it.name)]
+# `test_migration.py` opens the one without a backup.
+FROZEN = sorted(it.parent for it in CLUSTERS.glob("*/backup"))
+pytestmark = [pytest.mark.needs(tools.GUESTS), pytest.mark.parametrize("frozen", FROZEN, ids=lambda it: it.name)]
 REPOSITORY = "backup --password-file password"
-
-
-def known_part(found, expected):
-    """A later build may add fields."""
-    if isinstance(found, dict) and isinstance(expected, dict):
-        return {key: known_part(it, expected[key]) for key, it in found.items() if key in expected}
-    if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
-        return [known_part(*pair) for pair in zip(found, expected, strict=True)]
-    return found
-
-
-def check_reads(node, reads):
-    """The user `app` logs in with the secrets that the release gave it."""
-    writer, app = Writer(node), json.loads((node.cluster.admin.home / "app.json").read_text())
-    writer.app = writer.admin.but(s3_key=(app["access_key"], app["secret_key"]))
-    for kind, request, expected in stable(reads):
-        assert known_part(writer.answer(kind, request), expected) == expected, request
 
 
 def test_the_nodes_have_all_data_and_reach_the_new_level(frozen):
