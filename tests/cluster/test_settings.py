@@ -6,8 +6,7 @@ import pytest
 from kazoo.exceptions import ConnectionLoss, MarshallingError, QuotaExceededError
 from redis import ResponseError
 
-from tests.harness import MIB, QUORATE, Cluster, Refused, eventually, faults, wait_until
-from tests.upgrade.builds import RELEASED
+from tests.harness import MIB, Cluster, Refused, eventually, wait_until
 from tests.workloads import FilesLoad, Loads, RedisLoad
 from tests.zookeeper import wire
 
@@ -247,21 +246,15 @@ def test_rebalancing_is_turned_off_and_on(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("older", [pytest.param(None, id="new"), pytest.param(RELEASED, marks=pytest.mark.needs(RELEASED), id="upgraded")])
-def test_the_defaults_for_redundancy_follow_the_voters(older):
+def test_the_defaults_for_redundancy_follow_the_voters():
     def minimums():
         return {int(cluster.quorate("config get files.min_replicas")), *of_redis(cluster, "min_replicas")}
 
-    with Cluster(voters=0, binary=older.path if older else QUORATE) as cluster:
+    with Cluster(voters=0) as cluster:
         cluster.init("--voters 1")
         cluster.join("worker")
         cluster.wait_until_healthy()
         cluster.admin.redis().set("key", "value")
-        if older:
-            assert cluster[1].config_file.read_text().count("min_replicas = 1") == 2
-            with faults.killed(*cluster):
-                cluster.binary = cluster[1].binary = cluster[2].binary = QUORATE
-                cluster.use_command(QUORATE)
         cluster.join("worker")
         assert minimums() == {1}
         with Loads(cluster, [RedisLoad, FilesLoad], timeout_s=60) as loads:

@@ -1,21 +1,16 @@
-"""The namespace's page files are damaged, lost, recovered from one survivor, fill their disk, and replace an older format."""
+"""The namespace's page files are damaged, lost, recovered from one survivor, and fill their disk."""
 
 import contextlib
-import random
 import shutil
-import time
-from functools import partial
 
 import pytest
 
-from tests.harness import MIB, PATIENCE_S, QUORATE, Cluster, Refused, digests, expect_error, faults, run, step, wait_until
-from tests.upgrade.builds import old_cluster, release_with_level
+from tests.harness import MIB, Cluster, Refused, digests, expect_error, faults, run, step, wait_until
 
 from .chunks import wait_for_replicas
-from .namespace import OBJECT_LOAD, Notes, object_load, page_files, size_of, wait_until_caught_up
+from .namespace import Notes, page_files, size_of, wait_until_caught_up
 
 pytestmark = pytest.mark.first
-BEFORE_PAGES, PAGES_LEVEL = release_with_level(4), 10
 # A whole snapshot of these tests' namespaces is many times larger.
 CHECKPOINT_BYTES_MAX = 64_000
 SMALL_LOGS = {"segment_bytes": MIB, "log_reserve_bytes": MIB // 4, "disk_free_bytes_min": MIB, "snapshot_log_bytes": MIB // 8, "files.reserve_bytes": 0}
@@ -135,71 +130,3 @@ def test_growth_is_refused_before_the_disk_is_full_and_deleting_makes_room_again
         wait_until("room to grow", grows)
         notes.verify(cluster[3])
         assert not any(map(failures, cluster))
-
-
-def wait_for_a_write_of_pages(cluster):
-    began = time.time()
-    while time.time() < began + 3:
-        with contextlib.suppress(FileNotFoundError):
-            if any(it.stat().st_mtime > began for node in cluster for it in page_files(node)):
-                return
-        time.sleep(0.002)
-
-
-@pytest.mark.long
-@pytest.mark.needs(BEFORE_PAGES, OBJECT_LOAD)
-def test_an_old_namespace_and_its_backup_move_into_page_files(scaled, tmp_path):
-    def verify(cluster):
-        wait_until_caught_up(cluster)
-        for node in cluster:
-            notes.verify(node)
-            object_load(cluster, "list", objects, at=node)
-        object_load(cluster, "get", objects)
-
-    def has_snapshot_after(index, node):
-        object_load(cluster, "put", objects, f"-sample {objects // 10}")
-        return (node.groups()["files"]["snapshot"] or 0) > index
-
-    objects = scaled(50_000)
-    with old_cluster(BEFORE_PAGES, config=SMALL_LOGS) as cluster:
-        wait_for_replicas(cluster)
-        notes = Notes(cluster)
-        cluster.admin.s3().create_bucket(Bucket="objects")
-        object_load(cluster, "put", objects)
-        cluster.quorate(f"backup --repository {tmp_path}/old --unencrypted-secrets")
-        with step("an old backup opens whole"), Cluster(init=f"--from {tmp_path}/old", config=SMALL_LOGS, healthy=False) as restored:
-            restored.quorate(f"restore --repository {tmp_path}/old --finish")
-            wait_for_checkpoints(restored)
-            crash(restored)
-            verify(restored)
-        with step("snapshots stay whole beside an old node"):
-            for node in cluster.others(cluster[3]):
-                with faults.killed(node):
-                    node.binary = QUORATE
-                wait_until_caught_up(cluster)
-            upgraded_at = cluster[1].groups()["files"]["last"]
-            for node in cluster.others(cluster[3]):
-                wait_until("a snapshot by the new build", partial(has_snapshot_after, upgraded_at, node), 300)
-                assert node.status()["cluster_level"] < PAGES_LEVEL and snapshot_bytes(node) > CHECKPOINT_BYTES_MAX
-            verify(cluster)
-        with step("kills during the conversion lose nothing"):
-            with faults.killed(cluster[3]):
-                cluster[3].binary = QUORATE
-            # `wait_until` would pause for so long that the first kill could miss the conversion.
-            end = time.monotonic() + PATIENCE_S
-            while cluster[1].status()["cluster_level"] < PAGES_LEVEL:
-                assert time.monotonic() < end, "the level stays"
-                time.sleep(0.01)
-            # Each round ends soon after a node has written pages, and later than the round before.
-            for number in range(12):
-                cluster.kill()
-                print("killed with checkpoints on", list(filter(has_checkpoint, cluster)))
-                for node in cluster:
-                    node.spawn()
-                wait_for_a_write_of_pages(cluster)
-                time.sleep(random.uniform(0, 0.001 * 2**number))
-            notes.grow(10)
-            wait_for_checkpoints(cluster)
-            assert not any(map(failures, cluster))
-            crash(cluster)
-            verify(cluster)

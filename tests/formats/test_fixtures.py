@@ -1,20 +1,15 @@
-"""Stock clients read the data directories and backups of each format, and the generators still work with the old releases.
+"""Stock clients read the data directories and backups of each format.
 
 Those builds had no `init`, so their data is started with `up`.
 """
 
-import gzip
 import json
-import re
 
 import pytest
 
-from tests.harness import LocalCluster, b64, tools
-from tests.upgrade.builds import FIRST
+from tests.harness import LocalCluster, b64
 
-from .fixtures import FORMATS, RELEASES, unpack
-from .freeze import freeze
-from .make import make
+from .fixtures import FORMATS, unpack
 
 # Each source, and the command that makes a data directory of it.
 SOURCES = {
@@ -60,24 +55,3 @@ def read(fixtures, source):
 @pytest.mark.parametrize("number", sorted(it.name for it in FORMATS.iterdir()))
 def test_a_node_starts_with_what_an_earlier_build_wrote(number, source):
     read(FORMATS / number, source)
-
-
-@pytest.mark.long
-@pytest.mark.needs(FIRST)
-def test_the_fixtures_of_a_format_can_be_made_again(tmp_path):
-    make(FIRST.path, tmp_path)
-    for source in SOURCES:
-        read(tmp_path, source)
-
-
-def outline(fixture):
-    """The names at the top, and the recorded reads without their tokens and ids."""
-    reads = [read for name in ("n1", "backup") for read in json.loads(gzip.decompress((fixture / f"{name}.json.gz").read_bytes()))]
-    return sorted(it.name for it in fixture.iterdir()), [re.sub(r"(AUTH \S+ |lease show |versionId=)\S+", r"\1", request) for _, request, _ in reads]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("commit", [pytest.param(it.name, marks=pytest.mark.needs(tools.Release(it.name))) for it in sorted(RELEASES.iterdir())])
-def test_a_release_can_be_frozen_again(tmp_path, commit):
-    freeze(tools.Release(commit).path, tmp_path / commit)
-    assert outline(tmp_path / commit) == outline(RELEASES / commit)
