@@ -12,12 +12,12 @@ use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op, SessionId, Stat};
 use quorate_zk::wire::{BadPacket, opcode};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::Tls;
 use crate::call::{Acl, Call, Multi, create_opcode};
 use crate::failure::{Cause, ConnectError, Failure, Refusal};
 use crate::reply::{self, MultiRefused, MultiReply};
 use crate::session::{Session, SessionOptions, State};
 use crate::task::{Command, Task};
-use crate::tls::Tls;
 use crate::watches::{Event, EventKind, WatchId};
 
 /// The maximum number of queued requests. Further requests are rejected.

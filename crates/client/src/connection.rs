@@ -12,8 +12,7 @@ use quorate_zk::wire::{
 };
 
 use crate::ClientError;
-use crate::Wire;
-use crate::tls::{Tls, through};
+use crate::{Tls, Wire, through};
 
 /// A watch notification.
 #[derive(Clone, PartialEq, Eq, Debug)]

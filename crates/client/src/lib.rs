@@ -29,7 +29,7 @@
 //! | [`kv`] | the key/value service: etcd's API, with writes that take effect once |
 //! | [`files`] | the file system: a blocking WebHDFS client with failover and record append |
 //! | [`recipes`] | locks, elections, barriers, queues, counters, groups, configurations |
-//! | `stream`, `tls` | a connection, plain or through TLS |
+//! | `stream` | a connection, plain or through TLS |
 //! | `connection` | a blocking connection without pipelining, for command-line tools |
 //! | `error`, `failure` | errors, and whether a request may have taken effect |
 //!
@@ -56,7 +56,6 @@ mod reply;
 mod session;
 mod stream;
 mod task;
-mod tls;
 mod watches;
 
 pub use call::{Acl, Multi};
@@ -64,10 +63,9 @@ pub use client::{Client, Options, Pending, SessionState, Watch};
 pub use connection::{Connection, WatchEvent};
 pub use error::ClientError;
 pub use failure::{Answered, Cause, ConnectError, Failure, Refusal};
-pub use quorate_http1::Wire;
+pub use quorate_http1::{Tls, Wire, is_distrust, through};
 pub use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Identity, SessionId, Stat, Zxid};
 pub use reply::{MultiRefused, MultiReply};
 pub use session::ServerIndex;
 pub use stream::Stream;
-pub use tls::{Tls, is_distrust, through};
 pub use watches::{Event, EventKind};

@@ -8,9 +8,10 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::tls::Tls;
+use crate::Tls;
 
 /// A connection. Flush after writing, because TLS buffers data that the socket does not accept immediately.
 #[derive(Debug)]
@@ -30,7 +31,10 @@ impl Stream {
         let _ = socket.set_nodelay(true);
         match tls {
             None => Ok(Self::Plain(socket)),
-            Some(tls) => Ok(Self::Tls(Box::new(tls.complete_handshake(&address, socket).await?))),
+            Some(tls) => {
+                let name = tls.name_of(&address)?;
+                Ok(Self::Tls(Box::new(TlsConnector::from(tls.config).connect(name, socket).await?)))
+            }
         }
     }
 

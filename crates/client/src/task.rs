@@ -17,7 +17,7 @@ use crate::call::Call;
 use crate::failure::Failure;
 use crate::session::{CallId, Event, Input, Output, Session, State, WatchId};
 use crate::stream::Stream;
-use crate::tls::{Tls, is_distrust};
+use crate::{Tls, is_distrust};
 
 /// A command from the handle to the task.
 pub(crate) enum Command {

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::error::{Error, Result};
 use super::request::{Request, RequestId, percent_encoded};
-use crate::tls::{Tls, is_distrust, through};
+use crate::{Tls, is_distrust, through};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
 /// How long a connection may sit idle and still be reused. Servers eventually close idle

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use super::connection::{Connection, LIMITS, MESSAGE_BYTES_MAX, outcome, status};
 use super::multiplexer::{self, Call, Feedback, Handle, Requests};
-use crate::tls::Tls;
+use crate::Tls;
 
 /// The connection timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

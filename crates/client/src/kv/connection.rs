@@ -18,8 +18,8 @@ use quorate_etcd::http2::{Event, Field, FieldList, Fields, Limits, StreamId};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::CallError;
+use crate::Tls;
 use crate::stream::Stream;
-use crate::tls::Tls;
 
 /// The maximum size of a received message.
 pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 30;

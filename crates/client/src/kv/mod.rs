@@ -40,7 +40,7 @@ use quorate_etcd::server::{Request, Response};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::tls::Tls;
+use crate::Tls;
 use shell::{PendingCall, Servers};
 
 pub use channel::{CallError, Channel, Metadata, Reply};

@@ -7,20 +7,19 @@
 
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+pub use tls::{Tls, Wire, is_distrust, through};
+
 const HEAD_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A body up to this size is sent in the same write as the request headers.
 const INLINE_BYTES_MAX: usize = 32 << 10;
-
-/// A blocking connection, with or without TLS.
-pub trait Wire: Read + Write + fmt::Debug + Send {}
-impl<T: Read + Write + fmt::Debug + Send> Wire for T {}
 
 /// Connects to the first address that accepts within `connect_timeout`. A read or write on the
 /// socket fails with `WouldBlock` if it makes no progress for `timeout`.

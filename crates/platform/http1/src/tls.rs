@@ -1,14 +1,16 @@
 //! TLS for connections to servers. The caller supplies trust roots and a client certificate in a rustls configuration.
 
-use std::io;
+use std::fmt;
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use quorate_http1::Wire;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, StreamOwned};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+
+/// A blocking connection, with or without TLS.
+pub trait Wire: Read + Write + fmt::Debug + Send {}
+impl<T: Read + Write + fmt::Debug + Send> Wire for T {}
 
 /// TLS settings for connecting to servers.
 #[derive(Clone, Debug)]
@@ -26,17 +28,8 @@ impl Tls {
         self
     }
 
-    /// Performs the TLS handshake with the server at `HOST:PORT`.
-    pub(crate) async fn complete_handshake(
-        self,
-        address: &str,
-        stream: tokio::net::TcpStream,
-    ) -> io::Result<TlsStream<tokio::net::TcpStream>> {
-        let name = self.name_of(address)?;
-        TlsConnector::from(self.config).connect(name, stream).await
-    }
-
-    fn name_of(&self, address: &str) -> io::Result<ServerName<'static>> {
+    /// The name that the certificate of the server at `HOST:PORT` must have.
+    pub fn name_of(&self, address: &str) -> io::Result<ServerName<'static>> {
         if let Some(name) = &self.name {
             return Ok(name.clone());
         }
