@@ -1,15 +1,23 @@
-//! Fetches one URL, with address checks and a timeout.
+//! Fetches one URL, with address checks and a timeout. The client is hyper's, because `ureq` refuses
+//! the faulty heads that browsers accept.
 
-use std::io::{self, Read};
-use std::net::{Shutdown, TcpStream};
+use std::error::Error;
+use std::io::{self, ErrorKind, Read};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
-use http::StatusCode;
-use quorate_client::{Tls, through};
-use quorate_http1::{Connection, Head};
+use http::{HeaderName, HeaderValue, Request, StatusCode};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::{Buf, Bytes, Incoming};
+use hyper::client::conn::http1::Builder;
+use hyper_util::rt::TokioIo;
+use quorate_client::Stream;
 use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
 use crate::AGENT;
@@ -18,6 +26,8 @@ use crate::scope::{Scope, canonical};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const HEAD_BYTES_MAX: usize = 256 << 10;
+const HEADERS_MAX: usize = 4_096;
 /// A longer `Retry-After` is shortened to this.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -92,27 +102,40 @@ pub(crate) async fn fetch<B: Send + 'static>(
     read: impl FnOnce(&Headers, &mut dyn Read) -> io::Result<B> + Send + 'static,
 ) -> Result<Response<B>, FetchError> {
     let socket = connect(scope, url).await?;
-    let url = url.clone();
-    let _cancel = ShutDownOnDrop(socket.try_clone().map_err(FetchError::Connect)?);
-    let exchange = tokio::task::spawn_blocking(move || {
-        let mut response = get(socket, &url)?;
-        let status = StatusCode::from_u16(response.status).map_err(io::Error::other)?;
-        let headers = Headers(response.headers().to_vec());
-        let is_whole = status.is_success() && !matches!(response.status, 204..=206);
-        let body = is_whole.then(|| read(&headers, &mut response)).transpose()?;
-        Ok(Response { status, headers, body })
-    });
-    let late = || io::Error::new(io::ErrorKind::TimedOut, "the request timed out");
-    let ended = timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| late());
-    ended.and_then(|joined| joined?).map_err(FetchError::Exchange)
+    let exchange = async {
+        // Dropping the task closes the connection, which also ends `read`.
+        let mut task = JoinSet::new();
+        let (head, body) = get(socket, url, &mut task).await?.into_parts();
+        let field = |(name, value): (&HeaderName, &HeaderValue)| {
+            (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into())
+        };
+        let (status, headers) = (head.status, Headers(head.headers.iter().map(field).collect()));
+        let is_whole = status.is_success() && !matches!(status.as_u16(), 204..=206);
+        let mut body = BlockingBody { runtime: Handle::current(), body, unread: Bytes::new() };
+        let reading = spawn_blocking(move || {
+            let body = is_whole.then(|| read(&headers, &mut body)).transpose()?;
+            Ok(Response { status, headers, body })
+        });
+        reading.await?
+    };
+    let late = |_| Err(io::Error::new(ErrorKind::TimedOut, "the request timed out"));
+    timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(late).map_err(FetchError::Exchange)
 }
 
-/// Ends the blocking exchange on a socket when its caller stops waiting.
-struct ShutDownOnDrop(TcpStream);
+/// A body for a thread that may block.
+struct BlockingBody {
+    runtime: Handle,
+    body: Incoming,
+    unread: Bytes,
+}
 
-impl Drop for ShutDownOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.shutdown(Shutdown::Both);
+impl Read for BlockingBody {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty() {
+            let Some(frame) = self.runtime.block_on(self.body.frame()) else { return Ok(0) };
+            self.unread = frame.map_err(explain)?.into_data().unwrap_or_default();
+        }
+        (&mut self.unread).reader().read(buffer)
     }
 }
 
@@ -129,34 +152,65 @@ async fn connect(scope: &Scope, url: &Url) -> Result<TcpStream, FetchError> {
     let mut error =
         FetchError::Forbidden(format!("{host} has a private address; --host allows it"));
     for address in addresses.filter(|address| scope.allows(url, address.ip())) {
-        let connected = timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(address)).await;
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         error = FetchError::Connect(match connected {
-            Ok(Ok(socket)) => return socket.into_std().map_err(FetchError::Connect),
+            Ok(Ok(socket)) => return Ok(socket),
             Ok(Err(error)) => error,
-            Err(_) => io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"),
+            Err(_) => io::Error::new(ErrorKind::TimedOut, "the connection timed out"),
         });
     }
     Err(error)
 }
 
-fn get(socket: TcpStream, url: &Url) -> io::Result<quorate_http1::Response> {
-    socket.set_nonblocking(false)?;
+/// Sends the request, and reads the head of the response. `task` drives the connection.
+async fn get(
+    socket: TcpStream,
+    url: &Url,
+    task: &mut JoinSet<hyper::Result<()>>,
+) -> io::Result<http::Response<Incoming>> {
     socket.set_nodelay(true)?;
-    let tls = (url.scheme() == "https").then(|| Tls {
-        config: SYSTEM_TRUST.clone(),
-        name: host_of(url).to_owned().try_into().ok(),
-    });
-    let address = socket.peer_addr()?.to_string();
-    let mut connection = Connection::new(through(tls.as_ref(), &address, socket)?)?;
-    let target = &url[Position::BeforePath..Position::AfterQuery];
-    let head =
-        Head::new(format_args!("GET {target}"), &url[Position::BeforeHost..Position::AfterPort])
-            .with("User-Agent", &format!("{AGENT}/{}", env!("CARGO_PKG_VERSION")))
-            .with("Accept", "text/html, application/xhtml+xml, */*;q=0.8")
-            .with("Accept-Encoding", ACCEPTED_CODINGS)
-            .with("Connection", "close");
-    let sent = connection.send(&head.encode());
-    connection.receive(sent)
+    let stream = if url.scheme() == "https" {
+        let name = host_of(url).to_owned().try_into().map_err(io::Error::other)?;
+        Stream::Tls(Box::new(TlsConnector::from(SYSTEM_TRUST.clone()).connect(name, socket).await?))
+    } else {
+        Stream::Plain(socket)
+    };
+    let handshake = Builder::new()
+        .title_case_headers(true)
+        .max_header_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        // A client must accept folded lines (RFC 9112, 5.2). Browsers also accept the other faults.
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(explain)?;
+    let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
+        .header("host", &url[Position::BeforeHost..Position::AfterPort])
+        .header("user-agent", format!("{AGENT}/{}", env!("CARGO_PKG_VERSION")))
+        .header("accept", "text/html, application/xhtml+xml, */*;q=0.8")
+        .header("accept-encoding", ACCEPTED_CODINGS)
+        .header("connection", "close")
+        .body(Empty::<Bytes>::new());
+    let response = sender.send_request(request.map_err(io::Error::other)?);
+    task.spawn(connection);
+    response.await.map_err(explain)
+}
+
+fn explain(error: hyper::Error) -> io::Error {
+    match error.source().and_then(|it| it.downcast_ref::<io::Error>()) {
+        _ if error.is_parse() => {
+            io::Error::new(ErrorKind::InvalidData, "the reply is not valid HTTP")
+        }
+        Some(cause) if cause.kind() != ErrorKind::UnexpectedEof => {
+            // The caller looks for the errors of TLS.
+            match cause.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
+                Some(tls) => io::Error::new(cause.kind(), tls.clone()),
+                None => io::Error::new(cause.kind(), cause.to_string()),
+            }
+        }
+        _ => io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection"),
+    }
 }
 
 /// Fetches a page and returns the links that point to the same host. A redirect is treated as a
@@ -185,7 +239,57 @@ pub fn links_of(url: &Url) -> io::Result<Vec<Url>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// Fetches the raw body from a server that sends this reply.
+    async fn body_of(reply: String) -> io::Result<String> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url: Url = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
+        std::thread::spawn(move || {
+            let (mut client, _) = listener.accept().unwrap();
+            BufReader::new(&client).lines().find(|it| it.as_ref().unwrap().is_empty());
+            _ = client.write_all(reply.as_bytes());
+        });
+        match fetch(&Scope::of(url.clone()), &url, |_, body| io::read_to_string(body)).await {
+            Ok(response) => Ok(response.body.unwrap()),
+            Err(FetchError::Exchange(error)) => Err(error),
+            Err(error) => panic!("{error:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn unusual_heads_are_read_as_browsers_read_them() {
+        let many = "Set-Cookie: a=b\r\n".repeat(300) + "Content-Length: 5";
+        for (fields, body) in [
+            ("Content-Length: 5, 5\r\nContent-Length: 5", "hello!"),
+            ("Link: <a>,\r\n <b>\r\nContent-Length : 5", "hello!"),
+            ("no colon\r\nContent-Length: 5", "hello!"),
+            (&many, "hello!"),
+            ("Transfer-Encoding: gzip, Chunked", "5\r\nhello\r\n0\r\n\r\n"),
+            ("Transfer-Encoding: gzip\r\nContent-Length: 1", "hello"),
+        ] {
+            let text = body_of(format!("HTTP/1.1 200 OK\r\n{fields}\r\n\r\n{body}")).await;
+            assert_eq!(text.unwrap(), "hello", "{fields:.60}");
+        }
+    }
+
+    #[tokio::test]
+    async fn truncated_replies_and_other_protocols_are_errors() {
+        let long = format!("HTTP/1.1 200 OK\r\nLink: {}\r\n\r\n", "a".repeat(HEAD_BYTES_MAX));
+        for (reply, cause) in [
+            ("HTTP/1.1 200", "closed"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe", "closed"),
+            ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n", "closed"),
+            ("-ERR unknown command\r\n", "not valid HTTP"),
+            (&long, "not valid HTTP"),
+        ] {
+            let error = body_of(reply.into()).await.unwrap_err();
+            assert!(error.to_string().contains(cause), "{reply:.40}: {error}");
+        }
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date_in_any_of_the_three_formats() {

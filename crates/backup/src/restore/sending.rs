@@ -2,7 +2,9 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Cursor, Read};
+use std::ops::Range;
+use std::slice;
 use std::sync::Mutex;
 
 use quorate_namespace::{Caller, Change, Edit, Extent, Inode};
@@ -145,24 +147,16 @@ impl WriteRequest<'_> {
         self.unread.get().is_some()
     }
 
-    /// Passes the body to `send`, part by part.
-    pub fn stream(&self, send: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-        // The records of a file alternate between a few chunks.
-        let mut recent: [(Option<PieceId>, Vec<u8>); 4] = Default::default();
-        for write in self.writes {
-            send(&write.head())?;
-            for &Stored { range: Extent { length, .. }, piece, offset } in &write.content {
-                let at = recent.iter().position(|(id, _)| *id == Some(piece));
-                recent[at.unwrap_or(0)..].rotate_left(1);
-                let [.., newest] = &mut recent;
-                if at.is_none() {
-                    *newest = (Some(piece), self.read(&piece)?);
-                }
-                send(&newest.1[offset as usize..][..length as usize])?;
-                (self.advance)(length as usize);
-            }
+    /// Reads the body from its start.
+    pub fn body(&self) -> impl Read {
+        Body {
+            request: self,
+            writes: self.writes.iter(),
+            head: Cursor::default(),
+            content: [].iter(),
+            recent: Default::default(),
+            unsent: 0..0,
         }
-        Ok(())
     }
 
     fn read(&self, id: &PieceId) -> io::Result<Vec<u8>> {
@@ -170,6 +164,47 @@ impl WriteRequest<'_> {
             _ = self.unread.set((*id, error));
             io::Error::other("a piece cannot be read")
         })
+    }
+}
+
+/// The unread part of a [`WriteRequest`]: each write's head, and then its content.
+struct Body<'a> {
+    request: &'a WriteRequest<'a>,
+    writes: slice::Iter<'a, Write>,
+    head: Cursor<Vec<u8>>,
+    content: slice::Iter<'a, Stored>,
+    /// The latest pieces, oldest first. The records of a file alternate between a few chunks.
+    recent: [(Option<PieceId>, Vec<u8>); 4],
+    /// A range of the newest piece.
+    unsent: Range<usize>,
+}
+
+impl Read for Body<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unsent.is_empty() {
+            if self.head.position() < self.head.get_ref().len() as u64 {
+                return self.head.read(buffer);
+            }
+            if let Some(&Stored { range: Extent { length, .. }, piece, offset }) =
+                self.content.next()
+            {
+                let at = self.recent.iter().position(|(id, _)| *id == Some(piece));
+                self.recent[at.unwrap_or(0)..].rotate_left(1);
+                let [.., newest] = &mut self.recent;
+                if at.is_none() {
+                    *newest = (Some(piece), self.request.read(&piece)?);
+                }
+                self.unsent = offset as usize..offset as usize + length as usize;
+            } else {
+                let Some(write) = self.writes.next() else { return Ok(0) };
+                (self.head, self.content) = (Cursor::new(write.head()), write.content.iter());
+            }
+        }
+        let [.., (_, newest)] = &self.recent;
+        let count = (&newest[self.unsent.clone()]).read(buffer)?;
+        self.unsent.start += count;
+        (self.request.advance)(count);
+        Ok(count)
     }
 }
 

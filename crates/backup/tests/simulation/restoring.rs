@@ -1,6 +1,6 @@
 //! Restores a backup with the library, while requests fail and are retried.
 
-use std::io::Write;
+use std::io::Read;
 use std::sync::Mutex;
 
 use quorate_backup::{
@@ -83,7 +83,7 @@ impl RestoreTarget for Target {
 
     fn write_files(&self, request: &WriteRequest<'_>) -> Result<(), Fault> {
         let mut body = Vec::new();
-        _ = request.stream(&mut |bytes| body.write_all(bytes));
+        _ = request.body().read_to_end(&mut body);
         assert!(request.is_abandoned() || body.len() as u64 == request.length());
         let mut rest = &body[..];
         while let Some((edit, bytes)) = next_write(&mut rest) {

@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind};
 
 /// The result of a file operation.
-pub type Result<T> = std::result::Result<T, Error>;
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a file operation failed.
 #[derive(Debug, thiserror::Error)]

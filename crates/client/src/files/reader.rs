@@ -1,10 +1,10 @@
 //! Streaming reads. If a node fails, the read continues at the same offset on another one. The new
 //! request includes the inode number, so that the rest of the data comes from the same file.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 use std::ops::Range;
 
-use quorate_http1::{Framing, Response};
+use quorate_http1::Response;
 
 use super::error::{Error, Result};
 use super::replies::Status;
@@ -15,8 +15,7 @@ use super::transport::{Files, RETRY_PAUSE, malformed};
 /// doubles with each further request.
 const OVERRUN_BYTES: u64 = 64 << 10;
 
-/// A reader for a byte range of a file. Its internal buffer is small, so read in large blocks for
-/// the best throughput.
+/// A reader for a byte range of a file. It buffers up to 256 KiB.
 #[derive(Debug)]
 pub struct Reader {
     files: Files,
@@ -26,7 +25,8 @@ pub struct Reader {
     range: Range<u64>,
     /// The number of bytes to request once `range` has been read.
     overrun: u64,
-    response: Option<Response>,
+    /// The current response, and the index of its server.
+    response: Option<(usize, Response)>,
 }
 
 impl Files {
@@ -79,7 +79,6 @@ impl Reader {
         if length < wanted {
             self.overrun = 0;
         }
-        self.release_if_read();
         Ok(())
     }
 
@@ -105,26 +104,20 @@ impl Reader {
             .with("offset", offset)
             .with_some("length", is_bounded.then_some(wanted))
             .with_some("fileid", self.file_id);
-        let send = |connection| files.successful(files.exchange(connection, &request, &[]));
-        let response = match files.retry(&request, send) {
+        let opened = files.retry(&request, |server, client| {
+            Ok(files.successful(client.send(files.head(&request), &[]))?.map(|it| (server, it)))
+        });
+        let (server, response) = match opened {
             // WebHDFS rejects a read that starts at the end of the file, so treat this error as
             // EOF.
             Err(Error::Refused { message, .. }) if message.starts_with("Offset=") => return Ok(0),
-            response => response?,
+            opened => opened?,
         };
-        let length = match response.framing {
-            Framing::Length(length) if length <= wanted => length,
-            _ => return Err(Error::Unreachable(malformed())),
-        };
+        let length = response.length().filter(|length| *length <= wanted);
+        let length = length.ok_or_else(|| Error::Unreachable(malformed()))?;
         self.file_id = self.file_id.or_else(|| response.header("x-file-id")?.parse().ok());
-        self.response = Some(response);
+        self.response = Some((server, response));
         Ok(length)
-    }
-
-    fn release_if_read(&mut self) {
-        if let Some(response) = self.response.take_if(|_| self.range.is_empty()) {
-            self.files.release(response);
-        }
     }
 }
 
@@ -136,18 +129,16 @@ impl Read for Reader {
         }
         let mut failing_since = None;
         while !self.range.is_empty() {
-            let Some(response) = &mut self.response else {
+            let Some((server, response)) = &mut self.response else {
                 self.resume()?;
                 continue;
             };
             let error = match response.read(buffer) {
                 Ok(count) => {
                     self.range.start += count as u64;
-                    self.release_if_read();
                     return Ok(count);
                 }
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => self.files.fail_over(response.server(), error),
+                Err(error) => self.files.fail_over(*server, error),
             };
             self.response = None;
             if failing_since.is_some() {

@@ -45,7 +45,7 @@ fn cluster(scripts: &[&[&str]]) -> (Files, Receiver<String>) {
 fn read_request(socket: &mut impl BufRead) -> String {
     let lines = socket.lines().map(|line| line.unwrap());
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-    let length = head.iter().find_map(|line| line.strip_prefix("Content-Length: "));
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.unwrap().parse().unwrap()];
     socket.read_exact(&mut body).unwrap();
     format!("{} {}", head[0], body.escape_ascii())
@@ -126,12 +126,43 @@ fn a_split_can_read_past_its_range_to_the_end_of_the_file() {
 #[test]
 fn a_chunked_reply_counts_only_when_it_is_complete() {
     let whole = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\
-                 e\r\n{\"FileStatus\":\r\nd;x\r\n{\"length\":5}}\r\n0\r\n\r\n";
+                 e\r\n{\"FileStatus\":\r\nd;x\r\n{\"length\":5}}\r\n0\r\n";
     let script: Vec<&str> = (0..=whole.len()).map(|cut| &whole[..cut]).collect();
     let (files, requests) = cluster(&[&script]);
     let files = Files::new(&vec![&files.servers()[0]; script.len()], Options::default());
     assert_eq!(files.status("/a").unwrap().length, 5);
     assert_eq!(requests.try_iter().count(), script.len());
+}
+
+/// Streams 3 MiB to a server that reads all of it and then replies. Returns what the server has read.
+fn stream(last_reply: &str, end: impl FnOnce(Writer)) -> Vec<u8> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let files = Files::new(&[listener.local_addr().unwrap().to_string()], Options::default());
+    let last_reply = last_reply.to_owned();
+    let server = std::thread::spawn(move || {
+        let (mut probe, _) = listener.accept().unwrap();
+        read_request(&mut BufReader::new(&probe));
+        probe.write_all(reply(200, "{}").as_bytes()).unwrap();
+        let mut socket = BufReader::new(listener.accept().unwrap().0);
+        let mut seen = Vec::new();
+        while !seen.ends_with(LAST_CHUNK) && socket.read_until(b'\n', &mut seen).unwrap() > 0 {}
+        let _ = socket.get_mut().write_all(last_reply.as_bytes());
+        seen
+    });
+    let mut writer = files.create("/a", Create::default());
+    writer.write_all(&vec![0; 3 << 20]).unwrap();
+    end(writer);
+    server.join().unwrap()
+}
+
+const LAST_CHUNK: &[u8] = b"\r\n0\r\n\r\n";
+
+#[test]
+fn a_streamed_body_ends_only_with_finish() {
+    let whole = stream(&reply(201, ""), |writer| assert_eq!(writer.finish().unwrap(), 3 << 20));
+    assert_eq!(whole.iter().filter(|byte| **byte == 0).count(), 3 << 20);
+    stream(LOST, |writer| assert!(matches!(writer.finish(), Err(Error::Unknown(_)))));
+    assert!(!stream(LOST, drop).ends_with(LAST_CHUNK));
 }
 
 #[test]

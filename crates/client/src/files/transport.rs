@@ -1,4 +1,4 @@
-//! Connection pooling, failover and retries. This module decides whether a request succeeded, was
+//! Failover and retries. This module decides whether a request succeeded, was
 //! refused or has an unknown outcome.
 
 use std::fmt;
@@ -7,24 +7,20 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_http1::{Connection, Framing, Head, Response, connect, is_malformed};
+use quorate_http1::{Client, Head, Response, SendError, Server, head, is_malformed};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::error::{Error, Result};
 use super::request::{Request, RequestId, percent_encoded};
-use crate::{Tls, is_distrust, through};
+use crate::{Tls, is_distrust};
 
-const IDLE_CONNECTIONS_MAX: usize = 64;
-/// How long a connection may sit idle and still be reused. Servers eventually close idle
-/// connections, and a change sent on a closed connection would have an unknown outcome.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait before retrying once every server has failed.
 /// A node says this if the file system is down on all nodes until an operator acts. The request may
 /// be the cause, so it is not repeated.
 const PARKED: &str = "the service is parked";
+/// How long to wait before retrying once every server has failed.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The settings of a client.
@@ -81,15 +77,18 @@ struct Shared {
 struct Pool {
     /// The index of the current server. All requests go to this server until it fails.
     current: usize,
-    /// Idle connections to the current server, and when each was last used.
-    idle: Vec<(Connection, Instant)>,
+    /// The client of the current server, with its idle connections.
+    client: Option<Client>,
     ids: Vec<RequestId>,
     has_had_reply: bool,
 }
 
 /// The result of one attempt. An error in the outer `Result` is returned to the caller. An error in
 /// the inner `Result` makes the client try another server.
-pub(super) type Attempt<T> = Result<io::Result<T>>;
+pub(super) type Attempt<T> = Result<Result<T, SendError>>;
+
+/// What a request has brought.
+pub(super) type Sent = Result<Response, SendError>;
 
 impl Files {
     /// Creates a client for nodes given as `HOST:PORT`. It connects on first use, starting with the first node.
@@ -133,30 +132,30 @@ impl Files {
     }
 
     pub(super) fn call(&self, request: &Request, body: &[u8]) -> Result<Value> {
-        self.retry(request, |connection| self.reply(self.exchange(connection, request, body)))
+        self.retry(request, |_, client| self.reply(client.send(self.head(request), body)))
     }
 
-    /// Runs `attempt` against each server in turn, until an attempt returns a final result or the
-    /// timeout expires.
+    /// Runs `attempt` with each server's index and client in turn, until an attempt returns a final
+    /// result or the timeout expires.
     pub(super) fn retry<T>(
         &self,
         request: &Request,
-        mut attempt: impl FnMut(Connection) -> Attempt<T>,
+        mut attempt: impl FnMut(usize, &Client) -> Attempt<T>,
     ) -> Result<T> {
         self.check_options()?;
         let mut is_in_doubt = request.is_in_doubt;
         let mut failing_since = None;
         let mut failures = 0;
         loop {
-            let (server, connection) = self.connection();
-            let error = match connection.map(&mut attempt) {
-                Ok(Ok(Ok(value))) => return Ok(value),
-                Ok(Err(error)) => return Err(if is_in_doubt { after_doubt(error) } else { error }),
-                Ok(Ok(Err(error))) => {
+            let (server, client) = self.current();
+            let error = match attempt(server, &client) {
+                Ok(Ok(value)) => return Ok(value),
+                Err(error) => return Err(if is_in_doubt { after_doubt(error) } else { error }),
+                Ok(Err(SendError::Unknown(error))) => {
                     is_in_doubt |= request.is_change() && !is_distrust(&error);
                     error
                 }
-                Err(error) => error,
+                Ok(Err(error)) => error.into(),
             };
             let error = self.fail_over(server, error);
             failures += 1;
@@ -190,7 +189,7 @@ impl Files {
         let mut pool = self.pool();
         if pool.current == server {
             pool.current = (server + 1) % self.servers().len();
-            pool.idle.clear();
+            pool.client = None;
         }
         let address = &self.servers()[server];
         let error = if is_malformed(&error) { malformed() } else { error };
@@ -203,90 +202,60 @@ impl Files {
         }
     }
 
-    pub(super) fn exchange(
-        &self,
-        connection: Connection,
-        request: &Request,
-        body: &[u8],
-    ) -> io::Result<Response> {
-        let head = self.head(&connection, request);
-        connection.exchange(head, body)
-    }
-
-    pub(super) fn head(&self, to: &Connection, request: &Request) -> Head {
+    pub(super) fn head(&self, request: &Request) -> Head {
         let Request { method, target, .. } = request;
         // A token names its user. WebHDFS still checks this parameter, in which it allows no `@`.
         let short = self.user().split_once('@').filter(|_| self.options().token.is_some());
         let user = percent_encoded(short.map_or(self.user(), |(name, _)| name));
-        Head::new(format_args!("{method} {target}&user.name={user}"), &self.servers()[to.server])
-            .with_token(self.options().token.as_deref())
+        head(method, &format!("{target}&user.name={user}"), self.options().token.as_deref())
     }
 
     /// Reads a response whose body is JSON or empty.
-    pub(super) fn reply(&self, response: io::Result<Response>) -> Attempt<Value> {
-        Ok(self.successful(response)?.and_then(|response| self.read_json(response)))
+    pub(super) fn reply(&self, sent: Sent) -> Attempt<Value> {
+        Ok(self.successful(sent)?.and_then(|it| read_json(it).map_err(SendError::Unknown)))
     }
 
     /// Returns the response if it is successful, and converts it to an error otherwise.
-    pub(super) fn successful(&self, response: io::Result<Response>) -> Attempt<Response> {
-        let Ok(response) = response else { return Ok(response) };
-        if response.framing == Framing::Close {
-            return Ok(Err(malformed()));
+    pub(super) fn successful(&self, sent: Sent) -> Attempt<Response> {
+        let failed = |error| Ok(Err(SendError::Unknown(error)));
+        let response = match sent {
+            Ok(response) => response,
+            Err(SendError::Local(error)) => return Err(error.into()),
+            Err(error) => return Ok(Err(error)),
+        };
+        // If a body ends with the connection, its truncation cannot be detected.
+        if response.length().is_none() && !response.is_chunked() && response.status != 204 {
+            return failed(malformed());
         }
         self.pool().has_had_reply = true;
         let status = response.status;
         if response.is_success() {
             return Ok(Ok(response));
         }
-        let reply = match self.read_json(response) {
-            Err(error) if error.kind() != ErrorKind::InvalidData => return Ok(Err(error)),
+        let reply = match read_json(response) {
+            Err(error) if error.kind() != ErrorKind::InvalidData => return failed(error),
             reply => reply.unwrap_or_default(),
         };
         let field = |name| reply["RemoteException"][name].as_str();
         let unexplained = || format!("HTTP status {status}: {}", malformed());
         let message = field("message").map_or_else(unexplained, str::to_owned);
         match (status, field("exception").unwrap_or("IOException")) {
-            (500.., _) | (_, "RetriableException") => Ok(Err(io::Error::other(message))),
+            (500.., _) | (_, "RetriableException") => failed(io::Error::other(message)),
             (_, exception) => Err(Error::refused(exception, message)),
         }
     }
 
-    /// Returns the connection to the pool if the response body has been fully read.
-    pub(super) fn release(&self, response: Response) {
+    /// A new client of a server. A read or write fails if it makes no progress for `timeout`.
+    pub(super) fn client(&self, server: usize, timeout: Duration) -> Client {
+        let server = Server::new(&self.servers()[server], timeout.min(CONNECT_TIMEOUT), timeout);
+        Client::new(Server { tls: self.options().tls.clone(), ..server })
+    }
+
+    fn current(&self) -> (usize, Client) {
         let mut pool = self.pool();
-        if response.server() == pool.current && pool.idle.len() < IDLE_CONNECTIONS_MAX {
-            pool.idle.extend(response.into_idle().map(|idle| (idle, Instant::now())));
-        }
-    }
-
-    /// Connects to a server. A read or write fails if it makes no progress for `timeout`.
-    pub(super) fn dial(&self, server: usize, timeout: Duration) -> io::Result<Connection> {
-        let address = &self.servers()[server];
-        let socket = connect(address, timeout.min(CONNECT_TIMEOUT), timeout)?;
-        let mut connection =
-            Connection::new(through(self.options().tls.as_ref(), address, socket)?)?;
-        connection.server = server;
-        Ok(connection)
-    }
-
-    fn read_json(&self, mut response: Response) -> io::Result<Value> {
-        let mut body = Vec::new();
-        response.by_ref().take(REPLY_BYTES_MAX).read_to_end(&mut body)?;
-        self.release(response);
-        if body.is_empty() {
-            return Ok(Value::Null);
-        }
-        serde_json::from_slice(&body).map_err(|_| malformed())
-    }
-
-    fn connection(&self) -> (usize, io::Result<Connection>) {
-        let (server, idle) = {
-            let mut pool = self.pool();
-            let oldest = pool.idle.partition_point(|(_, used)| used.elapsed() > IDLE_TIME_MAX);
-            pool.idle.drain(..oldest);
-            (pool.current, pool.idle.pop().map(|(idle, _)| idle))
-        };
-        (server, idle.map_or_else(|| self.dial(server, self.options().timeout / 2), Ok))
+        let server = pool.current;
+        let timeout = self.options().timeout / 2;
+        (server, pool.client.get_or_insert_with(|| self.client(server, timeout)).clone())
     }
 
     fn check_options(&self) -> Result<()> {
@@ -303,6 +272,15 @@ impl Files {
     fn pool(&self) -> MutexGuard<'_, Pool> {
         self.0.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn read_json(response: Response) -> io::Result<Value> {
+    let mut body = Vec::new();
+    response.take(REPLY_BYTES_MAX).read_to_end(&mut body)?;
+    if body.is_empty() {
+        return Ok(Value::Null);
+    }
+    serde_json::from_slice(&body).map_err(|_| malformed())
 }
 
 pub(super) fn malformed() -> io::Error {

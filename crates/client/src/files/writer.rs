@@ -1,20 +1,20 @@
 //! Uploads and appends. Both are atomic: new content becomes visible only after the cluster has
 //! received the whole request body.
 
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
 
-use quorate_http1::Connection;
+use quorate_http1::SendError;
 
 use super::error::{Error, Result};
 use super::request::{Request, RequestId};
-use super::transport::{Files, decode};
+use super::transport::{Attempt, Files, Sent, decode, malformed};
 
 /// The maximum size of one record append, which is a quarter of a chunk.
 pub const APPEND_BYTES_MAX: usize = 16 << 20;
 /// A [`Writer`] starts sending once it has buffered this many bytes.
 const BUFFER_BYTES: usize = 1 << 20;
-/// The block size for copying upload data, chosen to fit in the CPU cache.
-const PIECE_BYTES: u64 = 256 << 10;
 
 /// Options for creating a file. Missing parent directories are always created.
 #[derive(Clone, Copy, Debug, Default)]
@@ -120,21 +120,11 @@ impl Files {
     fn send_from(&self, request: Request, source: &mut (impl Read + Seek)) -> Result<()> {
         let start = source.stream_position()?;
         let length = source.seek(SeekFrom::End(0))?.saturating_sub(start);
-        let mut buffer = vec![0; length.min(PIECE_BYTES) as usize];
         self.with_id(|id| {
             let request = request.with_id(id);
-            self.retry(&request, |mut connection| {
+            self.retry(&request, |_, client| {
                 source.seek(SeekFrom::Start(start))?;
-                let head = self.head(&connection, &request).encode_with_body(Some(length));
-                let mut sent = connection.send(&head);
-                let mut left = length;
-                while sent.is_ok() && left > 0 {
-                    let piece = &mut buffer[..left.min(PIECE_BYTES) as usize];
-                    source.read_exact(piece)?;
-                    sent = connection.send(piece);
-                    left -= piece.len() as u64;
-                }
-                Ok(self.reply(connection.receive(sent))?.map(drop))
+                Ok(self.reply(client.stream(self.head(&request), Some(length), source))?.map(drop))
             })
         })
     }
@@ -147,8 +137,8 @@ fn append(path: &str) -> Request {
 /// A writer that streams data into a new file. If it is dropped before [`Writer::finish`] is
 /// called, the file system is left unchanged.
 ///
-/// The writer buffers only 1 MiB, so it cannot resend a larger file if the node dies. Use
-/// [`Files::upload`] if the upload must survive a node failure.
+/// Beyond 1 MiB, a thread sends the data as it is written, so the writer cannot resend a larger file
+/// if the node dies. Use [`Files::upload`] if the upload must survive a node failure.
 #[derive(Debug)]
 #[must_use = "the file appears only after `finish`"]
 pub struct Writer {
@@ -162,7 +152,7 @@ pub struct Writer {
 #[derive(Debug)]
 enum State {
     Buffering,
-    Streaming(Connection),
+    Streaming(Upload),
     Failed,
 }
 
@@ -172,55 +162,99 @@ impl Writer {
         if let State::Buffering = self.state {
             return self.files.change(self.request, &self.buffer).map(|_| self.length);
         }
-        let mut connection = self.send_buffer()?;
-        let server = connection.server;
-        let sent = connection.send_chunk(&[]);
-        match self.files.reply(connection.receive(sent))? {
-            Ok(_) => Ok(self.length),
-            Err(error) => Err(Error::Unknown(self.files.fail_over(server, error))),
+        let upload = self.send_buffer()?;
+        let failure =
+            if upload.pieces.send(None).is_ok() { Error::Unknown } else { Error::Unreachable };
+        let server = upload.server;
+        match upload.reply(&self.files)? {
+            Ok(()) => Ok(self.length),
+            Err(error) => Err(failure(self.files.fail_over(server, error.into()))),
         }
     }
 
-    /// Sends the buffered data and returns the connection. The writer is marked as failed until the
-    /// caller stores the connection in `state` again.
-    fn send_buffer(&mut self) -> Result<Connection> {
-        let mut connection = match std::mem::replace(&mut self.state, State::Failed) {
+    /// Passes on the buffered data and returns the upload. The writer is marked as failed until the
+    /// caller stores the upload in `state` again.
+    fn send_buffer(&mut self) -> Result<Upload> {
+        let upload = match std::mem::replace(&mut self.state, State::Failed) {
             State::Buffering => self.connect()?,
-            State::Streaming(connection) => connection,
+            State::Streaming(upload) => upload,
             State::Failed => return Err(io::Error::other("an earlier write failed").into()),
         };
-        if let Err(error) = connection.send_chunk(&self.buffer) {
-            let server = connection.server;
-            let kind = error.kind();
-            let error = self.files.reply(connection.receive(Err(error)))?.err();
-            return Err(Error::Unreachable(
-                self.files.fail_over(server, error.unwrap_or(kind.into())),
-            ));
+        let piece = std::mem::replace(&mut self.buffer, Vec::with_capacity(BUFFER_BYTES));
+        if upload.pieces.send(Some(piece)).is_ok() {
+            return Ok(upload);
         }
-        self.buffer.clear();
-        Ok(connection)
+        let server = upload.server;
+        let error = upload.reply(&self.files)?.map_or_else(Into::into, |()| malformed());
+        Err(Error::Unreachable(self.files.fail_over(server, error)))
     }
 
     /// Opens a new connection with the full timeout. A streamed body cannot be resent, so this
     /// first checks that the node responds.
-    fn connect(&self) -> Result<Connection> {
+    fn connect(&self) -> Result<Upload> {
         let files = &self.files;
         let probe = Request::new("GET", "/", "GETFILESTATUS");
-        files.retry(&probe, |probed| {
-            let server = probed.server;
-            Ok(files.reply(files.exchange(probed, &probe, &[]))?.and_then(|_| {
-                let mut connection = files.dial(server, files.options().timeout)?;
-                connection.send(&files.head(&connection, &self.request).encode_with_body(None))?;
-                Ok(connection)
-            }))
+        files.retry(&probe, |server, probed| {
+            if let Err(error) = files.reply(probed.send(files.head(&probe), &[]))? {
+                return Ok(Err(error));
+            }
+            let upload = Upload::start(files, server, &self.request)?;
+            // The thread takes its first piece once it has a connection.
+            if upload.pieces.send(Some(Vec::new())).is_ok() {
+                return Ok(Ok(upload));
+            }
+            Ok(upload.reply(files)?.and(Err(SendError::Unknown(malformed()))))
         })
+    }
+}
+
+/// A chunked request on a thread of its own, because the HTTP client pulls its body.
+#[derive(Debug)]
+struct Upload {
+    server: usize,
+    /// `None` ends the body. Sending fails once the request has ended.
+    pieces: SyncSender<Option<Vec<u8>>>,
+    thread: JoinHandle<Sent>,
+}
+
+impl Upload {
+    fn start(files: &Files, server: usize, request: &Request) -> io::Result<Self> {
+        let client = files.client(server, files.options().timeout);
+        let head = files.head(request);
+        let (pieces, next) = sync_channel(0);
+        let send =
+            move || client.stream(head, None, &mut Pieces { next, piece: Cursor::default() });
+        Ok(Self {
+            server,
+            pieces,
+            thread: thread::Builder::new().name("upload".into()).spawn(send)?,
+        })
+    }
+
+    fn reply(self, files: &Files) -> Attempt<()> {
+        let sent = self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok(files.reply(sent)?.map(drop))
+    }
+}
+
+/// The body of an [`Upload`]. It breaks off if the writer is dropped, so no file appears.
+struct Pieces {
+    next: Receiver<Option<Vec<u8>>>,
+    piece: Cursor<Vec<u8>>,
+}
+
+impl Read for Pieces {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.piece.position() == self.piece.get_ref().len() as u64 {
+            let Some(piece) = self.next.recv().map_err(io::Error::other)? else { return Ok(0) };
+            self.piece = Cursor::new(piece);
+        }
+        self.piece.read(buffer)
     }
 }
 
 impl Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // Send a full buffer only when more data follows. Otherwise the next chunk could be empty,
-        // which would terminate the body.
         if self.buffer.len() == BUFFER_BYTES && !bytes.is_empty() {
             self.state = State::Streaming(self.send_buffer()?);
         }

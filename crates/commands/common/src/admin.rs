@@ -19,9 +19,9 @@ use std::io::{self, ErrorKind};
 use std::sync::Once;
 use std::time::Duration;
 
-use quorate_client::{Tls, is_distrust, through};
+use quorate_client::{Tls, is_distrust};
 use quorate_contracts::admin::{Effect, Request};
-use quorate_http1::{Connection, Head, Response, connect};
+use quorate_http1::{Head, Response, Server, head};
 
 use crate::failure::{Failure, Kind, print_message};
 use crate::target::Target;
@@ -86,17 +86,19 @@ pub(crate) fn send(
     admin: Address,
     request: &Request,
     timeout: Duration,
-    exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
+    exchange: &dyn Fn(Server, Head) -> io::Result<Response>,
 ) -> io::Result<Response> {
     Target::use_host_if_it_lists(&admin.written);
     let credentials = Credentials::current().inspect_err(|error| warn_once(&error.to_string()))?;
     let Address { socket, written: admin } = admin;
     let send_as = |credentials: &Credentials| {
         let attempt = |tls: Option<&Tls>, name: &str| {
-            let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
-            let head = Head::new(request.line(), socket).with_token(credentials.token.as_deref());
-            let connection = Connection::over(stream, |stream| through(tls, name, stream))?;
-            exchange(connection, head.with("Connection", "close"))
+            let named =
+                |tls: &Tls| tls.name_of(name).map(|it| Tls { name: Some(it), ..tls.clone() });
+            let server = Server::new(socket, timeout.min(Duration::from_secs(5)), timeout);
+            let server = Server { tls: tls.map(named).transpose()?, ..server };
+            let head = head(request.route.method, &request.target, credentials.token.as_deref());
+            exchange(server, head.header("connection", "close"))
         };
         // The certificate may name either the host or its IP address, so try both.
         let is_read = request.route.effect != Effect::Change;

@@ -6,9 +6,10 @@ use std::fmt;
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
+use http::uri::PathAndQuery;
 use quorate_client::is_distrust;
 use quorate_contracts::admin::{Call, Effect, ErrorCode, ErrorReply, Request};
-use quorate_http1::{Connection, Head, Response, is_malformed};
+use quorate_http1::{Client, Head, Response, SendError, Server, is_malformed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -178,7 +179,9 @@ pub fn decode<R: DeserializeOwned>(
 /// Sends a request once, and returns the bytes of its reply.
 pub fn fetch(via: &Address, request: &Request, timeout: Duration) -> Result<Vec<u8>, RequestError> {
     announce_if_slow(&format!("{via} to answer"), || {
-        let response = stream(via, request, timeout, &|it, head| it.exchange(head, &request.body))?;
+        let response = stream(via, request, timeout, &|server, head| {
+            Client::new(server).send(head, &request.body)
+        })?;
         read_body(via, request, response)
     })
 }
@@ -188,12 +191,21 @@ pub fn stream(
     via: &Address,
     request: &Request,
     timeout: Duration,
-    exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
+    exchange: &dyn Fn(Server, Head) -> Result<Response, SendError>,
 ) -> Result<Response, RequestError> {
+    if PathAndQuery::try_from(&*request.target).is_err() {
+        let cause = format!("{:?} is not a valid path", request.target);
+        return Err(RequestError {
+            cause,
+            is_sent: false,
+            ..RequestError::of_reply(request, 400, &[])
+        });
+    }
     let is_written = Cell::new(false);
-    let sent = admin::send(via.clone(), request, timeout, &|connection, head| {
-        is_written.set(true);
-        exchange(connection, head)
+    let sent = admin::send(via.clone(), request, timeout, &|server, head| {
+        let answer = exchange(server, head);
+        is_written.set(is_written.get() || !matches!(answer, Err(SendError::NotSent(_))));
+        Ok(answer?)
     });
     let response = sent.map_err(|it| RequestError::of_io(via, request, is_written.get(), &it))?;
     if response.is_success() {
@@ -208,9 +220,8 @@ pub fn read_body(
     request: &Request,
     mut response: Response,
 ) -> Result<Vec<u8>, RequestError> {
-    let length = response.header("content-length").and_then(|it| it.parse().ok());
     // Leave room for what a backup's repository appends to a piece.
-    let mut bytes = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20) + 64);
+    let mut bytes = Vec::with_capacity(response.length().unwrap_or(0).min(8 << 20) as usize + 64);
     response.read_to_end(&mut bytes).map_err(|it| RequestError::of_io(via, request, true, &it))?;
     Ok(bytes)
 }

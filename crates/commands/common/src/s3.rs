@@ -1,18 +1,24 @@
 //! A minimal S3 client for load generators and testers. It never retries.
 
+use std::error::Error;
 use std::io;
+use std::pin::pin;
 
-use bytes::BytesMut;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
 use quorate_client::Stream;
 use quorate_runtime::os::unix_ms;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::failure::{Failure, Kind};
 use crate::servers::Endpoints;
 
-const READ_BYTES: usize = 256 << 10;
-/// The limit on a response's head, and on the part of its body that is kept.
-const KEPT_BYTES: usize = 64 << 10;
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The part of a response's body that is kept.
+const KEPT_BYTES: usize = 1_000;
+
+type Body = Full<Bytes>;
 
 /// The access key and the region, from the variables that AWS's tools use.
 #[derive(Clone, Default)]
@@ -68,8 +74,7 @@ pub struct Connection {
     pub at: usize,
     credentials: Credentials,
     signing_keys: quorate_s3::SigningKeys,
-    stream: Option<Stream>,
-    input: BytesMut,
+    link: Option<(SendRequest<Body>, http1::Connection<TokioIo<Stream>, Body>)>,
 }
 
 impl Connection {
@@ -80,8 +85,7 @@ impl Connection {
             at,
             credentials,
             signing_keys: Default::default(),
-            stream: None,
-            input: BytesMut::new(),
+            link: None,
         }
     }
 
@@ -92,8 +96,11 @@ impl Connection {
 
     /// Connects unless the connection is open.
     pub async fn open(&mut self) -> io::Result<()> {
-        if self.stream.is_none() {
-            self.stream = Some(self.servers.dial(self.at).await?);
+        if self.link.is_none() {
+            let stream = TokioIo::new(self.servers.dial(self.at).await?);
+            let link =
+                http1::Builder::new().max_header_size(HEAD_BYTES_MAX).handshake(stream).await;
+            self.link = Some(link.map_err(explain)?);
         }
         Ok(())
     }
@@ -101,8 +108,8 @@ impl Connection {
     /// Creates a bucket unless it exists.
     pub async fn ensure_bucket(&mut self, bucket: &str) -> io::Result<()> {
         let path = format!("/{bucket}");
-        if self.call("HEAD", &path, None, &[]).await?.status != 200 {
-            self.call("PUT", &path, None, &[]).await?.success()?;
+        if self.call("HEAD", &path, None, "").await?.status != 200 {
+            self.call("PUT", &path, None, "").await?.success()?;
         }
         Ok(())
     }
@@ -113,28 +120,35 @@ impl Connection {
         method: &str,
         path: &str,
         header: Option<(&str, &str)>,
-        body: &[u8],
+        body: impl Into<Bytes>,
     ) -> io::Result<Reply> {
         self.open().await?;
-        let mut stream = self.stream.take().expect("it is open");
-        let head = self.head(method, path, header, body.len())?;
-        let (first, rest) = body.split_at(body.len().min(KEPT_BYTES));
-        stream.write_all(&[&head, first].concat()).await?;
-        stream.write_all(rest).await?;
-        stream.flush().await?;
-        self.input.clear();
-        let (reply, is_reusable) = self.receive(&mut stream, method == "HEAD").await?;
-        self.stream = is_reusable.then_some(stream);
-        Ok(reply)
+        let (mut sender, mut connection) = self.link.take().expect("it is open");
+        let request = self.request(method, path, header, body.into())?;
+        // Only this call drives the connection, so a call that is dropped closes it.
+        let (reply, connection) = {
+            let mut reply = pin!(exchange(&mut sender, request));
+            tokio::select! {
+                biased;
+                reply = &mut reply => (reply, Some(connection)),
+                _ = &mut connection => {
+                    drop(connection);
+                    (reply.await, None)
+                }
+            }
+        };
+        self.link =
+            connection.filter(|_| reply.is_ok() && sender.is_ready()).map(|it| (sender, it));
+        reply.map_err(explain)
     }
 
-    fn head(
+    fn request(
         &self,
         method: &str,
         path: &str,
         header: Option<(&str, &str)>,
-        length: usize,
-    ) -> io::Result<Vec<u8>> {
+        body: Bytes,
+    ) -> io::Result<http::Request<Body>> {
         let request =
             http::Request::builder().method(method).uri(path).header("host", self.server());
         let request = header.into_iter().fold(request, |it, (name, value)| it.header(name, value));
@@ -149,64 +163,39 @@ impl Connection {
             &self.signing_keys,
         )
         .map_err(|it| io::Error::other(it.message))?;
-        let mut text =
-            format!("{method} {path} HTTP/1.1\r\ncontent-length: {length}\r\n").into_bytes();
-        for (name, value) in &head.headers {
-            text.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
-        }
-        text.extend(b"\r\n");
-        Ok(text)
+        // hyper states no length for an empty body, and S3 requires one.
+        head.headers.insert(http::header::CONTENT_LENGTH, body.len().into());
+        Ok(http::Request::from_parts(head, Full::new(body)))
     }
+}
 
-    async fn fill(&mut self, stream: &mut Stream) -> io::Result<usize> {
-        self.input.reserve(READ_BYTES);
-        match stream.read_buf(&mut self.input).await? {
-            0 => Err(io::Error::new(
-                io::ErrorKind::ConnectionAborted,
-                "the server closed the connection",
-            )),
-            count => Ok(count),
-        }
+async fn exchange(
+    sender: &mut SendRequest<Body>,
+    request: http::Request<Body>,
+) -> hyper::Result<Reply> {
+    let (head, mut body) = sender.send_request(request).await?.into_parts();
+    let mut start = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let data = frame?.into_data().unwrap_or_default();
+        start.extend_from_slice(&data[..data.len().min(KEPT_BYTES - start.len())]);
     }
+    // Wait until the connection is idle or closed.
+    _ = sender.ready().await;
+    let etag = head.headers.get("etag").and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let text = start.utf8_chunks().next().map_or("", |part| part.valid());
+    Ok(Reply { status: head.status.as_u16(), etag: etag.into(), text: text.into() })
+}
 
-    /// Also returns whether the connection can take another request. A body without a length is not read.
-    async fn receive(&mut self, stream: &mut Stream, is_head: bool) -> io::Result<(Reply, bool)> {
-        let (start, mut reply, length, closes) = loop {
-            self.fill(stream).await?;
-            let mut headers = [httparse::EMPTY_HEADER; 64];
-            let mut head = httparse::Response::new(&mut headers);
-            if let httparse::Status::Complete(start) =
-                head.parse(&self.input).map_err(io::Error::other)?
-            {
-                let header = |name| {
-                    str::from_utf8(
-                        head.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name))?.value,
-                    )
-                    .ok()
-                };
-                let reply = Reply {
-                    status: head.code.unwrap_or(0),
-                    etag: header("etag").unwrap_or_default().into(),
-                    text: String::new(),
-                };
-                let length = if is_head || reply.status == 204 {
-                    Some(0)
-                } else {
-                    header("content-length").and_then(|it| it.parse::<usize>().ok())
-                };
-                break (start, reply, length, header("connection") == Some("close"));
-            }
-            if self.input.len() > KEPT_BYTES {
-                return Err(io::Error::other("the server does not speak HTTP"));
-            }
-        };
-        let mut received = self.input.len() - start;
-        while received < length.unwrap_or(0) {
-            self.input.truncate(start + KEPT_BYTES);
-            received += self.fill(stream).await?;
+fn explain(error: hyper::Error) -> io::Error {
+    match error.source().and_then(|it| it.downcast_ref::<io::Error>()) {
+        // Callers look for the errors of TLS.
+        Some(cause) => match cause.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
+            Some(tls) => io::Error::new(cause.kind(), tls.clone()),
+            None => io::Error::new(cause.kind(), cause.to_string()),
+        },
+        None if error.is_parse() => io::Error::other("the server does not speak HTTP"),
+        None => {
+            io::Error::new(io::ErrorKind::ConnectionAborted, "the server closed the connection")
         }
-        let mut parts = self.input[start..][..received.min(1_000)].utf8_chunks();
-        reply.text = parts.next().map_or("", |part| part.valid()).into();
-        Ok((reply, length.is_some() && !closes))
     }
 }

@@ -54,11 +54,6 @@ pub struct Request {
 }
 
 impl Request {
-    /// The method and the target, as in `GET /status`.
-    pub fn line(&self) -> String {
-        format!("{} {}", self.route.method, self.target)
-    }
-
     fn fill(&mut self, value: &dyn Display) {
         let parameter = self.target.find('{').zip(self.target.find('}'));
         let (start, end) = parameter.expect("the path has a further parameter");

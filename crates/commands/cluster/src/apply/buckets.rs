@@ -45,7 +45,7 @@ impl Client {
         };
         let reply = retry(async |server| {
             let mut connection = Connection::new(&self.servers, server, self.credentials.clone());
-            let reply = connection.call(method, path, None, body.as_bytes()).await?;
+            let reply = connection.call(method, path, None, body.to_owned()).await?;
             if reply.status == allowed || reply.status < 500 { Ok(reply) } else { reply.success() }
         });
         match reply.map_err(|error| failed(Kind::Unreachable, error))? {

@@ -8,7 +8,7 @@ use quorate_cli::failure::print_message;
 use quorate_contracts::admin::Call;
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_files_service::{LoadError, load_snapshot};
-use quorate_http1::{Connection, Head};
+use quorate_http1::{Client, Head};
 use quorate_management::api;
 use quorate_namespace::{ChunkId, Extent, Namespace};
 use quorate_server::{WEB, files_api, find_route};
@@ -88,12 +88,8 @@ impl RestoreTarget for Cluster {
     }
 
     fn write_files(&self, request: &WriteRequest<'_>) -> Result<(), Fault> {
-        let exchange = |mut connection: Connection, head: Head| {
-            let sent = connection.send(&head.encode_with_body(Some(request.length())));
-            match sent.and_then(|()| request.stream(&mut |bytes| connection.send(bytes))) {
-                Err(error) if request.is_abandoned() => Err(error),
-                sent => connection.receive(sent),
-            }
+        let exchange = |client: Client, head: Head| {
+            client.stream(head, Some(request.length()), &mut request.body())
         };
         let write = files_api::WRITE.request;
         self.gateways.retry(&write, |node| {

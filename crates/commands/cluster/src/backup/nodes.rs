@@ -206,7 +206,6 @@ impl Nodes {
 }
 
 fn fetch(node: &Address, request: &Request) -> Result<Option<Vec<u8>>, RequestError> {
-    let response =
-        waiting::send(node, request, TIMEOUT, &|it, head| it.exchange(head, &request.body))?;
+    let response = waiting::send(node, request, TIMEOUT, &|it, head| it.send(head, &request.body))?;
     (response.status != 204).then(|| request::read_body(node, request, response)).transpose()
 }

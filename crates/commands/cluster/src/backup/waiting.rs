@@ -9,7 +9,7 @@ use quorate_cli::admin::Address;
 use quorate_cli::failure::print_message;
 use quorate_cli::request::{self, RequestError};
 use quorate_contracts::admin::Request;
-use quorate_http1::{Connection, Head, Response, Wire};
+use quorate_http1::{Client, Head, Layer, Response, SendError, Server, Wire};
 use quorate_management::api::HEALTH;
 
 /// How long a connection may be idle before its node is probed, and how long the probe may take.
@@ -25,9 +25,7 @@ pub(super) fn request_snapshot(
     node: &Address,
     request: &Request,
 ) -> Result<Response, RequestError> {
-    send(node, request, SNAPSHOT_TIMEOUT, &|connection, head| {
-        connection.exchange(head, &request.body)
-    })
+    send(node, request, SNAPSHOT_TIMEOUT, &|client, head| client.send(head, &request.body))
 }
 
 /// Like [`request::stream`], but fails before the timeout if the node is silent.
@@ -35,17 +33,18 @@ pub(super) fn send(
     node: &Address,
     request: &Request,
     timeout: Duration,
-    exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
+    exchange: &dyn Fn(Client, Head) -> Result<Response, SendError>,
 ) -> Result<Response, RequestError> {
-    request::stream(node, request, IDLE, &|connection, head| {
-        let node = node.clone();
-        let probe = Box::new(move || probe(&node));
-        exchange(connection.wrapped(|wire| Probed { wire, timeout, probe }), head)
+    request::stream(node, request, IDLE, &|server, head| {
+        let layer = Box::new(Probing { node: node.clone(), timeout });
+        exchange(Client::new(Server { layer: Some(layer), ..server }), head)
     })
 }
 
 pub(super) fn is_silent_for(node: &Address, time: Duration) -> bool {
-    let answer = request::stream(node, &HEALTH.request, time, &|it, head| it.exchange(head, &[]));
+    let answer = request::stream(node, &HEALTH.request, time, &|server, head| {
+        Client::new(server).send(head, &[])
+    });
     answer.is_err_and(|error| error.status.is_none())
 }
 
@@ -55,6 +54,19 @@ fn probe(node: &Address) -> bool {
         print_message(&format!("{node} has stopped answering"));
     }
     !is_silent
+}
+
+#[derive(Debug)]
+struct Probing {
+    node: Address,
+    timeout: Duration,
+}
+
+impl Layer for Probing {
+    fn wrap(&self, wire: Box<dyn Wire>) -> Box<dyn Wire> {
+        let node = self.node.clone();
+        Box::new(Probed { wire, timeout: self.timeout, probe: Box::new(move || probe(&node)) })
+    }
 }
 
 struct Probed {

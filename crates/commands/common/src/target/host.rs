@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_client::through;
-use quorate_http1::{Connection, Head, connect};
+use quorate_http1::{Client, Server, head};
 use quorate_management::api::HEALTH;
 use quorate_runtime::disk::DataDir;
 use serde::Deserialize;
@@ -123,11 +122,8 @@ fn explain_unusable(config: &Path) -> Option<Failure> {
 }
 
 fn answers_plainly(admin: SocketAddr) -> bool {
-    let ask = || {
-        let stream = through(None, "", connect(admin, PROBE_TIMEOUT, PROBE_TIMEOUT)?)?;
-        Connection::new(stream)?.exchange(Head::new(HEALTH.request.line(), admin), &[])
-    };
-    ask().is_ok()
+    let client = Client::new(Server::new(admin, PROBE_TIMEOUT, PROBE_TIMEOUT));
+    client.send(head(HEALTH.request.route.method, &HEALTH.request.target, None), &[]).is_ok()
 }
 
 /// Chooses among the nodes that run, if they belong to one cluster. There is at least one.

@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
 use futures_util::future::try_join_all;
 use quorate_cli::failure::{Done, Failure, Kind, print_message};
@@ -60,7 +61,7 @@ pub(crate) struct S3 {
 
 struct Work {
     bucket: String,
-    body: Vec<u8>,
+    body: Bytes,
     keys: u64,
     reads_ppm: u32,
 }
@@ -89,7 +90,7 @@ impl S3 {
         }
         let work = Rc::new(Work {
             bucket: self.bucket.clone(),
-            body,
+            body: body.into(),
             keys: self.keys,
             reads_ppm: self.load.reads * 10_000,
         });
@@ -107,7 +108,8 @@ impl S3 {
 
 impl Work {
     async fn send(&self, connection: &mut Connection, is_read: bool, key: u64) -> io::Result<()> {
-        let (method, body) = if is_read { ("GET", &[][..]) } else { ("PUT", &self.body[..]) };
+        let (method, body) =
+            if is_read { ("GET", Bytes::new()) } else { ("PUT", self.body.clone()) };
         let path = format!("/{}/quorate-bench/{key:08}", self.bucket);
         timeout(TIMEOUT, connection.call(method, &path, None, body)).await??.success().map(drop)
     }

@@ -26,7 +26,7 @@ impl S3Client {
         let path = format!("/{BUCKET}/{key}");
         let connection = &mut self.connection;
         let result = match in_time(connection.open()).await {
-            Ok(()) => in_time(connection.call(method, &path, header, body.as_bytes()))
+            Ok(()) => in_time(connection.call(method, &path, header, body.to_owned()))
                 .await
                 .map_err(Unanswered::Unknown),
             Err(error) => Err(Unanswered::Refused(error)),

@@ -2,22 +2,18 @@
 //! certificate is from a CA that the token vouches for.
 
 use std::io::{self, Read};
-use std::net::{IpAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_contracts::admin::{Call, ErrorReply};
 use quorate_controller::RunId;
-use quorate_http1::{Connection, Head, connect};
-use quorate_runtime::config::address::host_of;
+use quorate_http1::{Client, Server, Tls, head};
 use quorate_runtime::tls::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{
-    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    StreamOwned,
-};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -89,12 +85,12 @@ pub(super) fn renew(
     ask(dial(address)?, address, tls, api::RENEW.body(json!(request).to_string().into()))
 }
 
+fn server(address: &str) -> Server {
+    Server::new(address, CONNECT_TIMEOUT, TIMEOUT)
+}
+
 fn dial(address: &str) -> Result<TcpStream, EnrolError> {
-    let mut stream = Err(io::Error::other("the name has no address"));
-    for socket in address.to_socket_addrs().map_err(unavailable)? {
-        stream = stream.or_else(|_| connect(socket, CONNECT_TIMEOUT, TIMEOUT));
-    }
-    stream.map_err(unavailable)
+    server(address).connect().map_err(unavailable)
 }
 
 fn ask<T: DeserializeOwned>(
@@ -103,12 +99,13 @@ fn ask<T: DeserializeOwned>(
     tls: Arc<ClientConfig>,
     call: Call<T>,
 ) -> Result<T, EnrolError> {
-    let name = ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)?;
+    let server = Server { tls: Some(Tls { config: tls, name: None }), ..server(address) };
     let exchange = || {
-        let head = Head::new(call.request.line(), stream.peer_addr()?).with("Connection", "close");
-        let tls = ClientConnection::new(tls, name).map_err(io::Error::other)?;
-        let connection = Connection::over(stream, |it| Ok(Box::new(StreamOwned::new(tls, it))))?;
-        let answer = connection.exchange(head, &call.request.body)?;
+        // The port accepts any IP address as the host, but only the names that it knows.
+        let head = head(call.request.route.method, &call.request.target, None)
+            .header("host", stream.peer_addr()?.to_string())
+            .header("connection", "close");
+        let answer = Client::over(stream, server).send(head, &call.request.body)?;
         let mut text = Vec::new();
         let status = answer.status;
         answer.take(ANSWER_BYTES_MAX).read_to_end(&mut text).map(|_| (status, text))

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use hyper::{StatusCode, Uri};
 use prost::Message;
 use quorate_contracts::{EntryId, NodeId};
-use quorate_http1::{Connection, Head, connect};
+use quorate_http1::{Client, Server, head};
 use serde::{Deserialize, Serialize};
 
 use super::UnixNanos;
@@ -186,13 +186,12 @@ pub(crate) fn collector(address: &str) -> Result<Uri, String> {
 /// Posts a batch to the collector. Each batch uses a new connection, which is cheap because there
 /// is only about one request per second.
 fn post(collector: &Uri, body: &[u8]) -> io::Result<()> {
-    let authority = collector.authority().map_or("", |authority| authority.as_str());
-    let host = collector.host().unwrap_or_default().trim_matches(['[', ']']);
-    let socket = connect((host, collector.port_u16().unwrap_or(4318)), TIMEOUT, TIMEOUT)?;
-    let head = Head::new(format_args!("POST {}", collector.path()), authority)
-        .with("Content-Type", "application/x-protobuf")
-        .with("Connection", "close");
-    let response = Connection::new(Box::new(socket))?.exchange(head, body)?;
+    let host = collector.host().unwrap_or_default();
+    let address = format!("{host}:{}", collector.port_u16().unwrap_or(4318));
+    let head = head("POST", collector.path(), None)
+        .header("content-type", "application/x-protobuf")
+        .header("connection", "close");
+    let response = Client::new(Server::new(address, TIMEOUT, TIMEOUT)).send(head, body)?;
     let status = StatusCode::from_u16(response.status).map_err(io::Error::other)?;
     if status.is_success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }

@@ -196,6 +196,6 @@ impl<'a> Node<'a> {
             ["access_key", "secret_key"].map(|it| app[it].as_str().unwrap().to_owned());
         let credentials = Credentials { id, secret, region: "us-east-1".into() };
         let mut connection = Connection::new(&self.endpoint(9000), 0, credentials);
-        connection.call("GET", target, None, &[]).await.unwrap().text
+        connection.call("GET", target, None, "").await.unwrap().text
     }
 }
