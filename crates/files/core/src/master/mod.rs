@@ -392,7 +392,8 @@ mod tests {
             }
             assert!(matches!(out[..], [ServiceOutput::Propose(_)]), "{} outputs", out.len());
             let proposer = Proposer { node: NodeId(1), boot: 0 };
-            master.proposals.applied(now, Applied { proposer, number, outcomes: Vec::new() });
+            let outcomes = vec![Ok(quorate_namespace::Done::Bool(true))];
+            master.proposals.applied(now, Applied { proposer, number, outcomes });
         }
     }
 }

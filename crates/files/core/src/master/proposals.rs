@@ -327,7 +327,8 @@ mod tests {
         (0..2).for_each(|_| proposals.submit_slow(Time::ZERO, item(), Waiter::Nobody));
         proposals.submit(Time::ZERO, item(), Waiter::Nobody);
         assert_eq!((proposals.wake(Time::ZERO).len(), proposals.slow.len()), (2, 1));
-        proposals.applied(Time::ZERO, Applied { proposer, number: 0, outcomes: Vec::new() });
+        let outcomes = vec![Ok(quorate_namespace::Done::Bool(true))];
+        proposals.applied(Time::ZERO, Applied { proposer, number: 0, outcomes });
         proposals.wake(Time::ZERO);
         assert!(proposals.slow.is_empty());
     }
