@@ -41,7 +41,7 @@ pub use fault::Fault;
 pub use prune::{Pruned, prune};
 pub use repository::{
     Access, BACKUPS, CONFIG, COPIES, Index, JOURNALS, Manifest, NewBackup, PIECE_BYTES, PIECES,
-    Part, PieceId, RANGES_PER_LIST, Repository, SCHEDULED, Stored, Survey,
+    Part, PieceId, Repository, SCHEDULED, Stored, Survey,
 };
 pub use restore::{RestoreError, RestoreEvent, RestoreTarget, Restored, Restorer, WriteRequest};
 pub use retention::Retention;

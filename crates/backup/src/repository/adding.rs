@@ -25,8 +25,7 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(60);
 /// A backup that is being added.
 pub struct NewBackup<'a> {
     pub(crate) repository: &'a Repository,
-    /// The most ranges in the manifest and in memory. Builds below level 14 restore only those in
-    /// the manifest, so by default there is no limit.
+    /// The most ranges in the manifest and in memory.
     pub ranges_per_list: usize,
     /// Whether the backup goes on if the repository is in a bucket of the cluster that is saved.
     pub may_be_inside_cluster: bool,
@@ -55,7 +54,7 @@ impl Repository {
         present.retain(|id| !pieces.marked.contains(id));
         Ok(NewBackup {
             repository: self,
-            ranges_per_list: usize::MAX,
+            ranges_per_list: super::ranges::RANGES_PER_LIST,
             may_be_inside_cluster: false,
             id,
             present: present.into(),

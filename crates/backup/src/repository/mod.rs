@@ -36,7 +36,6 @@ pub(crate) use manifest::Journal;
 pub use manifest::{Manifest, Part, SCHEDULED};
 pub(crate) use pieces::Pieces;
 pub use pieces::{PIECE_BYTES, PieceId};
-pub use ranges::RANGES_PER_LIST;
 pub(crate) use ranges::RangeWriter;
 use sealing::{Format, Keys};
 

@@ -12,7 +12,7 @@ use crate::Fault;
 use crate::store::reached;
 
 /// This many ranges fit one piece.
-pub const RANGES_PER_LIST: usize = 65_536;
+pub(super) const RANGES_PER_LIST: usize = 65_536;
 
 /// Collects the ranges of a new backup.
 pub(crate) struct RangeWriter<'a> {

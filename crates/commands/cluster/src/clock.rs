@@ -93,7 +93,7 @@ fn confirm_at(node: Address, noon_ms: i64) -> Result<(), Failure> {
     let help = "`quorate clock` shows the clocks; set the wrong ones, and ask a voter";
     request::send(&node, &api::CONFIRM_TIME.at(noon_ms), TIMEOUT)
         .map(drop)
-        .map_err(|error| error.explain_new_route(WHAT, help, "quorate clock"))
+        .map_err(|error| error.explain(WHAT, help, "quorate clock"))
 }
 
 fn table(clocks: &[(NodeId, ClockStatus)]) -> String {

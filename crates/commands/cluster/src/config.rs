@@ -140,9 +140,7 @@ impl Config {
         }
         for (key, setting) in &all {
             for (value, ids) in &setting.others {
-                let mut theirs = nodes.iter().filter(|(id, _)| ids.contains(id));
-                let waits =
-                    setting.source != "differs" && theirs.any(|(_, it)| needs_restart(key, it));
+                let waits = setting.source != "differs" && !key.applies_at_once();
                 let until = if waits { " until `quorate restart`" } else { "" };
                 print_message(&format!("{} is {value} on {}{until}", key.name, names(ids)));
             }
@@ -161,11 +159,6 @@ fn parse([name, text]: &[String; 2], what: &str) -> Result<(&'static Key, Value)
     let wrong =
         |cause| Failure::new(Kind::Refused, format!("set {name}"), cause, "nothing was changed");
     Ok((key, key.parse(text).map_err(wrong)?))
-}
-
-/// An older build takes up every key only at its start.
-fn needs_restart(key: &Key, node: &SettingsStatus) -> bool {
-    !key.applies_at_once() || !node.is_live
 }
 
 fn refusals(nodes: &[(NodeId, &SettingsStatus)]) -> impl Iterator<Item = String> {
@@ -187,25 +180,19 @@ fn outcome(keys: &[&Key], stored: &Values, nodes: &[(NodeId, &SettingsStatus)]) 
             node.from_cluster.get(&key.name) != stored.get(&key.name)
                 && others.values().any(|ids| ids.contains(id))
         };
-        let (restarting, late): (Vec<_>, Vec<_>) =
-            nodes.iter().filter(is_behind).partition(|(_, node)| needs_restart(key, node));
-        let listed =
-            |nodes: &[&(NodeId, _)]| names(&nodes.iter().map(|it| it.0).collect::<Vec<_>>());
+        let behind = Vec::from_iter(nodes.iter().filter(is_behind).map(|(id, _)| *id));
         let value = match source {
             "differs" => "as in each node's file".to_owned(),
             _ => readable(key, &value),
         };
-        let state = match (restarting.is_empty(), late.is_empty()) {
-            (true, true) => "in use".to_owned(),
-            (false, true) => {
-                format!("stored; run `quorate restart` to apply it on {}", listed(&restarting))
+        let state = match (behind.is_empty(), key.applies_at_once()) {
+            (true, _) => "in use".to_owned(),
+            (false, false) => {
+                format!("stored; run `quorate restart` to apply it on {}", names(&behind))
             }
-            (_, false) => format!(
-                "stored, but not in use on {}",
-                listed(&[restarting, late.clone()].concat())
-            ),
+            (false, true) => format!("stored, but not in use on {}", names(&behind)),
         };
-        is_final &= late.is_empty();
+        is_final &= behind.is_empty() || !key.applies_at_once();
         lines.push(format!("{} is {value}: {state}", key.name));
     }
     lines.extend(refusals(nodes));
@@ -271,27 +258,14 @@ mod tests {
 
     #[test]
     fn a_change_says_what_is_left_to_do() {
-        for (name, is_live, has_it, expected, is_final) in [
-            ("files.trash_ms", true, true, "in use", true),
-            ("files.trash_ms", true, false, "stored, but not in use on n1", false),
-            (
-                "files.trash_ms",
-                false,
-                false,
-                "stored; run `quorate restart` to apply it on n1",
-                true,
-            ),
-            (
-                "hibernate_after_ms",
-                true,
-                false,
-                "stored; run `quorate restart` to apply it on n1",
-                true,
-            ),
+        for (name, has_it, expected, is_final) in [
+            ("files.trash_ms", true, "in use", true),
+            ("files.trash_ms", false, "stored, but not in use on n1", false),
+            ("hibernate_after_ms", false, "stored; run `quorate restart` to apply it on n1", true),
         ] {
             let stored = Values::from([(name.to_owned(), json!(60_000))]);
             let from_cluster = if has_it { stored.clone() } else { Values::new() };
-            let node = SettingsStatus { from_cluster, is_live, ..SettingsStatus::default() };
+            let node = SettingsStatus { from_cluster, ..SettingsStatus::default() };
             let found = outcome(&[cluster_key(name).unwrap()], &stored, &[(NodeId(1), &node)]);
             assert_eq!(found, (format!("{name} is 1m: {expected}"), is_final));
         }

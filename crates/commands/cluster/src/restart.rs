@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_cli::process::kernel_pid;
-use quorate_contracts::Feature;
 use quorate_management::roles::RestartCheck;
 use quorate_runtime::threads::supervision::{HISTORY_VARIABLE, history_for_next_run};
 use quorate_server::Ended;
@@ -42,7 +41,7 @@ impl Restart {
         let installed = self.installed.clone();
         Arc::new(move |level| match installed.as_deref().filter(|path| is_other_program(path)) {
             Some(program) => check_with(program, &source, level),
-            None => check_here(&source),
+            None => source.check().map_err(|failure| failure.cause().to_owned()),
         })
     }
 
@@ -82,11 +81,7 @@ fn is_other_program(path: &Path) -> bool {
     file(path).is_some_and(|installed| Some(installed) != file(Path::new("/proc/self/exe")))
 }
 
-fn check_here(source: &Source) -> Result<(), String> {
-    source.check().map_err(|failure| failure.cause().to_owned())
-}
-
-/// Lets a newly installed program judge the files, if it can.
+/// Lets a newly installed program judge the files.
 fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String> {
     let run = |command: &mut Command| match command.stdin(Stdio::null()).output() {
         Ok(Output { status, stdout, .. }) if status.success() => Ok(stdout),
@@ -96,25 +91,22 @@ fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String>
         }
         Err(error) => Err(format!("{} does not run: {error}", program.display())),
     };
-    let known = level_in(&String::from_utf8_lossy(&run(Command::new(program).arg("--version"))?));
+    let version = run(Command::new(program).arg("--version"))?;
+    let known = level_in(&String::from_utf8_lossy(&version))
+        .ok_or_else(|| format!("{} --version names no format level", program.display()))?;
     if known < level {
         return Err(format!(
             "{} knows only level {known}, and the cluster has level {level}",
             program.display()
         ));
     }
-    if !Feature::Controller.is_on(known) {
-        return check_here(source);
-    }
     let (option, path) = source.option();
     run(Command::new(program).args(["serve", "--check", option]).arg(path)).map(drop)
 }
 
-/// The level in the output of `--version`. Builds up to level 4 print none.
-fn level_in(version: &str) -> u32 {
-    let rest =
-        version.split_once("format level ").map(|(_, rest)| rest.trim().trim_end_matches(')'));
-    rest.and_then(|level| level.parse().ok()).unwrap_or(Feature::UsersAndObjects.level())
+/// The level in the output of `--version`.
+fn level_in(version: &str) -> Option<u32> {
+    version.split_once("format level ")?.1.trim().trim_end_matches(')').parse().ok()
 }
 
 /// The children of all threads. Without `CONFIG_PROC_CHILDREN` the kernel lists none; they then end

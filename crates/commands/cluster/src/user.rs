@@ -336,7 +336,7 @@ impl Issue {
                 (format!("rotate the credentials of {name}"), api::ROTATE.query("confirm=true"))
             }
         };
-        let held = rotation::held_token(cluster, Some(&folder));
+        let held = rotation::held_token(Some(&folder));
         let body = with_grants(grants.unwrap_or_default());
         let body = UserRequest { days: self.days(&folder), token_sha256: held.clone(), ..body };
         let changed = cluster.send(&what, call.at(name).json(&body));

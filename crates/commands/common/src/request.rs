@@ -85,7 +85,7 @@ impl RequestError {
         };
         let is_failed_login = matches!(status, 401 | 403);
         let io_kind = if is_failed_login { ErrorKind::PermissionDenied } else { ErrorKind::Other };
-        let code = reply.code();
+        let code = reply.error_code;
         let cause = reply.error;
         Self { kind, status: Some(status), code, is_sent: true, is_failed_login, io_kind, cause }
     }
@@ -133,16 +133,6 @@ impl RequestError {
         };
         Failure::new(self.kind, what, self, help).with_failed_login(self.is_failed_login)
     }
-
-    /// Like [`Self::explain`], for a route that older builds lack.
-    pub fn explain_new_route(&self, what: &str, help: &str, check: &str) -> Failure {
-        match (self.status, self.code) {
-            (Some(404), None) => {
-                Failure::new(self.kind, what, "the node runs an older build", "upgrade it")
-            }
-            _ => self.explain(what, help, check),
-        }
-    }
 }
 
 /// Sends a call once. `check` is the command that shows whether a change has been made.
@@ -152,7 +142,7 @@ pub fn ask<R: DeserializeOwned>(
     call: Call<R>,
     check: &str,
 ) -> Result<R, Failure> {
-    send(via, &call, TIMEOUT).map_err(|error| error.explain_new_route(what, UNCHANGED, check))
+    send(via, &call, TIMEOUT).map_err(|error| error.explain(what, UNCHANGED, check))
 }
 
 /// Sends a call once, and decodes its reply.
@@ -276,12 +266,10 @@ mod tests {
     }
 
     #[test]
-    fn an_error_has_a_code_also_if_an_older_node_sends_only_its_text() {
+    fn an_error_has_the_code_of_its_reply() {
         for (body, code) in [
             (r#"{"error":"any text","error_code":"parked"}"#, Some(ErrorCode::Parked)),
             (r#"{"error":"any text","error_code":"new"}"#, Some(ErrorCode::Other)),
-            (r#"{"error":"the service is parked, because"}"#, Some(ErrorCode::Parked)),
-            (r#"{"error":"there is no instance a"}"#, Some(ErrorCode::NoInstance)),
             (r#"{"error":"any text"}"#, None),
         ] {
             assert_eq!(RequestError::of_reply(&READ.request, 404, body.as_bytes()).code, code);

@@ -130,16 +130,6 @@ pub struct ErrorReply {
     pub exact_status: Option<u16>,
 }
 
-impl ErrorReply {
-    /// The code. Older nodes send only these texts and older commands match them, so they must stay.
-    pub fn code(&self) -> Option<ErrorCode> {
-        let by_text = |text: &str, code| self.error.contains(text).then_some(code);
-        self.error_code
-            .or(by_text("the service is parked", ErrorCode::Parked))
-            .or(by_text("no instance", ErrorCode::NoInstance))
-    }
-}
-
 /// Declares a [`Call`] for each route, and a list of all. The types default to `() => Raw`.
 ///
 /// ```text

@@ -51,9 +51,6 @@ pub(crate) fn client_beside(
         return client(servers, tls, None);
     }
     let survey: Survey = Survey::take(admins)?;
-    if !survey.has_ports() {
-        return client(servers, tls, None);
-    }
     let found = survey.endpoints(Api::WebHdfs)?;
     client(&found.addresses, tls || found.tls.is_some(), None)
 }

@@ -42,11 +42,6 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn find(admin: Option<&str>) -> Result<Self, Failure> {
         let survey = Survey::<ServicesStatus>::take(&[Address::resolve(&one_admin(admin)?)?])?;
-        if !survey.has_ports() {
-            let cause = "the nodes run an older build";
-            let help = "upgrade them, or use `quorate backup --to FILE`";
-            return Err(Failure::new(Kind::Refused, "use a repository", cause, help));
-        }
         let is_worker = |id| survey.cluster.workers.contains_key(&id);
         let workers = survey
             .nodes()

@@ -100,8 +100,8 @@ impl Restoring {
             Some(name) if !self.discard_versions => {
                 let cause =
                     "its version or counter would start again, and so repeat earlier numbers";
-                let help = "nothing was changed; run this as an administrator, after all nodes are \
-                            upgraded, or add --discard-versions";
+                let help =
+                    "nothing was changed; run this as an administrator, or add --discard-versions";
                 Err(Failure::new(
                     Kind::Refused,
                     format!("restore {}", printable(name)),

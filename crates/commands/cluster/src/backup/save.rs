@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_backup::{Access, Fault, Manifest, RANGES_PER_LIST, SCHEDULED, Step, is_url};
+use quorate_backup::{Access, Fault, Manifest, SCHEDULED, Step, is_url};
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
@@ -44,12 +44,10 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let backup = repository.begin(manifest.id, options.limit_rate);
     let mut backup = backup.map_err(|fault| explain("begin the backup", fault))?;
     backup.may_be_inside_cluster = options.allow_loss_with_cluster;
-    let has = |feature: Feature| cluster.survey.nodes().any(|it| feature.is_on(it.cluster_level));
-    if has(Feature::FifthRelease) {
-        backup.ranges_per_list = RANGES_PER_LIST;
-    }
     let mut steps = steps(records.as_deref());
-    if options.scheduled && has(Feature::SixthRelease) {
+    let has_origins =
+        cluster.survey.nodes().any(|it| Feature::SixthRelease.is_on(it.cluster_level));
+    if options.scheduled && has_origins {
         steps.push(Step::Bytes(SCHEDULED, &[]));
     }
     let taken = backup.take(&cluster, &steps, &mut manifest);

@@ -4,8 +4,6 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use quorate_cli::admin::Address;
-use quorate_cli::data_dir::create_private;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_etcd::store::Store;
@@ -22,17 +20,17 @@ use serde_json::json;
 
 use super::new_cluster::{FirstStates, service};
 use super::nodes::Cluster;
+use super::options::explain;
 use super::unsaved::Unsaved;
-use super::waiting::request_snapshot;
 use super::{Backup, Restore, file_writer};
 use crate::import::{NewCluster, count_keys};
 
 impl Backup {
     pub(super) fn save_file(&self, to: &Path) -> Result<Done, Failure> {
-        let admin = quorate_cli::target::one_admin(self.admin.as_deref())?;
-        let what = format!("back up {admin}");
+        let cluster = Cluster::find(self.admin.as_deref())?.without_retries();
+        let what = format!("back up {}", cluster.survey.via);
         let temporary = to.with_added_extension("unfinished");
-        let backup = Contents::download(&admin, &temporary)?;
+        let backup = Contents::download(&cluster, &temporary)?;
         if backup.records.as_ref().is_some_and(has_users) && !self.unencrypted_secrets {
             _ = std::fs::remove_file(&temporary);
             let help = "use --repository with --password-file, or add --unencrypted-secrets";
@@ -46,7 +44,7 @@ impl Backup {
         rename_durably(&temporary, to).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
-        let unsaved = Unsaved::find(&admin);
+        let unsaved = Unsaved::find(self.admin.as_deref());
         let report = json!(Saved { contents: backup.json(), unsaved: &unsaved });
         let text = format!("{}: {}, {} bytes", to.display(), backup.text(), backup.bytes);
         print(self.json, &report, &text);
@@ -73,28 +71,6 @@ pub(super) fn has_users(records: &Records) -> bool {
     records.list(Section::USERS).next().is_some()
 }
 
-/// Writes a backup and syncs it to disk.
-fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
-    if let Ok(cluster) = Cluster::find(Some(admin)).map(Cluster::without_retries)
-        && let Ok(records) = cluster.members.call(api::RECORDS)
-    {
-        return file_writer::collect(&cluster, records.as_deref(), path);
-    }
-    fetch_whole(Address::resolve(admin)?, path).map_err(|error| {
-        let help =
-            "is the node running? `quorate status` shows admin addresses; nothing was written";
-        Failure::new(Kind::Unreachable, format!("back up {admin}"), error, help)
-    })
-}
-
-/// A node of an older build sends only the whole file. Any other node says here why it refuses.
-fn fetch_whole(admin: Address, path: &Path) -> io::Result<()> {
-    let mut answer = request_snapshot(&admin, &api::WHOLE_BACKUP.request)?;
-    let mut file = create_private(path)?;
-    io::copy(&mut answer, &mut file)?;
-    file.sync_all()
-}
-
 /// The contents of a backup.
 pub(crate) struct Contents {
     /// The cluster's users and settings, if it has any.
@@ -113,8 +89,10 @@ pub(crate) struct Contents {
 impl Contents {
     /// Downloads a backup from a node to `path` and reads it. If this fails, no file is left
     /// behind.
-    fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
-        let fetched = fetch(admin, path);
+    fn download(cluster: &Cluster, path: &Path) -> Result<Self, Failure> {
+        let records = cluster.members.call(api::RECORDS);
+        let records = records.map_err(|fault| explain("back up the users and settings", fault))?;
+        let fetched = file_writer::collect(cluster, records.as_deref(), path);
         fetched.and_then(|()| Self::read(path)).inspect_err(|_| drop(std::fs::remove_file(path)))
     }
 

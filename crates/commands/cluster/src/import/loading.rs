@@ -13,7 +13,7 @@ use quorate_contracts::load::{
     Action, Import, Merged, Next, Page, Read, Reply, Rest, Step, Subject, Verdict, batch,
     memory_bytes,
 };
-use quorate_contracts::{Feature, Items, WireFormat, WireReader};
+use quorate_contracts::{Items, WireFormat, WireReader};
 use quorate_management::api;
 use quorate_server::NodeStatus;
 use serde_json::json;
@@ -249,17 +249,13 @@ impl Service {
         Ok(Done::Yes)
     }
 
-    /// Adds the items that are missing. Returns `None` if the cluster or the user cannot do that.
+    /// Adds the items that are missing. Returns `None` if the user may not do that.
     pub(crate) fn merge(
         &self,
         cluster: &Cluster,
         mut items: &[Bytes],
         overwrite: bool,
     ) -> Result<Option<Merged>, Failure> {
-        let nodes = &cluster.survey.cluster.nodes;
-        if !nodes.iter().all(|node| Feature::FifthRelease.is_on(node.cluster_level)) {
-            return Ok(None);
-        }
         let what = format!("restore into {}", self.name);
         let mut sender = Sender { cluster, service: self, full_since: None };
         let mut all = Merged::default();

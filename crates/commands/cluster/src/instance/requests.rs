@@ -16,12 +16,9 @@ pub(crate) fn instance_name(text: &str) -> Result<String, &'static str> {
 }
 
 impl Cluster {
-    /// The named instances. A cluster of an older build has none.
+    /// The named instances.
     pub(crate) fn instances(&self) -> Result<Vec<Listed>, Fault> {
-        match self.members.ask(api::BACKUP_LIST) {
-            Err(Fault::Refused(404, _)) => Ok(Vec::new()),
-            list => list,
-        }
+        self.members.ask(api::BACKUP_LIST)
     }
 
     /// Fails with status 409 if the name belongs to anything but an unfinished load.

@@ -16,7 +16,7 @@ pub(super) fn summary(cluster: &Cluster<'_>) -> Option<String> {
     Some(text)
 }
 
-/// Describes the scrub of the node whose last whole pass is the oldest. Older builds report none.
+/// Describes the scrub of the node whose last whole pass is the oldest.
 fn scrub<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let scrubs = |files: &FilesStatus| files.replicas > 0 && files.scrub.period_seconds > 0;
     let nodes = nodes.filter(|node| scrubs(&node.services.files));

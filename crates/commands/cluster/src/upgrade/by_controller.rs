@@ -12,7 +12,6 @@ use quorate_contracts::NodeId;
 use quorate_management::api;
 use quorate_management::roles::{End, RestartProgress, RestartRequest};
 
-use super::by_hand::{check_downtime, order};
 use super::{POLL, STOPPED, Survey, Upgrade, print_return, request, run_command};
 
 const WHAT: &str = "restart the nodes";
@@ -29,7 +28,6 @@ struct Shown {
 
 impl Upgrade {
     pub(super) fn by_controller(&self, first: &Survey) -> Result<(), Failure> {
-        check_downtime(first, &order(first, &self.only())?, self.allow_downtime)?;
         let restart_request = RestartRequest {
             only: self.only().into_iter().collect(),
             timeout_s: self.timeout,

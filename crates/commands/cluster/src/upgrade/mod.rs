@@ -3,12 +3,10 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `by_controller` | states the wish, and shows the controller's progress |
-//! | `by_hand` | restarts the nodes of a cluster whose level has no controller |
-//! | `hold` | holds the level, and finishes the upgrade |
+//! | `checks` | refuses before anything changes |
 
 mod by_controller;
-mod by_hand;
-mod hold;
+mod checks;
 
 use std::process::Command;
 use std::time::Duration;
@@ -20,12 +18,14 @@ use quorate_cli::nodes::Nodes;
 use quorate_cli::request::{UNCHANGED, send};
 use quorate_cli::target;
 use quorate_cli::units;
+use quorate_contracts::NodeId;
 use quorate_contracts::admin::Call;
-use quorate_contracts::{Feature, NodeId};
 use quorate_management::api;
-use quorate_management::roles::Operation;
+use quorate_management::roles::{Level, Operation};
 use quorate_server::{ServicesStatus, host_of};
 use serde::de::DeserializeOwned;
+
+use checks::{check_level, check_restarts};
 
 type Survey = target::Survey<ServicesStatus>;
 
@@ -81,19 +81,22 @@ impl Upgrade {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let survey = Survey::take(&self.nodes.addresses()?)?;
-        if self.finish {
-            return hold::finish(&survey).map(|()| Done::Yes);
-        }
-        if self.cancel {
-            print_result(&request(&survey.via, api::CANCEL_RESTARTS, "cancel the restarts")?.done);
+        // These two restart nothing, and let a held cluster of 0.2.0 reach its level.
+        if self.finish || self.cancel {
+            check_level(&survey, |node| node.build_level)?;
+            print_result(&match self.finish {
+                true => finish(&survey)?,
+                false => request(&survey.via, api::CANCEL_RESTARTS, "cancel the restarts")?.done,
+            });
             return Ok(Done::Yes);
         }
-        let is_held = self.hold && hold::set(&survey)?;
-        if survey.nodes().all(|node| Feature::Controller.is_on(node.cluster_level)) {
-            self.by_controller(&survey)?;
-        } else {
-            self.by_hand(&survey, is_held)?;
+        check_level(&survey, |node| node.cluster_level)?;
+        check_restarts(&survey, &self.only(), self.allow_downtime)?;
+        if self.hold {
+            let Level { level, .. } = request(&survey.voter(), api::HOLD_LEVEL, "hold the level")?;
+            print_result(&format!("level {level} is held until `quorate upgrade --finish`"));
         }
+        self.by_controller(&survey)?;
         Ok(Done::Yes)
     }
 
@@ -102,10 +105,15 @@ impl Upgrade {
     }
 }
 
+fn finish(survey: &Survey) -> Result<String, Failure> {
+    let Level { level, .. } = request(&survey.voter(), api::FINISH_UPGRADE, "finish the upgrade")?;
+    Ok(format!("the upgrade is finished, and the cluster has level {level}"))
+}
+
 /// Sends a request for the controller. `what` names it in an error message.
 fn request<T: DeserializeOwned>(to: &Address, call: Call<T>, what: &str) -> Result<T, Failure> {
     send(to, &call, Operation::TIMEOUT + POLL * 4)
-        .map_err(|error| error.explain_new_route(what, UNCHANGED, "quorate status"))
+        .map_err(|error| error.explain(what, UNCHANGED, "quorate status"))
 }
 
 fn print_return(survey: &Survey, id: NodeId) {

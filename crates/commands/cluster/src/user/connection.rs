@@ -8,7 +8,6 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::request;
 use quorate_cli::target::{Survey, Target};
 use quorate_cli::user_folder::Ports;
-use quorate_contracts::Feature;
 use quorate_contracts::admin::Call;
 use serde::de::DeserializeOwned;
 
@@ -18,8 +17,6 @@ pub(super) struct Connection {
     target: &'static Target,
     via: Address,
     pub(super) ports: Ports,
-    /// Whether all nodes that are up know rotations in two steps.
-    pub(super) confirms_rotations: bool,
 }
 
 impl Connection {
@@ -40,9 +37,7 @@ impl Connection {
         for (name, address) in down.flat_map(|member| &member.clients) {
             ports.clients.entry(name.clone()).or_default().push(address.clone());
         }
-        let confirms_rotations =
-            survey.nodes().all(|node| Feature::FifthRelease.is_on(node.build_level));
-        Ok(Self { target, via: survey.via, ports, confirms_rotations })
+        Ok(Self { target, via: survey.via, ports })
     }
 
     /// The folder of the user who runs the command.

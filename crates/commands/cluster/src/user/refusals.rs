@@ -13,9 +13,7 @@ pub(super) fn show(cluster: &Connection, name: &str) -> Output {
     let what = format!("list the refusals of {name}");
     let listed = cluster.send(&what, REFUSALS.at(name))?;
     for node in &listed.unanswered {
-        print_message(&format!(
-            "warning: the refusals of {node} are missing: it is down, or has an older build"
-        ));
+        print_message(&format!("warning: the refusals of {node} are missing: it does not answer"));
     }
     if listed.refusals.is_empty() {
         return Ok((json!(listed), format!("no node remembers a refusal of {name}")));

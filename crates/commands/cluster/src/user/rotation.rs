@@ -14,9 +14,9 @@ use super::connection::Connection;
 use super::{Described, Issue, Output, change};
 
 /// The digest of the token in a user's folder, which shows that this credential has reached a disk.
-/// It is empty without a folder, and for older builds, since some refuse the field.
-pub(super) fn held_token(cluster: &Connection, folder: Option<&UserFolder>) -> String {
-    let token = folder.filter(|_| cluster.confirms_rotations).and_then(|it| it.token().ok());
+/// It is empty without a folder.
+pub(super) fn held_token(folder: Option<&UserFolder>) -> String {
+    let token = folder.and_then(|it| it.token().ok());
     token.map(|token| digest(token.as_bytes())).unwrap_or_default()
 }
 
@@ -70,7 +70,7 @@ impl Issue {
         let name = &self.name;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));
         let folder = UserFolder::open(path, name).ok();
-        let held = held_token(cluster, folder.as_ref());
+        let held = held_token(folder.as_ref());
         let user = keep(cluster, name, UserRequest { token_sha256: held, ..Default::default() })?;
         Ok((json!(user), format!("only the newest credentials of {name} are valid")))
     }

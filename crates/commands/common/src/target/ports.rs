@@ -139,11 +139,6 @@ impl<S> Survey<S> {
         voter.unwrap_or_else(|| self.via.clone())
     }
 
-    /// Whether the nodes report their ports. Older builds do not.
-    pub fn has_ports(&self) -> bool {
-        self.nodes().any(|node| !node.ports.is_empty())
-    }
-
     /// The client ports of the nodes that are up.
     pub fn endpoints(&self, api: Api) -> Result<Endpoints, Failure> {
         let ports = self.ports(api).map_err(|cause| {
@@ -165,14 +160,8 @@ impl<S> Survey<S> {
             nodes[..workers].rotate_left(std::process::id() as usize % workers.max(1));
         }
         let named = |name: &&str| nodes.iter().filter_map(|node| node.ports.get(*name)).collect();
-        let mut ports: Vec<_> =
-            match api.ports().iter().map(named).find(|it: &Vec<_>| !it.is_empty()) {
-                Some(ports) => ports,
-                None if self.has_ports() => return Err("no running node serves it"),
-                None => {
-                    return Err("the nodes run an older build, which does not report its ports");
-                }
-            };
+        let served = api.ports().iter().map(named).find(|it: &Vec<_>| !it.is_empty());
+        let mut ports: Vec<_> = served.ok_or("no running node serves it")?;
         ports.retain(|port| is_reachable(&self.via, &port.address));
         let tls = ports.first().ok_or("the nodes serve it only on their loopback addresses")?.tls;
         ports.retain(|port| port.tls == tls);

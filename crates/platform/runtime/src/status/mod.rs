@@ -210,7 +210,7 @@ pub struct SettingsStatus {
     /// The defaults that differ because of the number of voters, or of how the cluster has begun.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub from_voters: BTreeMap<String, serde_json::Value>,
-    /// Whether the node takes up values while it runs. Older builds need a restart for all.
+    /// Always true. Without it, the command of 0.2.0 says that every new value needs a restart.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_live: bool,
     /// Why the node does not use the cluster's newest values, if it does not.
