@@ -38,7 +38,7 @@ def compare_latency(quorate: list[str], place: Path, password: Path, rounds: int
         return json.loads(subprocess.check_output([*quorate, *words, "--json"], timeout=300))
 
     def p99_ms() -> float:
-        return float(ask("bench", "kv", "--clients", "10", "--rate", "1000", "--seconds", "2", "--warmup", "1")["p99_ms"])
+        return float(ask("bench", "kv", "--clients", "10", "--rate", "1000", "--duration", "2", "--warmup", "1")["p99_ms"])
 
     print("| round | p99 without, ms | p99 during a run, ms | samples |\n| --: | --: | --: | --: |")
     for number in range(1, rounds + 1):

@@ -43,7 +43,7 @@ def measure(cluster: Nodes, generator: str, load: str, seconds: int) -> float:
     thread = group_thread(leader.pid, port)
     os.sched_setaffinity(thread, {max(CORES)})
     before = cpu_ns(leader.pid, thread)
-    flags = f"bench {load} --servers {leader.address(port)} --keys 100 --seconds {seconds} --warmup 0 --json"
+    flags = f"bench {load} --servers {leader.address(port)} --keys 100 --duration {seconds} --warmup 0 --json"
     operations = json.loads(subprocess.check_output([generator, *flags.split()]))["operations"]
     used = cpu_ns(leader.pid, thread) - before
     os.sched_setaffinity(thread, os.sched_getaffinity(0))

@@ -41,7 +41,7 @@ def bench(cluster, load, *words):
 
 
 def steady(options, cluster, *words):
-    flags = ["--rate", options.rate, "--seconds", options.seconds, "--warmup", 1, "--pids", ",".join(str(node.pid) for node in cluster)]
+    flags = ["--rate", options.rate, "--duration", options.seconds, "--warmup", 1, "--pids", ",".join(str(node.pid) for node in cluster)]
     return json.loads(run(*bench(cluster, *words, *flags)))
 
 
@@ -98,7 +98,7 @@ def watches(options):
     with setups.up(options.quorate) as cluster:
         for size in sizes(100, min(options.max, 10_000)):
             seconds = (options.seconds + 2) * options.repeat + 5
-            watching = subprocess.Popen(bench(cluster, "watch", "--watchers", size, "--writes", 1, "--seconds", seconds), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            watching = subprocess.Popen(bench(cluster, "watch", "--watchers", size, "--writes", 1, "--duration", seconds), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             lines["put"].append((size, point(options, cluster, "kv", "--clients", 8, "--size", 100)))
             watching.terminate()
             watching.wait(timeout=60)
@@ -115,7 +115,7 @@ def log_length(options):
                 continue  # the log already exceeds this size
             while written < size:
                 # Overwrite the same keys, so that the log grows but the key count does not.
-                seen = json.loads(run(*bench(cluster, "kv", "--clients", 8, "--in-flight", 16, "--size", 100, "--warmup", 0, "--seconds", 2)))
+                seen = json.loads(run(*bench(cluster, "kv", "--clients", 8, "--in-flight", 16, "--size", 100, "--warmup", 0, "--duration", 2)))
                 written += seen["operations"]
             lines["put"].append((written, point(options, cluster, "kv", "--clients", 8, "--size", 100)))
             written += options.rate * (options.seconds + 1) * options.repeat

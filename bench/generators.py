@@ -77,7 +77,7 @@ class Target:
 
     def quorate_bench(self, binary: str, words: str) -> Load:
         def load(seconds: int) -> Sample:
-            flags = f"{words} --servers {','.join(self.addresses)} --pids {','.join(map(str, family(self.pids)))} --seconds {seconds} --warmup 0 --json"
+            flags = f"{words} --servers {','.join(self.addresses)} --pids {','.join(map(str, family(self.pids)))} --duration {seconds} --warmup 0 --json"
             command = [binary, "bench", *flags.split(), *self.credentials.quorate_flags()]
             done = subprocess.run(command, env=self.credentials.environment(), capture_output=True, text=True, timeout=1800, check=False)
             if not done.stdout:

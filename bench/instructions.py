@@ -74,7 +74,7 @@ def counted(node, name, seconds):
 
 def send(node, name, seconds):
     server = node.address("zookeeper" if LOADS[name][0] == "zk" else "etcd")
-    seen = json.loads(run(node.binary, "bench", *LOADS[name], "--servers", server, "--seconds", seconds, "--warmup", 0, "--keys", 200, "--json"))
+    seen = json.loads(run(node.binary, "bench", *LOADS[name], "--servers", server, "--duration", seconds, "--warmup", 0, "--keys", 200, "--json"))
     assert not seen["errors"], seen
     return seen["operations"]
 

@@ -67,7 +67,7 @@ def plain_syncs(seconds: int) -> dict[str, float]:
 
 def beside(options: Options, probes: dict[str, Target], neighbour: Neighbour) -> Result:
     os.sync()
-    timing = f"--clients 2 --rate {PROBE_RATE} --warmup {LEAD_S} --seconds {options.seconds}"
+    timing = f"--clients 2 --rate {PROBE_RATE} --warmup {LEAD_S} --duration {options.seconds}"
     with ThreadPoolExecutor(len(probes) + 1) as pool:
         running = {name: pool.submit(bench, options, target, f"{PROBES[name]} {timing}") for name, target in probes.items()}
         running["disk"] = pool.submit(plain_syncs, options.seconds)
@@ -86,7 +86,7 @@ def uploads(options: Options, store: Target, seconds: int, mb_per_second: float 
     count = max(1, round(mb_per_second * MB / UPLOAD_BYTES))
     size = round(mb_per_second * MB / count) or UPLOAD_BYTES
     pace = f"--rate {count}" if mb_per_second else ""
-    seen = bench(options, store, f"s3 --clients 8 --size {size} --keys 100000 --warmup 0 --seconds {seconds} {pace}", nice=19)
+    seen = bench(options, store, f"s3 --clients 8 --size {size} --keys 100000 --warmup 0 --duration {seconds} {pace}", nice=19)
     assert not seen["errors"], seen
     return float(seen["operations_per_second"] * size / MB)
 
@@ -125,7 +125,7 @@ def quorate(options: Options, is_apart: bool) -> dict[str, Result]:
         store = s3_systems.of(cluster)
         store.small(options.quorate)
         probes = {name: Target([production.address(it, name) for it in cluster.nodes[:2]], [], store.credentials) for name in PROBES}
-        bench(options, probes["redis"], "redis --rate 10 --warmup 0 --seconds 1")
+        bench(options, probes["redis"], "redis --rate 10 --warmup 0 --duration 1")
         production.leader_first(cluster, "redis")
         cluster.quorate(f"fs put {options.dir}/records /records")
         neighbours: dict[str, Neighbour] = {

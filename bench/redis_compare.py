@@ -51,7 +51,7 @@ class Servers:
         return sum(node.log.read().count("became leader") for node in self.cluster)
 
     def start_load(self, servers: list[str], flags: str, api: str = "redis") -> subprocess.Popen[bytes]:
-        timing = f"--seconds {self.options.seconds} --warmup 0 --json"
+        timing = f"--duration {self.options.seconds} --warmup 0 --json"
         command = [self.options.quorate, "bench", api, "--servers", ",".join(servers), *f"{timing} {flags}".split()]
         return subprocess.Popen([*command, *self.credentials.quorate_flags()], env=self.credentials.environment(), stdout=subprocess.PIPE)
 
@@ -140,7 +140,7 @@ def redis(options: argparse.Namespace, durability: str, program: str = "redis-se
             pids.append(stack.enter_context(running([program, "--save", "", "--dir", str(home), *flags.split()], home / "log")))
         addresses = [f"127.0.0.1:{port}" for port in ports]
         wait_until("Redis' replicas", lambda: output("redis-cli", *client_flags(addresses[0], credentials), "info").count("state=online") == len(ports) - 1)
-        yield Servers(options, addresses, pids, credentials, write_flags="--wait 2")
+        yield Servers(options, addresses, pids, credentials, write_flags="--wait-replicas 2")
 
 
 def valkey(options: argparse.Namespace, durability: str) -> contextlib.AbstractContextManager[Servers]:

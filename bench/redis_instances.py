@@ -71,7 +71,7 @@ def idle(cluster: Nodes, seconds: float) -> tuple[float, float]:
 def rate(cluster: Nodes, url: str, flags: str, seconds: int) -> float:
     login = urlsplit(url)
     environment = {**os.environ, **({"QUORATE_REDIS_USER": str(login.username), "REDISCLI_AUTH": login.password} if login.password else {})}
-    flags += f" --servers {login.hostname}:{login.port} --clients {CLIENTS} --keys {KEYS} --seconds {seconds} --warmup 0 --json"
+    flags += f" --servers {login.hostname}:{login.port} --clients {CLIENTS} --keys {KEYS} --duration {seconds} --warmup 0 --json"
     result = json.loads(subprocess.check_output([cluster.binary, "bench", "redis", *flags.split()], env=environment).splitlines()[-1])
     assert not result["errors"], result
     return float(result["operations_per_second"])

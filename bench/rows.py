@@ -32,7 +32,7 @@ class Load:
     def measure(self, running, seconds):
         return figures(running, [
             running.service, "--clients", str(self.clients), "--in-flight", str(self.in_flight), "--size", str(self.size),
-            "--reads", str(self.reads), "--seconds", str(seconds), "--warmup", "1", *self.more,
+            "--reads", str(self.reads), "--duration", str(seconds), "--warmup", "1", *self.more,
         ])
 
 
@@ -49,7 +49,7 @@ class Watchers:
 
     def measure(self, running, seconds):
         seconds = max(seconds, self.seconds_min)
-        seen = figures(running, ["watch", "--watchers", str(self.watchers), "--writes", "20", "--seconds", str(seconds)])
+        seen = figures(running, ["watch", "--watchers", str(self.watchers), "--writes", "20", "--duration", str(seconds)])
         # The rate is fixed, so it is not a result.
         del seen["ops"]
         return seen
@@ -155,7 +155,7 @@ class Overwrites:
     alone = True
 
     def measure(self, running: Running, _: int) -> dict[str, float]:
-        flags = "kv --clients 24 --in-flight 32 --keys 1000 --seconds 1 --warmup 0"
+        flags = "kv --clients 24 --in-flight 32 --keys 1000 --duration 1 --warmup 0"
         puts = 0
         while puts < self.count:
             # Each run first writes every key once.

@@ -70,15 +70,15 @@ class Bench:
         self.create("guarded", is_versioned=True)
         self.client.put_bucket_policy(Bucket="guarded", Policy=policy("guarded"))
         for bucket in ("plain", "guarded"):
-            self.load(bucket, "--fill --warmup 0 --seconds 1")
-        duration = f"--warmup 1 --seconds {self.options.seconds}"
+            self.load(bucket, "--fill --warmup 0 --duration 1")
+        duration = f"--warmup 1 --duration {self.options.seconds}"
         self.compare("GET of 1 KiB, with versioning and 20 statements", "plain", "guarded", lambda bucket: self.load(bucket, f"--reads 100 {duration}"))
         self.compare("PUT of 1 KiB, with versioning and 20 statements", "plain", "guarded", lambda bucket: self.load(bucket, duration))
 
     def fill(self, bucket: str, times: int) -> None:
         """Each run writes every key once."""
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(lambda _: self.load(bucket, "--size 0 --fill --reads 100 --rate 100 --warmup 0 --seconds 1"), range(times)))
+            list(pool.map(lambda _: self.load(bucket, "--size 0 --fill --reads 100 --rate 100 --warmup 0 --duration 1"), range(times)))
 
     def cpu_seconds(self) -> float:
         """Reads the kernel's CPU clock of each voter."""

@@ -129,10 +129,11 @@ def repair_seconds(cluster: Nodes) -> tuple[float, int]:
 def job_seconds(cluster: Nodes) -> float:
     for task in range(TASKS):
         cluster.admin.webhdfs(cluster.workers[task % len(cluster.workers)]).put(f"/tasks/{task}", b"line\n")
-    places = f"--admin {ADMIN} --servers {cluster[1].address('webhdfs')} --input /tasks --output /waited"
+    places = "--input /tasks --output /waited"
+    ports = ["env", f"QUORATE_JOBS={ADMIN}", f"QUORATE_FILES={cluster[1].address('webhdfs')}"]
     began = time.monotonic()
     with cluster[1].host.enter():
-        run(cluster.binary, "mr", "run", "--mapper", f"sh -c 'sleep {TASK_S}; cat'", "--reduces", 0, "--split-size", 5, "--no-backups", *places.split())
+        run(*ports, cluster.binary, "mr", "run", "--mapper", f"sh -c 'sleep {TASK_S}; cat'", "--reduces", 0, "--split-size", 5, "--no-backups", *places.split())
     return time.monotonic() - began
 
 

@@ -92,9 +92,9 @@ def test_administrators_may_do_what_their_role_allows(shared, admin):
     assert statuses(app) == statuses(app.but(token=viewer.token[:-1])) == [200, 401, 401, 401, 401]
     assert statuses(viewer) == [200, 200, 200, 403, 403]
     assert statuses(operator) == statuses(admin) == [200] * 5
-    admin.quorate(f"backup --admin {shared[2].address('admin')} --to saved --allow-incomplete")
+    admin.through(shared[2]).quorate("backup --to saved --allow-incomplete")
     # Without TLS, a node appears as closed, not as down.
-    admin.but(variables={}).fails(f"quorate status --servers {shared[1].address('admin')}", "closed", code=1)
+    admin.but(variables={}).fails(f"quorate status --cluster {shared[1].address('admin')}", "closed", code=1)
     known = tokens.read_text() + "".join(node.log.read() for node in shared)
     assert viewer.token not in known and operator.token not in known
     tokens.write_text("".join(line for line in tokens.read_text().splitlines(keepends=True) if " grafana " not in line))
@@ -113,7 +113,7 @@ def test_our_clients_speak_tls_or_say_what_is_missing(shared, admin):
 
 
 def test_benchmarks_and_checks_speak_tls(shared, admin):
-    briefly = "--seconds 1 --json"
+    briefly = "--duration 1 --json"
     for verb, api, failover in (("zk", "zookeeper", ""), ("kv", "etcd", "--kv")):
         admin.quorate(f"bench {verb} {servers(shared, api)} --clients 4 --rate 200 --keys 20 --warmup 0 --size 20000 {briefly}")
         admin.quorate(f"bench create {verb} {servers(shared, api)} --count 200 --json")

@@ -150,7 +150,7 @@ def test_a_wiped_voter_is_replaced(cluster):
     shutil.rmtree(wiped.data_dir)
     assert "--replace 3" in prepare(wiped, f"join {token}", None).stderr
     with step("someone formats the directory by hand, which even a follower notices"):
-        cluster.quorate(f"format --dir {wiped.data_dir} --node 3 --cluster {identity(leader)['cluster']:x}")
+        cluster.quorate(f"format --dir {wiped.data_dir} --node 3 --cluster-id {identity(leader)['cluster']:x}")
         members = [it | {"worker": False} for it in tomllib.loads(wiped.config_file.read_text())["members"] if it["id"] != 2]
         wiped.configure({"join": True, "members": [*members, {"id": 2, "member": follower.address("member"), "admin": "0.0.0.0:8080"}]})
         eventually(lambda: cluster.quorate("node lead 1"))

@@ -32,7 +32,7 @@ def test_a_cluster_is_managed_without_its_first_host(shared, admin, fault):
             admin.with_folder(admin.home / "second").quorate("user list")
         with step("what needs all nodes waits, or is refused"):
             admin.fails("quorate restart --only 3 --timeout 1", "n1 does not answer")
-            admin.fails("quorate member demote 3", "a majority of the other voters")
+            admin.fails("quorate node demote 3", "a majority of the other voters")
             admin.fails("quorate upgrade --finish", "n1 does not answer")
             admin.request("POST", "/restarts", {"only": [2], "timeout_s": 600}).ok()
             admin.fails("quorate restart --only 3", "under way")
@@ -78,12 +78,12 @@ def test_the_level_is_held_until_the_upgrade_is_finished(shared, admin):
 def test_a_host_that_stops_voting_loses_its_administrator(shared, admin):
     local = with_token(shared, (shared[3].dir / "local/token").read_text().strip())
     local.request("GET", "/users").ok()
-    eventually(lambda: admin.quorate("member demote 3"))
+    eventually(lambda: admin.quorate("node demote 3"))
     wait_until("the refusal", lambda: local.request("GET", "/users").status == 401)
     admin.quorate("config set voters 3")
     eventually(lambda: on_host(shared[3], "user list"))
     shared.wait_for_members()
-    admin.fails("quorate member demote 3", "the setting `voters` is 3")
+    admin.fails("quorate node demote 3", "the setting `voters` is 3")
 
 
 def test_a_node_gets_a_new_address_and_names():

@@ -41,11 +41,11 @@ def test_up_secure_needs_no_flags_on_its_host():
             for flags in ("", f"--cluster {cluster.data_dir}", f"--cluster {cluster[3].dir}"):
                 bare(f"kv get key {flags}", says="value")
             bare(f"backup --unencrypted-secrets --allow-incomplete --to {cluster.dir}/now.backup")
-            bare(f"status --dir {cluster[2].dir}")
+            bare(f"status --cluster {cluster[2].dir}")
             bare(f"status --via {cluster[2].address('admin')}")
             bare(f"status --cluster {cluster[1].address('admin')}", 1, "does not answer plain HTTP")
             cluster[1].kill()
-            bare("node start --id 1")
+            bare("node start 1")
             cluster.find_nodes()
         with step("two clusters are refused by name"), Cluster(1, hosts=False, init="--services etcd"):
             bare("kv get key", 64, "belong to different clusters")

@@ -58,7 +58,7 @@ def connect_all(node, clients, ca):
 
 def test_a_storm_of_handshakes_causes_no_election(tmp_path, scaled):
     def p99_ms():
-        output = cluster.quorate(f"bench zk --servers {leader.address('zookeeper')} --clients 4 --rate 1000 --seconds 5 --warmup 0 --json")
+        output = cluster.quorate(f"bench zk --servers {leader.address('zookeeper')} --clients 4 --rate 1000 --duration 5 --warmup 0 --json")
         return json.loads(output.splitlines()[-1])["p99_ms"]
 
     def terms():

@@ -112,7 +112,7 @@ def test_a_renewal_replaces_only_the_certificate(shared, admin):
     def unchanged(*names):
         return [(folder / it).read_text() == (before.folder / it).read_text() for it in names]
 
-    admin.quorate("user add shop --grant etcd --grant zookeeper --days 2")
+    admin.quorate("user add shop --grant etcd --grant zookeeper --lifetime 2d")
     folder = admin.home / "shop"
     shop = admin.but(name="shop").with_folder(folder)
     before = copy_of(shop, admin.home / "before")
@@ -188,7 +188,7 @@ def test_keys_in_a_file_are_named():
             cluster.add_user(name, "s3:photos")
         with faults.stopped(node):
             # This code says that nothing was sent.
-            cluster.admin.fails(f"quorate invite --admin {node.address('admin')}", code=69)
+            cluster.admin.through(node).fails("quorate invite", code=69)
             keys.touch(0o600)
             keys.write_text("FIRST only-for-this-test web photos\nOTHER only-for-this-test other\nSECOND only-for-this-test web\n")
             node.configure({"files.s3.keys": keys})

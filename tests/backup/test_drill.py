@@ -161,7 +161,7 @@ def back_up_one_changed_file(cluster, repository):
     cluster.admin.etcd().put("app/0", "second")
     protected(cluster, "kv")
     assert visit_guest(cluster.admin) == ":2"
-    second = repository.back_up(f"--admin {cluster[2].address('admin')}")
+    second = repository.but(user=repository.user.through(cluster[2])).back_up()
     assert max(second["read_bytes"], second["added_bytes"]) - sum(second["parts"].values()) <= 2 * FILE_BYTES, second
     metrics = cluster[2].metrics()
     assert min(metrics[f"quorate_backup_last_{it}_timestamp_seconds"] for it in ("attempt", "success")) >= second["begun_unix_ms"] // 1000
@@ -181,7 +181,7 @@ def test_everything_comes_back_in_parts_and_as_a_whole(tmp_path, scaled, files, 
             fill_other_services(old.admin)
         kinds = [ZooKeeperLoad, EtcdLoad, RedisLoad, partial(FilesLoad, large_bytes=100)]
         with step("back up under load while the node fails"), Loads(old, kinds, nodes=[old[3]]) as loads:
-            backup = repository.start(f"backup --admin {old[1].address('admin')} --limit-rate 4M")
+            backup = repository.but(user=repository.user.through(old[1])).start("backup --limit-rate 4M")
             wait_until("the first chunk", lambda: backup.poll() is not None or repository.has_a_piece_above(3 * MIB))
             with fault(old[1]):
                 finish(backup)

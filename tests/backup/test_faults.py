@@ -207,7 +207,7 @@ def test_a_backup_leaves_a_silent_replica_and_a_silent_node(cluster, admin, repo
     for number in range(30):
         admin.redis().set(str(number), os.urandom(MIB))
     cluster.wait_until_healthy()
-    backup = f"{repository.backup} --admin {cluster[1].address('admin')}"
+    repository, backup = repository.but(user=repository.user.through(cluster[1])), repository.backup
     with step("a frozen Redis process"):
         replica = replica_pid(cluster[1])
         os.kill(replica, signal.SIGSTOP)

@@ -32,7 +32,7 @@ def back_up_under_writes(cluster, file):
         writers = [background(write_pairs, write) for write in (client.set, cluster.admin.etcd(3).put)]
         wait_until("writes to both", lambda: int(client.get("second")[0]) > 20 and int(etcd.get("second") or 0) > 20)
         etcd.put("leased", "x", lease=etcd.call("lease/grant", TTL=LEASE_S)["ID"])
-        saved = nightly.json(f"backup --admin {cluster[2].address('admin')} --to {file} --unencrypted-secrets")
+        saved = nightly.through(cluster[2]).json(f"backup --to {file} --unencrypted-secrets")
         stopping.set()
         for writer in writers:
             writer.result()

@@ -21,7 +21,7 @@ def test_a_rival_passes(api, script, list_servers, restart, tmp_path, scaled, se
     request.addfinalizer(lambda: rival("stop"))
     rival("start", 21000)
     history = tmp_path / "history.jsonl"
-    verify = (QUORATE, "verify", "--api", api, "--servers", rival(list_servers), "--seed", seed, "--history", history, "--seconds")
+    verify = (QUORATE, "verify", "--api", api, "--servers", rival(list_servers), "--seed", seed, "--history", history, "--duration")
     run(*verify, scaled(5))
 
     verifying, kills = background(run, *verify, max(5, scaled(20))), 0

@@ -32,7 +32,7 @@ def test_an_undisturbed_zookeeper_passes_until_a_read_is_forged(admin):
 @pytest.mark.parametrize("api", ["zookeeper", "etcd", "redis"])
 def test_a_cluster_passes_while_its_nodes_are_killed_and_paused(api, seconds, seed):
     with LocalCluster() as cluster:
-        report = cluster.quorate(f"verify --api {api} --servers {cluster.addresses(api)} --seconds {seconds} --seed {seed} "
+        report = cluster.quorate(f"verify --api {api} --servers {cluster.addresses(api)} --duration {seconds} --seed {seed} "
                                  f"--faults local --dir {cluster.data_dir} --history history.jsonl --html history.html")
         assert re.search(r"\b[1-9]\d* faults?\b", report)
         cluster.quorate("check history.jsonl" + (" --promise linearizable,session-order" if api == "etcd" else ""))
@@ -44,4 +44,4 @@ def test_a_file_that_is_no_history_is_refused(tmp_path):
 
 
 def test_verify_says_when_no_server_answers():
-    run(QUORATE, "verify", "--servers", "127.0.0.1:1", "--seconds", 1, code=69, timeout=60)
+    run(QUORATE, "verify", "--servers", "127.0.0.1:1", "--duration", 1, code=69, timeout=60)

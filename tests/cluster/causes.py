@@ -164,7 +164,7 @@ def the_disk_is_full(cluster: Cluster) -> Iterator[None]:
     with faults.full_disk(cluster[3], free_bytes=MIB):
         # The log has allocated its next segments already.
         while cluster[3].status()["room"] == "enough":
-            cluster.admin.run("quorate bench zk --size 500000 --keys 2 --clients 2 --warmup 0 --seconds 1")
+            cluster.admin.run("quorate bench zk --size 500000 --keys 2 --clients 2 --warmup 0 --duration 1")
         yield
 
 
@@ -238,7 +238,7 @@ def a_certificate_ends(cluster: Cluster) -> Iterator[None]:
 
 @raises("certificate_expires")
 def a_user_expires_soon(cluster: Cluster) -> Iterator[None]:
-    cluster.quorate("user add brief --grant status --days 1")
+    cluster.quorate("user add brief --grant status --lifetime 1d")
     yield
     cluster.quorate("user remove brief")
 

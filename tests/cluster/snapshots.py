@@ -17,7 +17,7 @@ def crc32c(data: bytes) -> int:
 
 def take_snapshots(node: Node) -> None:
     """A backup makes the node that is asked take snapshots."""
-    node.cluster.quorate(f"backup --admin {node.address('admin')} --to backup --unencrypted-secrets --allow-incomplete")
+    node.cluster.admin.through(node).quorate("backup --to backup --unencrypted-secrets --allow-incomplete")
 
 
 def falsify(snapshot: Path, old: str | bytes, new: str | bytes) -> bool:

@@ -62,7 +62,7 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing_and_its_sessions_end_as_p
             assert outside.exists("/app/patient")
             wait_until("the old leader's stepping down", lambda: lonely.groups()["coordination"]["role"] != "leader")
             with lonely.host.enter():
-                cluster.admin.fails(f"quorate status --servers {lonely.address('admin')}", "no leader", code=1)
+                cluster.admin.through(lonely).fails("quorate status", "no leader", code=1)
             assert not [it.value for it in requests if it.ready() and it.successful()]
         wait_until("the news of its end at the brief session", lambda: KazooState.LOST in states)
         wait_until("the patient session's return", lambda: patient.connected)

@@ -40,7 +40,7 @@ def test_a_damaged_or_lost_snapshot_comes_back_from_the_others():
         # After so many writes, the log begins with a snapshot.
         writes = 0
         while writes < 13_000:
-            writes += cluster.admin.json("bench zk --reads 0 --keys 4 --size 100 --clients 50 --warmup 0 --seconds 1")["operations"]
+            writes += cluster.admin.json("bench zk --reads 0 --keys 4 --size 100 --clients 50 --warmup 0 --duration 1")["operations"]
         wait_for_same_znodes(cluster)
         for node, spoil in zip(cluster.others(cluster.leader()), (flip_a_bit, delete), strict=True):
             with step(spoil.__name__):

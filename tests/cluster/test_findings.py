@@ -89,7 +89,7 @@ def test_a_finding_lasts_as_long_as_its_cause(shared, page, cause, names, at):
 
 def test_full_load_raises_no_error(scaled):
     def bench(service):
-        printed = cluster.quorate(f"bench {service} --seconds {scaled(600)} --warmup 0 --clients 32 --keys {scaled(10_000)} --json", timeout=None)
+        printed = cluster.quorate(f"bench {service} --duration {scaled(600)} --warmup 0 --clients 32 --keys {scaled(10_000)} --json", timeout=None)
         return json.loads(printed.splitlines()[-1])["operations_per_second"]
 
     with Cluster() as cluster:

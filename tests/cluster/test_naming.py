@@ -17,7 +17,7 @@ COMMANDS = [
     ("mr list", ""),
     ("guest list", ""),
     ("backup --to backup --unencrypted-secrets --allow-incomplete", "1 keys"),
-    ("bench redis --seconds 1 --warmup 0 --clients 1 --keys 10 --reads 100", ""),
+    ("bench redis --duration 1 --warmup 0 --clients 1 --keys 10 --reads 100", ""),
     ("export redis --to dump.rdb", "dump.rdb"),
     ("config set files.trash_ms 0 hibernate_after_ms 0", ""),
 ]
@@ -60,7 +60,7 @@ def test_a_folder_gives_every_command_its_ports_and_credentials():
 def test_any_admin_address_gives_every_command_its_ports(local):
     operator, worker = shell_with(local, local[2].address("admin")), local[4].address("admin")
     run_commands(operator)
-    operator.quorate("verify --api redis --seconds 2 --clients 1")
+    operator.quorate("verify --api redis --duration 2 --clients 1")
     operator.quorate(f"node lead {(successor := follower(local)).id} --cluster {worker}")
     wait_until("the new leader", lambda: local.leader() is successor)
     assert "run `quorate restart` to apply it on n1 to n4" in operator.quorate(f"config set files.chunk_bytes 32M --cluster {worker} 2>&1")
@@ -80,5 +80,5 @@ def test_flags_take_precedence_over_the_variable(local):
     misled.quorate("completions bash")
     local.admin.fails(f"quorate doctor --cluster {node.address('admin')}", "leave it out", code=64)
     local.admin.fails(f"quorate kv get x --cluster {node.address('webhdfs')}", "not a Quorate admin port", code=69)
-    shell_with(local, "").quorate(f"mr --admin {node.address('admin')} run wordcount --input /words --output /counts")
+    shell_with(local, "").quorate(f"mr --cluster {node.address('admin')} run wordcount --input /words --output /counts")
     assert "be\t2" in local.quorate("fs cat '/counts/part-*'")

@@ -23,10 +23,10 @@ def terms_and_chain(cluster):
 
 
 def load(cluster, bench, seconds=2):
-    report = cluster.admin.json(f"{bench} --warmup 0 --seconds {seconds}")
+    report = cluster.admin.json(f"{bench} --warmup 0 --duration {seconds}")
     if not report["operations"] and not report["errors"]:
         # On a busy machine, the first large upload takes longer.
-        report = cluster.admin.json(f"{bench} --warmup 0 --seconds {5 * seconds}")
+        report = cluster.admin.json(f"{bench} --warmup 0 --duration {5 * seconds}")
     assert report["operations"] and not report["errors"], report
 
 
@@ -142,5 +142,5 @@ def test_bulk_work_ends_under_a_flood_of_small_requests(tmp_path):
 def test_the_benchmark_loads_the_instance_that_its_user_names():
     with Cluster(1) as cluster:
         cluster.quorate("redis create queue --maxmemory 32M --replicas 1")
-        eventually(lambda: cluster.admin.shell("QUORATE_REDIS_USER=admin.queue quorate bench redis --keys 1 --rate 20 --warmup 0 --seconds 1"))
+        eventually(lambda: cluster.admin.shell("QUORATE_REDIS_USER=admin.queue quorate bench redis --keys 1 --rate 20 --warmup 0 --duration 1"))
         assert [cluster.admin.redis(instance=name).dbsize() for name in ("queue", "")] == [1, 0]

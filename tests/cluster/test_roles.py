@@ -54,7 +54,7 @@ def promote_and_demote(cluster):
     wait_for_voters(cluster, [1, 2, 3, 4])
     assert f"server.4={cluster[4].address('member')}" in cluster.quorate("zk get /zookeeper/config")
     check_data(cluster[4])
-    cluster.quorate(f"member demote 2 --admin {cluster[5].address('admin')}")
+    cluster.admin.through(cluster[5]).quorate("node demote 2")
     wait_for_role(cluster[2], "worker")
     wait_for_voters(cluster, [1, 3, 4])
     with pytest.raises(ConnectionRefusedError):
@@ -65,19 +65,19 @@ def drain_a_voter(cluster):
     def leaders():
         return {group["leader"] for group in cluster[1].groups().values()}
 
-    cluster.quorate("node lead --id 3")
+    cluster.quorate("node lead 3")
     wait_until("the lead of n3", lambda: 3 in leaders())
     cluster.quorate("node drain 3 --no-wait")
     wait_until("other leaders", lambda: not leaders() & {3, None})
-    cluster.admin.fails("quorate node lead --id 3", "is draining", code=1)
-    assert "is not draining" in cluster.quorate("node drain --id 3 --cancel 2>&1")
+    cluster.admin.fails("quorate node lead 3", "is draining", code=1)
+    assert "is not draining" in cluster.quorate("node drain 3 --cancel 2>&1")
 
 
 def drain_and_remove_a_worker(cluster):
     expect_error("rejected by a member.*was removed")
     cluster.admin.fails("quorate node drain 9", "no such node", code=1)
     cluster.admin.fails("quorate node remove 5", "is not drained", code=1)
-    assert "can go" in cluster.quorate(f"node drain 5 --admin {cluster[5].address('admin')} 2>&1")
+    assert "can go" in cluster.admin.through(cluster[5]).quorate("node drain 5 2>&1")
     assert "is removed" in cluster.quorate("node remove 5 2>&1")
     wait_until("the rejection of n5", lambda: "was removed" in str(cluster[5].status().get("rejections")))
     cluster.forget(cluster[5])
@@ -130,7 +130,7 @@ def test_a_worker_replaces_a_dead_voter_which_returns_as_a_worker(fault):
         cluster.quorate("member promote 2")
         wait_for_role(old, "voter")
         check_data(old)
-        cluster.quorate("member demote 2")
+        cluster.quorate("node demote 2")
         wait_for_role(old, "worker")
 
 
@@ -140,13 +140,11 @@ def test_up_remembers_the_roles():
 
     with LocalCluster(workers=1) as cluster:
         write(cluster)
-        with LocalCluster(voters=1) as other:
-            cluster.admin.fails(f"quorate member --servers {other.addresses('etcd')} demote 2 --dir {cluster.data_dir}", "names another cluster", code=64)
         cluster.quorate(f"member --servers {cluster[1].address('etcd')} promote 4")
         wait_for_role(cluster[4], "voter")
         wait_for_voters(cluster, [1, 2, 3, 4])
         assert cluster[4].address("zookeeper") in cluster.quorate("zk get /zookeeper/config")
-        cluster.quorate(f"member demote 2 --dir {cluster.data_dir}")
+        cluster.quorate(f"node demote 2 --cluster {cluster.data_dir}")
         wait_until("the new roles in cluster.json", lambda: roles() == ["voter", "worker", "voter", "voter"])
         cluster.down()
         cluster.up()

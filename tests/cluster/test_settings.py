@@ -120,10 +120,10 @@ def test_the_settings_of_files_apply_on_every_node(cluster):
     for count, trash in (1, "0"), (2, "1h"):
         apply(cluster, f"files.replication {count}", f"files.trash_ms {trash}")
         for node in cluster:
-            path, through = f"/{node}-{count}", f"--servers {cluster.admin.url('webhdfs', node)}"
-            cluster.quorate(f"fs put - {path} {through}", input="text")
+            path, through = f"/{node}-{count}", f"QUORATE_FILES={cluster.admin.url('webhdfs', node)}"
+            cluster.admin.shell(f"{through} quorate fs put - {path}", input="text")
             assert cluster.quorate(f"hadoop fs -stat %r {path}") == f"{count}\n"
-            cluster.quorate(f"fs rm {path} {through}")
+            cluster.admin.shell(f"{through} quorate fs rm {path}")
             assert (path in cluster.quorate("fs trash")) == (trash != "0")
         s3.put_object(Bucket="photos", Key=str(count), Body=bytes(MIB))
         assert cluster.quorate(f"hadoop fs -stat %r /photos/{count}") == f"{count}\n"

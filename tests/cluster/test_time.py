@@ -121,7 +121,7 @@ def write_lasting_things(node, name):
     assert is_near(redis.expiretime(name), HOUR_S) and is_near(redis.time()[0])
     delete_into_trash(voter, f"/{name}")
     create_with_ttl(voter, f"/{name}", HOUR_S)
-    admin_at(voter).shell(f"quorate invite --expires 1h; quorate user add {name} --grant status --days 1")
+    admin_at(voter).shell(f"quorate invite --expires 1h; quorate user add {name} --grant status --lifetime 1d")
     assert is_near(ssl.cert_time_to_seconds(admin.shell(f"openssl x509 -noout -enddate -in {name}/user.pem").strip().removeprefix("notAfter=")), DAY_S)
     with admin.zookeeper(voter) as session:
         assert is_near(session.exists(f"/{name}").ctime / 1000)

@@ -14,8 +14,7 @@ SERVICE_STATES = "[...document.querySelectorAll('#services .pill')].map((pill) =
 
 def operator(cluster: LocalCluster) -> User:
     """A user whose variables point the script to this cluster."""
-    services = {"ZOOKEEPER": "zookeeper", "REDIS": "redis", "ADMIN": "admin", "QUORATE_FILES": "webhdfs"}
-    return cluster.admin.but(variables={name: cluster.addresses(service) for name, service in services.items()} | {"PORT": str(PORT)})
+    return cluster.admin.but(variables={"QUORATE_CLUSTER": cluster.addresses("admin"), "REDIS": cluster.addresses("redis"), "PORT": str(PORT)})
 
 
 def rust_documentation() -> str:

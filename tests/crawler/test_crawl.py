@@ -237,7 +237,7 @@ def test_a_worker_that_stalls_right_after_its_append_stores_nothing_twice(ann):
 
     site, stalled, keys = serve(tree(5)), threading.Event(), ann.cluster[1].dir / "tls"
     crawl = Crawl(ann, site)
-    first = crawl.start("--files", serve({"*": relay}, tls=server_tls(keys / "server.pem", keys / "node.key")).url)
+    first = crawl.start(QUORATE_FILES=serve({"*": relay}, tls=server_tls(keys / "server.pem", keys / "node.key")).url)
     assert stalled.wait(PATIENCE_S) and crawl.stored() == ["/"]
     finish(crawl.start())
     first.send_signal(signal.SIGCONT)

@@ -74,7 +74,7 @@ def test_the_search_engine_is_built_and_answers_while_nodes_fail(site):
         with step("the script"):
             fail_nodes_until_done(cluster, background(user.shell, f"{SCRIPT} {start} --rate=20"))
         with step("the pages are those of one undisturbed worker"):
-            user.quorate(f"crawl {start} --rate=0 --workers=1 --page-bytes=2M --text --output=/alone --servers $ZOOKEEPER")
+            user.quorate(f"crawl {start} --rate=0 --workers=1 --page-bytes=2M --text --output=/alone")
             pages = rows(user, "/search/pages")
             assert len(pages) > 20 and pages == rows(user, "/alone")
         with step("the index equals that of a sequential program"):

@@ -54,7 +54,7 @@ def dashboard(browser: Browser, out: Path, seconds: int) -> None:
         with faults.killed(cluster.leader()):
             cluster.leader()
         with applications(cluster):
-            flags = f"--clients 3 --reads 90 --rate 250 --keys 2 --warmup 0 --seconds {seconds + 20}"
+            flags = f"--clients 3 --reads 90 --rate 250 --keys 2 --warmup 0 --duration {seconds + 20}"
             loads = [background(cluster.quorate, f"bench {it} {flags}") for it in ("zk", "kv")]
             open_page(page, "cluster", cluster.leader())
             time.sleep(seconds)

@@ -82,7 +82,7 @@ def test_the_pages_of_a_large_cluster_with_a_large_bucket(scaled, tmp_path):
     workers, objects = scaled(95), max(scaled(1_000_000), 101)
     SCREENSHOTS.mkdir(exist_ok=True)
     with Cluster(5, workers, hosts=False, compare_digests=False, prepare=lambda node: node.configure({"rack": f"r{node.id % 4}"})) as cluster:
-        cluster.quorate(f"bench s3 --bucket events --keys {objects} --size 0 --fill --clients 64 --reads 100 --warmup 0 --seconds 1", timeout=7200)
+        cluster.quorate(f"bench s3 --bucket events --keys {objects} --size 0 --fill --clients 64 --reads 100 --warmup 0 --duration 1", timeout=7200)
         cluster.add_user("shop", "s3:events")
         with Browser() as browser, Console(browser, cluster, tmp_path) as console:
             console.tab.add_init_script(STOPWATCH)

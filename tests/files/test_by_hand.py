@@ -55,7 +55,7 @@ def test_backup_restore_and_recover_lose_no_chunk_silently():
         admin.webhdfs(1).put("/everywhere", b"three copies")
         admin.webhdfs(2).put("/elsewhere", b"one copy", replication=1)
         assert survivor.get("/dashboard/webhdfs/v1/elsewhere?op=OPEN") == "one copy"
-        assert admin.json(f"backup --admin {survivor.address('admin')} --to backup --allow-incomplete")["files_not_saved"] == 2
+        assert admin.through(survivor).json("backup --to backup --allow-incomplete")["files_not_saved"] == 2
         survivor.kill()
         admin.webhdfs(2).put("/unknown-to-the-survivor", random.randbytes(MIB))
         cluster.kill()

@@ -40,7 +40,7 @@ def test_workers_serve_files_while_a_voter_and_then_a_rack_are_lost(fault):
             assert ann.webhdfs(4).get("/ann/large") == data
             wait_for_replicas(cluster)
         with step("a drained worker empties"):
-            assert cluster.admin.json(f"fs --servers {ann.url('webhdfs', 6)} drain 4")["state"] == "drained"
+            assert cluster.admin.but(variables={"QUORATE_FILES": ann.url("webhdfs", 6)}).json("fs drain 4")["state"] == "drained"
             wait_until("an empty directory", lambda: not chunk_files(cluster[4]))
             assert ann.webhdfs(4).get("/ann/large") == data
 

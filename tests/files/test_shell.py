@@ -19,6 +19,11 @@ def names(user, path):
     return [entry["path"] for entry in user.json(f"fs ls {path}")]
 
 
+def at(user, *urls):
+    """The user's commands go to these WebHDFS ports."""
+    return user.but(variables=user.variables | {"QUORATE_FILES": ",".join(urls)})
+
+
 def test_a_tree_survives_a_round_trip(ann):
     big = (ann.home / "big").read_bytes()
     files = {"fo&oa ?a=1": b"\xef\xbb\xbfa\r\n", "é+%41#[1]": b"odd", "zero": b"", "big": big, "sub, dir/big": big}
@@ -49,7 +54,7 @@ def test_interrupted_transfers_resume(shared, ann):
     put, get, size = "fs put folder /resumed/copy --part-size 1M", "fs get /resumed/copy resumed/copy", (ann.home / "big").stat().st_size
     for command, code in ((put, 2), (get, 69)):
         with failing(shared[1], after_bytes=size * 3 // 2) as relay:
-            ann.fails(f"quorate {command} --parallel 1 --servers {relay} --timeout 4", code=code)
+            at(ann, relay).fails(f"quorate {command} --parallel 1 --timeout 4", code=code)
         assert not (ann.home / "resumed/copy").exists()
         assert ("/resumed/copy" in names(ann, "/resumed")) == (command is get)
         assert ann.json(command)["skipped_bytes"] >= size + 2 * MIB
@@ -60,7 +65,7 @@ def test_interrupted_transfers_resume(shared, ann):
 def test_the_upload_of_a_changed_source_starts_over(shared, ann):
     put, big = "quorate fs put big /changed/ --part-size 1M", ann.home / "big"
     with failing(shared[1], after_bytes=5 * MIB // 2, silently=True) as relay:
-        ann.fails(f"{put} --servers {relay} --timeout 4", code=2)
+        at(ann, relay).fails(f"{put} --timeout 4", code=2)
     big.write_bytes(big.read_bytes()[::-1])
     ann.shell(f"{put}; quorate fs cat '/changed/*' | cmp - big")
 
@@ -69,7 +74,7 @@ def test_the_upload_of_a_changed_source_starts_over(shared, ann):
 def test_transfers_fail_over(shared, ann, how):
     for command in (f"put big /{how}", f"append /{how} --from big", f"get /{how} twice"):
         with failing(shared[1], after_bytes=3 * MIB, silently=how == "silent") as relay:
-            ann.quorate(f"fs {command} --servers {relay},{ann.url('webhdfs', 2)}")
+            at(ann, relay, ann.url("webhdfs", 2)).quorate(f"fs {command}")
     ann.shell("cat big big | cmp - twice")
 
 
@@ -87,20 +92,20 @@ def test_a_request_whose_reply_is_lost_applies_once(shared, ann, how):
         "CONCAT": f"put big {top}/c --part-size 3M",
     }.items():
         with failing(shared[1], before_reply_to=f"op={op}&", silently=how == "silent") as relay:
-            ann.quorate(f"fs {command} --servers {relay},{ann.url('webhdfs', 2)}", input="line\n")
+            at(ann, relay, ann.url("webhdfs", 2)).quorate(f"fs {command}", input="line\n")
     ann.shell(f"echo line >line; quorate fs cat '{top}/*' | cmp - <(cat big big line big big line big)")
 
 
 def test_a_retried_record_stays_in_the_rotated_file(shared, ann):
     with failing(shared[1], before_reply_to="RECORDAPPEND", meanwhile=lambda: ann.quorate("fs mv /logs/new /logs/old")) as relay:
-        ann.quorate(f"fs append /logs/new --servers {relay},{ann.url('webhdfs', 2)}", input="line\n")
+        at(ann, relay, ann.url("webhdfs", 2)).quorate("fs append /logs/new", input="line\n")
     assert ann.quorate("fs cat '/logs/*'") == "line\n"
 
 
 def test_a_terminal_shows_progress(shared, ann):
     screen, terminal = pty.openpty()
     with open(screen, "rb", 0) as shown, failing(shared[1], after_bytes=MIB, silently=True) as relay:
-        put, text = ann.spawn(f"quorate fs put big /bar --servers {relay} --timeout 2", stderr=terminal), b""
+        put, text = at(ann, relay).spawn("quorate fs put big /bar --timeout 2", stderr=terminal), b""
         os.close(terminal)
         # Reading fails once the command has ended.
         with contextlib.suppress(OSError):
@@ -113,7 +118,7 @@ def test_concurrent_appends_keep_their_lines(shared, ann):
     lines = {node: [f"{node} {i} \xf5\x01\n" for i in range(10_000)] for node in shared}
 
     def append(target, node):
-        ann.quorate(f"fs append {target} --servers {ann.url('webhdfs', node)}", input="".join(lines[node]), encoding="latin-1")
+        at(ann, ann.url("webhdfs", node)).quorate(f"fs append {target}", input="".join(lines[node]), encoding="latin-1")
 
     for target in ("/lines", "/records --records"):
         for writer in [background(append, target, node) for node in shared]:
@@ -181,11 +186,14 @@ def test_snapshots_modes_and_quotas_apply(admin, ann):
     ("ls s3://bucket/a", 1, "supported"),
     ("chmod 999 /plain", 64, "octal"),
     ("drain 99", 1, "not a chunkserver"),
-    ("ls --servers {zookeeper} --timeout 4", 69, "name one with --cluster"),
 ])
 def test_a_mistake_is_explained(admin, command, code, message):
     admin.webhdfs().put("/plain", b"text")
-    assert message in admin.run(f"mkfifo pipe; quorate fs {command.format(zookeeper=admin.url('zookeeper'))}", code).stderr
+    assert message in admin.run(f"mkfifo pipe; quorate fs {command}", code).stderr
+
+
+def test_a_port_of_another_protocol_is_explained(admin):
+    assert "name one with --cluster" in at(admin, admin.url("zookeeper")).run("quorate fs ls --timeout 4", 69).stderr
 
 
 def test_hadoop_fs_prints_what_hadoop_prints(admin):

@@ -64,7 +64,7 @@ def initialised(binary: Path, voters: int, prepare: Callable[[Node], None] = lam
         # The CA is valid from ten years ago, so a test machine's clock may be behind this one.
         in_the_past = cluster.admin.but(variables=faults.preload_variables(cluster.dir / "clock"))
         faults.set_clock(cluster.dir / "clock", -3650 * 86_400)
-        in_the_past.quorate("certs --dir certs --days 3650")
+        in_the_past.quorate("certs --dir certs --lifetime 3650d")
         cluster.init(f"--voters {voters} --ca certs/ca.pem --ca-key certs/ca.key")
         for _ in range(voters - 1):
             cluster.join()

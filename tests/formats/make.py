@@ -2,7 +2,7 @@
 
     python -m tests.formats.make BINARY crates/quorate/tests/formats/NUMBER
 
-`n1` is the data directory of a voter, and `n2` that of an observer that joined later. `whole.backup` is what `quorate backup` wrote,
+`n1` is the data directory of a voter, and `n2` that of an observer that joined later. `whole.backup` is what `quorate backup --to` writes,
 `znodes.backup` the same without keys, as the first builds wrote it, and `keys.db` a snapshot in etcd's format.
 `cargo test` and test_fixtures.py read them. docs/internals/storage.md lists the formats.
 """
@@ -91,10 +91,10 @@ def save_backups(observer: Node) -> None:
     admin = observer.cluster.admin
     wait_for_same_znodes(observer.cluster)
     admin.etcd(observer).get("k")
-    admin.quorate(f"backup --admin {observer.address('admin')} --to whole.backup")
-    whole = (admin.home / "whole.backup").read_bytes()
-    # The snapshot of the znodes comes last.
-    (admin.home / "znodes.backup").write_bytes(whole[whole.rindex(b"QRTESNP1") :])
+    # `quorate backup` would ask the voter.
+    keys, znodes = (admin.request("GET", f"/backup/services/{it}", at=observer).ok().body for it in ("etcd", "zookeeper"))
+    (admin.home / "whole.backup").write_bytes(keys + znodes)
+    (admin.home / "znodes.backup").write_bytes(znodes)
     messages = admin.etcd(observer).request("POST", "/v3/maintenance/snapshot", {}).ok().body.splitlines()
     (admin.home / "keys.db").write_bytes(b"".join(base64.b64decode(json.loads(it)["result"].get("blob", "")) for it in messages))
 

@@ -91,7 +91,7 @@ def test_unplanned_exit(single: Cluster) -> None:
 def test_digest_mismatch(cluster: Cluster, tmp_path: Path) -> None:
     node = cluster[3]
     cluster.admin.etcd(node).put("key", "good" * 8)
-    cluster.quorate(f"backup --admin {node.address('admin')} --to {tmp_path}/takes-snapshots --unencrypted-secrets")
+    cluster.admin.through(node).quorate(f"backup --to {tmp_path}/takes-snapshots --unencrypted-secrets")
     node.kill()
     assert sum(falsify(file, "good" * 8, "evil" * 8) for file in node.data_dir.glob("log/*.snap"))
     # The test ends before the node has heard from a leader.

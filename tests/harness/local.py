@@ -89,7 +89,7 @@ class LocalCluster(Nodes):
     def start(self, *nodes: Node) -> None:
         starting = nodes or [node for node in self if not node.is_running]
         # Each command waits until its node serves, for which it may need the others.
-        for command in [self.admin.spawn(f"quorate node start --dir {self.data_dir} --id {node.id}") for node in starting]:
+        for command in [self.admin.spawn(f"quorate node start --dir {self.data_dir} {node.id}") for node in starting]:
             output, _ = command.communicate(timeout=PATIENCE_S)
             assert command.returncode == 0, output
         for node in starting:

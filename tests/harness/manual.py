@@ -35,7 +35,7 @@ class ManualCluster(Nodes):
     def format(self, node: Node, join: bool = False) -> None:
         """Makes the data directory, and writes a file that names all nodes so far."""
         node.dir.mkdir(exist_ok=True)
-        run(node.binary, "format", "--dir", node.data_dir, "--cluster", self.id, "--node", node.id)
+        run(node.binary, "format", "--dir", node.data_dir, "--cluster-id", self.id, "--node", node.id)
         members = [{"id": it.id, **{port: it.address(port) for port in ("member", "zookeeper", "etcd", "admin")}} for it in self]
         node.configure({"node": node.id, "data_dir": node.data_dir, "join": join, "members": members, **self.config})
         if self._prepare:

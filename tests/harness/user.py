@@ -74,6 +74,14 @@ class User:
         """With the secrets that the folder holds after a rotation."""
         return self.with_folder(self.folder) if self.folder else self
 
+    def through(self, *nodes: Node) -> User:
+        """Commands begin at the admin ports of these nodes, in this order. A folder would name all voters."""
+        variables = {"QUORATE_CLUSTER": ",".join(node.address("admin") for node in nodes)}
+        if self.folder and self.ca:
+            files = {"CA": "ca.pem", "CERTIFICATE": "user.pem", "KEY": "user.key", "TOKEN_FILE": "token"}
+            variables |= {f"QUORATE_ADMIN_{name}": str(self.folder / file) for name, file in files.items()}
+        return self.but(variables=self.variables | variables)
+
     def _command(self, script: str) -> tuple[list[str], dict[str, Any]]:
         files = [self.folder / name for name in ("env", "s3.env")] if self.folder else []
         lines = [f". {shlex.quote(str(file))}" for file in files if file.exists()]

@@ -23,7 +23,7 @@ MASK, LINKS = "/etc/systemd/system/quorate.service", "/etc/systemd/system/*/quor
 
 def serve_one_write(unit, verb, *wrapper):
     unit.start(*wrapper)
-    eventually(lambda: run(BINARY, "status", "--servers", "127.0.0.1:8080"))
+    eventually(lambda: run(BINARY, "status", "--cluster", "127.0.0.1:8080"))
     run(BINARY, "zk", "--servers", "127.0.0.1:2181", verb, "/kept", "data")
     unit.stop()
 

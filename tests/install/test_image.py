@@ -92,7 +92,7 @@ def test_the_image_is_built_and_serves(tmp_path):
     run(*entry, "format", "--dir", image["VOLUME"], "--node", 1)
     with Log(tmp_path / "container.log") as log, log.path.open("w") as output:
         node = subprocess.Popen([*entry, *json.loads(image["CMD"])], stdout=output, stderr=output)
-        eventually(lambda: run(*entry, "status", "--servers", "127.0.0.1:8080"))
+        eventually(lambda: run(*entry, "status", "--cluster", "127.0.0.1:8080"))
         run(*entry, "zk", "create", "--servers", "127.0.0.1:2181", "/there", "yes")
         node.send_signal(getattr(signal, image["STOPSIGNAL"]))
         assert node.wait(PATIENCE_S) == 0 and "serving clients" in log.read()

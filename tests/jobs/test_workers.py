@@ -89,8 +89,8 @@ def test_sorts_use_all_workers_and_outlast_their_failures(cluster, scaled, worke
         worker, voter = cluster.workers[0].address("admin"), cluster[1].address("admin")
         reply = ann.request("GET", "/jobs", at=worker)
         assert reply.status == 421 and f"n1 at {voter}" in reply.json()["error"]
-        assert ann.json(f"mr list --admin {worker},{voter}")
-        ann.fails(f"quorate mr list --admin {worker}", "is a worker")
+        assert ann.but(variables={"QUORATE_JOBS": f"{worker},{voter}"}).json("mr list")
+        ann.fails(f"QUORATE_JOBS={worker} quorate mr list", "is a worker")
     with step("a log comes from its worker"):
         job = sort(ann, "echo hello >&2", 1, 1)
         job.check_sort(INPUT)

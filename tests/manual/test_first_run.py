@@ -54,10 +54,10 @@ def test_admin_ports_take_host_names(terminal):
     terminal.write("serve.toml", CONFIG.replace("127.0.0.1:8080", "127.0.0.9:8080") + tls)
     terminal.run("export QUORATE_ADMIN_CA=certs/ca.pem")
     with terminal.serving("quorate serve --config serve.toml"):
-        eventually(lambda: terminal.quorate("status --admin node1.test:8080"))
-        for line in ("status --servers", "status --via", "backup --to backup --admin"):
+        eventually(lambda: terminal.quorate("status --cluster node1.test:8080"))
+        for line in ("status --via", "backup --to backup --cluster"):
             terminal.quorate(f"{line} node1.test:8080")
-        terminal.quorate("status --admin 127.0.0.9:8080", "not valid for name", 1)
+        terminal.quorate("status --cluster 127.0.0.9:8080", "not valid for name", 1)
         terminal.quorate("zk --servers localhost:2181 ls /", "zookeeper")
 
 
@@ -110,7 +110,7 @@ def test_a_rejected_node_says_why(terminal):
         node.kill()
         for cluster_id, cause, remark in ((own_id, "If the disk was replaced", "is rejected by"), ("7", "different clusters", "refuse each other")):
             expect_error(cause)
-            terminal.quorate(f"format --dir new --node {node.id} --cluster {cluster_id}")
+            terminal.quorate(f"format --dir new --node {node.id} --cluster-id {cluster_id}")
             with terminal.serving("quorate serve --config new.toml", cause):
                 terminal.quorate("status", remark, code=None)
             shutil.rmtree(terminal.dir / "new")
@@ -146,9 +146,9 @@ def test_nodes_that_start_at_once_keep_their_pids(terminal):
     with terminal.cluster() as cluster:
         before = cluster[1].pid
         cluster.kill()
-        starts = [background(terminal.run, "quorate node start --id 1")]
+        starts = [background(terminal.run, "quorate node start 1")]
         wait_until("the first node's pid", lambda: cluster[1].pid != before)
-        starts += [background(terminal.run, f"quorate node start --id {id}", None) for id in (2, 3, 3)]
+        starts += [background(terminal.run, f"quorate node start {id}", None) for id in (2, 3, 3)]
         assert sorted(start.result().returncode == 0 for start in starts) == [False, True, True, True]
         cluster.find_nodes()
         assert [node.pid for node in cluster] == [node.status()["pid"] for node in cluster]
@@ -160,13 +160,13 @@ def test_workers_are_summarized_on_every_node(terminal):
         cluster.down()
     with terminal.up(f"{UP} --workers 12 --racks 3") as cluster, Browser() as browser, browser.page() as page:
         assert [node.is_worker for node in cluster] == [False] * 3 + [True] * 12
-        assert "\nworker " not in terminal.quorate("status --dir data --strict", "Workers: 12 of 12 serve, in 3 racks")
+        assert "\nworker " not in terminal.quorate("status --cluster data --strict", "Workers: 12 of 12 serve, in 3 racks")
         faults.lasting(faults.frozen, cluster[8])
         for admin in (cluster[1].address("admin"), cluster[4].address("admin")):
             eventually(lambda at=admin: terminal.quorate(f"status --via {at}", "11 of 12 serve", code=None))
             page.go(f"http://{admin}/")
             page.wait("the dead worker", "document.querySelector('#headline').textContent === 'Worker n8 does not answer.'")
             assert page.run("document.querySelectorAll('#workers tbody tr').length") == 1
-        terminal.quorate("status --dir data --strict", "n8      down   r2", code=1)
-        terminal.quorate("top --dir data --rounds 1", "11 of 12 workers answer")
+        terminal.quorate("status --cluster data --strict", "n8      down   r2", code=1)
+        terminal.quorate("top --cluster data --rounds 1", "11 of 12 workers answer")
         assert not page.problems

@@ -106,7 +106,7 @@ def test_a_restored_queue_keeps_its_counter_and_tells_its_watchers(shared, tmp_p
 def large(request):
     """The two commands that import many items, and their number."""
     with LocalCluster(1) as source:
-        source.quorate(f"bench zk --keys {request.param} --reads 100 --seconds 1 --warmup 0")
+        source.quorate(f"bench zk --keys {request.param} --reads 100 --duration 1 --warmup 0")
         with source.admin.etcd() as etcd:
             for first in range(0, request.param, 125):
                 etcd.call("kv/txn", success=[{"request_put": {"key": b64(f"/many/{it}"), "value": b64("v" * 100)}} for it in range(first, first + 125)])

@@ -79,7 +79,7 @@ def test_on_links_below_the_healthy_speed_no_replica_leaves_and_no_write_fails(c
         qdisc(node, f"add dev eth0 root tbf rate {megabits}mbit burst 32k latency 20ms")
     epoch, before = chain[0].status()["views"][0]["epoch"], sent_bytes(chain)
     with repeating(counter(connect(chain[0], timeout=60), "other"), pause_s=0.05):
-        report = chain[0].cluster.admin.json("bench redis --clients 4 --size 1M --keys 16 --warmup 0 --seconds 20")
+        report = chain[0].cluster.admin.json("bench redis --clients 4 --size 1M --keys 16 --warmup 0 --duration 20")
     assert report["operations"] and not report["errors"], report
     assert chain[0].status()["views"][0]["epoch"] == epoch
     # A write needs up to three hops, and four may have been under way at the end. TCP and the echoes add to that.

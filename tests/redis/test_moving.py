@@ -37,11 +37,11 @@ def test_a_file_moves_in_and_out_again(dump, expected):
     with cluster:
         assert [send(node, READS) for node in cluster] == [expected] * 3
         send(cluster[1], ["SET added later"])
-        cluster.quorate(f"backup --admin {cluster[2].address('admin')} --to backup")
+        cluster.admin.through(cluster[2]).quorate("backup --to backup")
         cluster.admin.fails("quorate export redis --from backup --to backup", "overwrite the backup", code=64)
-        for source in (f"--admin {cluster[3].address('admin')}", "--from backup"):
+        for source in ("", "--from backup"):
             dump.unlink()
-            cluster.quorate(f"export redis {source} --to {dump}")
+            cluster.admin.through(cluster[3]).quorate(f"export redis {source} --to {dump}")
             assert load(dump, [*READS, "GET added"]) == expected + b"$5\r\nlater\r\n"
         send(cluster[1], ["SETRANGE large 5000000 end"])
         run("redis-cli", "-u", f"redis://{cluster[2].address('redis')}", "--rdb", dump)
@@ -112,7 +112,7 @@ def test_a_seventeenth_database_creates_nothing(dump, expected):
 
 def test_the_benchmark_counts_what_redis_counts(tmp_path):
     with real_redis(tmp_path) as server:
-        bench = [QUORATE, *f"bench redis --servers {server} --clients 2 --pipeline 10 --rate 1000 --seconds 1 --warmup 0 --wait 0 --json".split()]
+        bench = [QUORATE, *f"bench redis --servers {server} --clients 2 --pipeline 10 --rate 1000 --duration 1 --warmup 0 --wait-replicas 0 --json".split()]
         report = json.loads(run(*bench, "--keys", 5000, "--fill", "--reads", 100).stdout)
         calls = dict(re.findall(r"cmdstat_(\w+):calls=(\d+)", send(server, ["INFO commandstats"]).decode()))
         assert 0 < report["operations"] <= int(calls["get"]) == 10 * int(calls["wait"]) <= 1020
@@ -122,7 +122,7 @@ def test_the_benchmark_counts_what_redis_counts(tmp_path):
 
 def test_verify_passes_one_redis_and_fails_two_unrelated_ones(tmp_path):
     with real_redis(tmp_path) as one, real_redis(tmp_path) as other:
-        verify = [QUORATE, "verify", "--api", "redis", "--seconds", "1", "--servers"]
+        verify = [QUORATE, "verify", "--api", "redis", "--duration", "1", "--servers"]
         assert run(*verify, one).stdout.count("kept") == 2
         assert send(one, ["DBSIZE"]) == b":0\r\n"
         assert run(*verify, f"{one},{other}", code=1).stdout.count("BROKEN") == 2

@@ -54,7 +54,7 @@ def test_replicas_are_placed_replaced_and_drained(cluster, fault):
         cluster.wait_until_healthy()
     with step("a voter without a replica makes a backup"):
         connect(cluster[4]).set("large", VALUE)
-        cluster.quorate(f"backup --admin {cluster[2].address('admin')} --to backup --unencrypted-secrets")
+        cluster.admin.through(cluster[2]).quorate("backup --to backup --unencrypted-secrets")
         cluster.quorate("export redis --from backup --to dump.rdb")
         assert b"large" in (cluster.admin.home / "dump.rdb").read_bytes() and not has_files(cluster[2])
     with RedisLoad(cluster, nodes=cluster, pause_s=0.4) as load:

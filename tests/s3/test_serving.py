@@ -177,4 +177,4 @@ def test_the_homes_need_a_grant_that_names_them(shared, admin):
 
 @pytest.mark.parametrize("command", ["verify --api s3", "bench s3 --warmup 0 --reads 50 --keys 8 --fill --size 100000"], ids=["verify", "bench"])
 def test_our_own_commands_speak_s3(shared, admin, command):
-    admin.quorate(f"{command} --servers {','.join(admin.url('s3', node) for node in shared)} --seconds 1 --clients 4")
+    admin.quorate(f"{command} --servers {','.join(admin.url('s3', node) for node in shared)} --duration 1 --clients 4")

@@ -66,9 +66,8 @@ def test_the_command_learns_the_end_although_the_node_that_it_asked_is_replaced(
     """That node keeps answering with what it knew when it was cut off."""
     expect_error("rejected by a member.*was removed")
     with Cluster(workers=1) as cluster, ExitStack() as fault:
-        admins = ",".join(node.address("admin") for node in cluster)
         with faults.killed(cluster[4]):
-            command = cluster.admin.spawn(f"quorate restart --only 2 --timeout 40 --cluster {admins}", stderr=subprocess.PIPE)
+            command = cluster.admin.through(*cluster).spawn("quorate restart --only 2 --timeout 40", stderr=subprocess.PIPE)
             assert "n4 does not answer" in command.stderr.readline()
             fault.enter_context(faults.partitioned(cluster[1]))
             new = cluster.new_node()

@@ -55,7 +55,7 @@ def bench_at(nodes):
 
 
 def bench(nodes, seconds, flags=""):
-    return nodes[0].cluster.admin.json(f"{bench_at(nodes)} --clients 100 --seconds {seconds} --warmup {WARMUP_S} {flags}")
+    return nodes[0].cluster.admin.json(f"{bench_at(nodes)} --clients 100 --duration {seconds} --warmup {WARMUP_S} {flags}")
 
 
 def log_of(node):
@@ -112,7 +112,7 @@ def follower_returns(cluster, nodes, by_snapshot):
 @contextlib.contextmanager
 def sessions(cluster, nodes):
     """Each reads once in ten seconds."""
-    load = f"--clients {CROWD} --rate {CROWD // 10} --reads 100 --keys 1 --warmup 0 --seconds {WARMUP_S + TRIAL_S + 5}"
+    load = f"--clients {CROWD} --rate {CROWD // 10} --reads 100 --keys 1 --warmup 0 --duration {WARMUP_S + TRIAL_S + 5}"
     crowd = background(cluster.quorate, f"{bench_at(nodes[:1])} {load}")
     wait_until(f"{CROWD} sessions", lambda: nodes[0].status()["connections"] >= CROWD)
     yield lambda: time.sleep(CROWD_S)

@@ -73,7 +73,7 @@ def test_the_verbs_of_quorate_zk_have_their_output_and_exit_codes(app):
 
 
 def test_bench_zk_runs_a_load(app):
-    assert app.json("bench zk --clients 10 --in-flight 4 --reads 50 --seconds 1 --warmup 1")["operations_per_second"] > 0
+    assert app.json("bench zk --clients 10 --in-flight 4 --reads 50 --duration 1 --warmup 1")["operations_per_second"] > 0
 
 
 @pytest.mark.parametrize(("fault", "seconds"), [(faults.killed, 5), pytest.param(faults.cut, 30, marks=pytest.mark.long)])

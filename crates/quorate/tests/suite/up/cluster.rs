@@ -174,7 +174,7 @@ impl Cluster {
     /// The nodes in `quorate status --json`.
     pub(crate) fn status(&self) -> Vec<Value> {
         let directory = self.directory.path.display().to_string();
-        let ran = quorate(&["status", "--dir", &directory, "--json"]);
+        let ran = quorate(&["status", "--cluster", &directory, "--json"]);
         let status: Value = serde_json::from_str(&ran.stdout).unwrap();
         status["nodes"].as_array().unwrap().clone()
     }

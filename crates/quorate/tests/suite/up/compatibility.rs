@@ -64,7 +64,7 @@ fn released_json_fields_and_metrics_are_stable() {
     let directory = cluster.directory.path.display().to_string();
     let admin = cluster.address(1, "admin");
     assert_eq!(redis::send(&cluster, 1, "SET greeting hello"), "+OK\r\n");
-    exits_with(0, &["redis", "--dir", &directory, "create", "shop"]);
+    exits_with(0, &["redis", "--cluster", &directory, "create", "shop"]);
     until("the key is counted", || get(&admin, "/metrics").contains("redis_db_keys"));
     until("every group has a leader", || {
         let status: Value = serde_json::from_str(&get(&admin, "/status")).unwrap();
@@ -75,8 +75,8 @@ fn released_json_fields_and_metrics_are_stable() {
         let answer: Value = serde_json::from_str(&get(&admin, route)).unwrap();
         add_fields(&mut fields, &format!("{route} "), &answer);
     }
-    for verb in ["status", "doctor"] {
-        let ran = quorate(&[verb, "--dir", &directory, "--json"]);
+    for (verb, flag) in [("status", "--cluster"), ("doctor", "--dir")] {
+        let ran = quorate(&[verb, flag, &directory, "--json"]);
         let answer: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
         add_fields(&mut fields, &format!("quorate {verb} "), &answer);
     }

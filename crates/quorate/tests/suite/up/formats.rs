@@ -190,7 +190,7 @@ fn a_repository_of_each_format_is_restored() {
         restore(&["--to", &format.file("n1")]);
         let cluster = Cluster::start_on(format.node("n1").0);
         let admin = cluster.address(1, "admin");
-        restore(&["--finish", "--admin", &admin]);
+        restore(&["--finish", "--cluster", &admin]);
         files(&cluster, &original);
         let read = quorate(&["kv", "--cluster", &admin, "get", "greeting"]);
         assert!(read.stdout.contains("hello"), "{read:?}");
@@ -209,7 +209,8 @@ fn the_redis_instances_of_each_repository_format_are_restored() {
         });
         let admin = cluster.address(1, "admin");
         let repository = format.file("repository");
-        let ran = quorate(&["restore", "--repository", &repository, "--finish", "--admin", &admin]);
+        let ran =
+            quorate(&["restore", "--repository", &repository, "--finish", "--cluster", &admin]);
         assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
         let reads = "AUTH quorate.shop password-of-the-fixture\r\nGET a\r\nGET b\r\nDBSIZE";
         assert_eq!(redis::send(&cluster, 1, reads), "+OK\r\n$1\r\n1\r\n$1\r\n2\r\n:2\r\n");

@@ -77,7 +77,7 @@ fn each_write_takes_effect_once_while_nodes_are_killed() {
             }
             if at % 100 == 90 {
                 let id = ((at / 100) % 3 + 1).to_string();
-                let words = ["node", "start", "--dir", &directory, "--id", &id];
+                let words = ["node", "start", "--dir", &directory, &id];
                 exits_with(0, &words);
             }
             kv.put(put("counter", &at.to_string())).await.unwrap();

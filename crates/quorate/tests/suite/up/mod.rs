@@ -92,7 +92,7 @@ fn a_killed_node_is_left_dead_until_it_is_started_again() {
     assert_eq!(cluster.status()[0]["alive"], false);
 
     let directory = cluster.directory.path.display().to_string();
-    let start = ["node", "start", "--dir", &directory, "--id", "1"];
+    let start = ["node", "start", "--dir", &directory, "1"];
     exits_with(0, &start);
     let new = cluster.nodes()[0]["pid"].as_u64().unwrap();
     assert_ne!(new, pid);
@@ -241,7 +241,7 @@ fn status_reports_when_no_majority_has_undamaged_logs() {
     let directory = cluster.directory.path.display().to_string();
     let mut output = String::new();
     until("status says that nobody can lead", || {
-        let ran = quorate(&["status", "--dir", &directory]);
+        let ran = quorate(&["status", "--cluster", &directory]);
         output = ran.stdout;
         ran.code == 1 && output.contains("no majority with undamaged data is up")
     });

@@ -27,7 +27,7 @@ fn doctor_passes_on_a_running_cluster() {
     let own =
         findings.iter().filter(|f| !["disk", "limits"].contains(&f["topic"].as_str().unwrap()));
     assert!(own.clone().all(|finding| finding["level"] != "bad"), "{report:#}");
-    // The cluster id has the form that `quorate format --cluster` takes.
+    // The cluster id has the form that `quorate format --cluster-id` takes.
     let status = cluster.status();
     let id = status[0]["cluster"].as_str().unwrap();
     assert_eq!(found("configuration", &format!("of cluster {id}")), 3, "{id}: {report:#}");
@@ -55,7 +55,7 @@ fn node_lead_transfers_leadership_of_every_group() {
     let directory = cluster.directory.path.display().to_string();
     for id in [2, 3] {
         let number = id.to_string();
-        let words = ["node", "lead", "--dir", &directory, "--id", &number];
+        let words = ["node", "lead", "--cluster", &directory, &number];
         until("it leads every group", || {
             quorate(&words);
             let nodes = cluster.status();
@@ -77,7 +77,7 @@ fn a_backup_has_znodes_and_keys() {
     run(&["kv", "--servers", &at("etcd"), "put", "kept", "value"]);
     let place = Directory::new();
     let file = place.path.join("backup").display().to_string();
-    let report = run(&["backup", "--admin", &at("admin"), "--to", &file, "--json"]);
+    let report = run(&["backup", "--cluster", &at("admin"), "--to", &file, "--json"]);
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!((&report["keys"], &report["revision"]), (&1.into(), &2.into()), "{report}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
@@ -98,7 +98,7 @@ fn a_backup_that_may_lack_writes_is_refused() {
     let admin = nodes[0]["admin"].as_str().unwrap();
     let file = cluster.directory.path.join("backup");
     let refused =
-        exits_with(69, &["backup", "--admin", admin, "--to", &file.display().to_string()]);
+        exits_with(69, &["backup", "--cluster", admin, "--to", &file.display().to_string()]);
     assert!(refused.stderr.contains("may lack acknowledged writes"), "{refused:?}");
     assert!(!file.exists());
 }

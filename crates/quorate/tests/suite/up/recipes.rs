@@ -47,14 +47,14 @@ fn storm(cluster: &Cluster, kills: usize) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         for _ in 0..kills {
             std::thread::sleep(Duration::from_millis(400));
-            let status = quorate(&["status", "--dir", &directory, "--json"]).stdout;
+            let status = quorate(&["status", "--cluster", &directory, "--json"]).stdout;
             let status: serde_json::Value = serde_json::from_str(&status).unwrap();
             let leader =
                 status["nodes"].as_array().unwrap().iter().find(|node| node["role"] == "leader");
             let Some(leader) = leader else { continue };
             kill(leader["pid"].as_u64().unwrap());
             std::thread::sleep(Duration::from_millis(300));
-            quorate(&["node", "start", "--dir", &directory, "--id", &leader["id"].to_string()]);
+            quorate(&["node", "start", "--dir", &directory, &leader["id"].to_string()]);
         }
     })
 }

@@ -27,7 +27,7 @@ fn json(directory: &Directory, line: &str, code: i32) -> Value {
 pub(crate) fn chain(cluster: &Cluster, length: usize) -> Vec<usize> {
     let mut serving = Vec::new();
     until("the chain has its length", || {
-        let view = &json(&cluster.directory, "view list --dir DIR", 0)[0];
+        let view = &json(&cluster.directory, "view list --cluster DIR", 0)[0];
         serving = serde_json::from_value(view["serving"].clone()).unwrap_or_default();
         let ready =
             cluster.status().iter().filter(|node| node["redis"]["state"] == "serving").count();
@@ -55,8 +55,8 @@ fn every_node_reads_what_another_wrote() {
         }
     }
     let servers = cluster.addresses("redis").join(",");
-    run(&cluster.directory, &format!("verify --api redis --servers {servers} --seconds 1"), 0);
-    let load = "--clients 3 --pipeline 4 --keys 50 --fill --rate 200 --seconds 1 --warmup 0";
+    run(&cluster.directory, &format!("verify --api redis --servers {servers} --duration 1"), 0);
+    let load = "--clients 3 --pipeline 4 --keys 50 --fill --rate 200 --duration 1 --warmup 0";
     run(&cluster.directory, &format!("bench redis --servers {servers} {load}"), 0);
     assert_eq!(send(&cluster, 2, "DBSIZE"), ":52\r\n");
 }
@@ -69,7 +69,7 @@ fn the_middle_replaces_a_killed_head() {
     assert_eq!(send(&cluster, tail, "INCR counter"), ":2\r\n");
     assert_eq!(chain(&cluster, 2), [middle, tail]);
 
-    run(&cluster.directory, &format!("node start --dir DIR --id {head}"), 0);
+    run(&cluster.directory, &format!("node start --dir DIR {head}"), 0);
     assert_eq!(chain(&cluster, 3), [middle, tail, head]);
     assert_eq!(send(&cluster, head, "GET counter"), "$1\r\n2\r\n");
     for (verb, text) in [
@@ -77,7 +77,7 @@ fn the_middle_replaces_a_killed_head() {
         ("view show redis", format!("n{middle}  head")),
         ("status", format!("Redis chain: n{middle} -> n{tail} -> n{head}")),
     ] {
-        let shown = run(&cluster.directory, &format!("{verb} --dir DIR"), 0).stdout;
+        let shown = run(&cluster.directory, &format!("{verb} --cluster DIR"), 0).stdout;
         assert!(shown.contains(&text), "{shown}");
     }
 }
@@ -88,12 +88,12 @@ fn an_unused_chain_is_neither_shown_nor_saved() {
     let place = &cluster.directory;
     let admin = cluster.address(1, "admin");
     assert_eq!(
-        json(place, &format!("backup --admin {admin} --to DIR/backup"), 0)["redis_keys"],
+        json(place, &format!("backup --cluster {admin} --to DIR/backup"), 0)["redis_keys"],
         Value::Null
     );
     assert_eq!(json(place, "export redis --from DIR/backup --to DIR/dump.rdb", 0)["keys"], 0);
-    assert!(!run(place, "status --dir DIR", 0).stdout.contains("Redis"));
-    run(place, "view show redis --dir DIR", 1);
+    assert!(!run(place, "status --cluster DIR", 0).stdout.contains("Redis"));
+    run(place, "view show redis --cluster DIR", 1);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_backup_and_an_export_each_start_a_new_cluster() {
     let admin = old.address(2, "admin");
     for (save, load) in [("backup", "restore"), ("export redis", "import redis")] {
         let place = Directory::new();
-        run(&place, &format!("{save} --admin {admin} --to DIR/saved"), 0);
+        run(&place, &format!("{save} --cluster {admin} --to DIR/saved"), 0);
         run(&place, &format!("{load} --from DIR/saved --to DIR/n1 DIR/n2 DIR/n3"), 0);
         let mut new = Cluster::start_nodes_on(place, 3);
         chain(&new, 3);
@@ -142,14 +142,14 @@ fn a_damaged_log_shows_in_log_verify_and_in_status() {
     let cluster = cluster.start_again();
     until("the replica has failed", || cluster.status()[0]["redis"]["state"] == "failed");
     // During each restart of the process, the status says that it is starting.
-    let status = || run(&cluster.directory, "status --dir DIR", 0).stdout;
+    let status = || run(&cluster.directory, "status --cluster DIR", 0).stdout;
     until("the status names it", || status().contains("n1 has stopped serving Redis"));
 }
 
 #[test]
 fn an_instance_keeps_its_own_keys_and_policy_across_a_restart_until_it_is_deleted() {
     let mut cluster = Cluster::start(1);
-    let create = "redis --dir DIR create shop --shards 2 --policy ALLKEYS-LRU";
+    let create = "redis --cluster DIR create shop --shards 2 --policy ALLKEYS-LRU";
     let url = json(&cluster.directory, create, 0)["url"].as_str().unwrap().to_owned();
     let (password, _) = url.strip_prefix("redis://shop:").unwrap().split_once('@').unwrap();
     let in_shop = |cluster: &Cluster, commands: &str| {
@@ -157,9 +157,9 @@ fn an_instance_keeps_its_own_keys_and_policy_across_a_restart_until_it_is_delete
     };
     assert_eq!(in_shop(&cluster, "SET a 1\r\nSET b 2"), "+OK +OK +OK ");
     assert_eq!(send(&cluster, 1, "FLUSHALL\r\nGET a"), "+OK\r\n$-1\r\n");
-    run(&cluster.directory, "redis --dir DIR set shop --maxmemory 20M", 0);
+    run(&cluster.directory, "redis --cluster DIR set shop --maxmemory 20M", 0);
     until("each shard has half", || in_shop(&cluster, "CONFIG GET maxmemory").contains("10485760"));
-    let refused = run(&cluster.directory, "redis --dir DIR create huge --maxmemory 15T", 1);
+    let refused = run(&cluster.directory, "redis --cluster DIR create huge --maxmemory 15T", 1);
     assert!(refused.stderr.contains("does not fit"), "{refused:?}");
     cluster.interrupt();
     let verified = run(&cluster.directory, "log verify DIR/n1", 0);
@@ -168,7 +168,7 @@ fn an_instance_keeps_its_own_keys_and_policy_across_a_restart_until_it_is_delete
     let cluster = cluster.start_again();
     let expected = "+OK :2 *2 $16 maxmemory-policy $11 allkeys-lru ";
     assert_eq!(in_shop(&cluster, "DBSIZE\r\nCONFIG GET maxmemory-policy"), expected);
-    run(&cluster.directory, "redis --dir DIR delete shop", 0);
+    run(&cluster.directory, "redis --cluster DIR delete shop", 0);
     until("its files are gone", || {
         let mut files = cluster.directory.path.join("n1").read_dir().unwrap().flatten();
         !files.any(|file| file.file_name().to_string_lossy().starts_with("redis-"))

@@ -30,7 +30,7 @@ impl Served {
     pub(crate) fn format(&self, node: u16) {
         let data = self.data_dir(node);
         let id = node.to_string();
-        exits_with(0, &["format", "--dir", &data, "--node", &id, "--cluster", "7"]);
+        exits_with(0, &["format", "--dir", &data, "--node", &id, "--cluster-id", "7"]);
     }
 
     pub(crate) fn data_dir(&self, node: u16) -> String {
@@ -64,9 +64,10 @@ impl Served {
     /// A node's status, or null if it does not answer.
     pub(crate) fn status(&self, node: u16) -> Value {
         let admin = format!("127.0.0.1:{}", self.port(8080, node));
-        let ran = quorate(&["status", "--servers", &admin, "--json"]);
-        serde_json::from_str::<Value>(&ran.stdout)
-            .map_or(Value::Null, |all| all["nodes"][0].clone())
+        let ran = quorate(&["status", "--cluster", &admin, "--json"]);
+        let all: Value = serde_json::from_str(&ran.stdout).unwrap_or_default();
+        let mut nodes = all["nodes"].as_array().into_iter().flatten();
+        nodes.find(|it| it["id"] == node).cloned().unwrap_or_default()
     }
 }
 
