@@ -88,7 +88,7 @@ pub(crate) fn hide_cluster_flag(command: Command, prefix: &str) -> Command {
     command.mut_subcommands(|subcommand| hide_cluster_flag(subcommand, &prefix))
 }
 
-/// Takes hidden commands, flags and aliases out of the names that clap suggests for a typo.
+/// Takes hidden commands and flags out of the names that clap suggests for a typo.
 pub(crate) fn without_hidden_suggestions(
     mut error: clap::Error,
     words: &[OsString],

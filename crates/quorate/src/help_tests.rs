@@ -98,7 +98,6 @@ fn the_cluster_flag_is_shown_where_it_is_accepted_and_has_no_visible_rival() {
         let mut calls = own_examples(command).into_iter().flat_map(Arguments::try_parse_from);
         let is_accepted = calls.any(|call| !call.verb.is_local());
         assert_eq!(shows_flag(command, "--cluster"), is_accepted, "{path}");
-        assert!(!shows_flag(command, "--admin"), "{path}");
         let reaches_other_systems =
             matches!(path.split(' ').nth(1), Some("zk" | "kv" | "bench" | "verify"));
         assert!(reaches_other_systems || !shows_flag(command, "--servers"), "{path}");
@@ -140,8 +139,6 @@ fn a_typo_leads_only_to_visible_names() {
         ("quorate membr", "member", false),
         ("quorate backup schedule stepp", "'step'", false),
         ("quorate serve --die-wit 1", "--die-with", false),
-        ("quorate status --admn x", "--admin", false),
-        ("quorate verify --secnds 1", "--seconds", false),
     ] {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         let error = Arguments::command().try_get_matches_from(&words).unwrap_err();

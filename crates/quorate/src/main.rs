@@ -89,7 +89,8 @@ enum Verb {
     /// List, add, drain and remove nodes, and change their roles
     #[command(subcommand)]
     Node(cluster::Node),
-    /// Another spelling for some commands of `quorate node`
+    /// Change the members through etcd's ports
+    // Accepted for clusters that are set up by hand, whose admin ports may be out of reach.
     #[command(hide = true)]
     Member(cluster::Member),
     /// Show and change the settings that all nodes share

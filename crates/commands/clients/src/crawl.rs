@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
-use quorate_cli::servers::{Servers, listed_address, unreached};
+use quorate_cli::servers::{Endpoints, unreached};
+use quorate_cli::target::Api;
 use quorate_cli::terminal::{ProgressBar, status_line};
 use quorate_cli::units;
 use quorate_client::files::Files;
@@ -30,7 +31,6 @@ const PAGES_MAX: i64 = 300_000;
 Run the same command on several machines to share the work, or run it again to resume. \
                   A resumed crawl fetches the URLs that were unavailable, and may have higher limits.
 A crawl that a default limit has cut exits with 1. To accept a limit, pass its option.")]
-#[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
 pub struct Crawl {
     /// URL of the page or sitemap to start from
     #[arg(value_parser = start_url)]
@@ -85,13 +85,6 @@ pub struct Crawl {
     /// Print each skipped or retried URL with the reason
     #[arg(long, short)]
     verbose: bool,
-
-    #[command(flatten)]
-    servers: Servers,
-
-    /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
-    #[arg(long, hide = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
-    files: Vec<String>,
 }
 
 fn start_url(text: &str) -> Result<Url, &'static str> {
@@ -110,9 +103,9 @@ fn interval(rate: &str) -> Result<Duration, &'static str> {
 impl Crawl {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let endpoints = self.servers.zookeeper()?;
+        let endpoints = Endpoints::find(Api::ZooKeeper, &[], false)?;
         let settings = self.settings();
-        let files = fs::client(&self.files, endpoints.tls.is_some(), None)?;
+        let files = fs::client(&[], endpoints.tls.is_some(), None)?;
         let usual = format!("/crawls/{}", self.url.authority().replace(':', "-"));
         let path = files
             .resolve(self.output.as_ref().unwrap_or(&usual))

@@ -40,7 +40,7 @@ pub struct Certs {
     clients: Vec<String>,
 
     /// Lifetime of the certificates; a bare number is in days. CA certificates last ten times as long
-    #[arg(long = "lifetime", alias = "days", value_name = "DURATION", default_value = "825d")]
+    #[arg(long = "lifetime", value_name = "DURATION", default_value = "825d")]
     #[arg(value_parser = units::DAYS.parser::<u32>(1..=3650))]
     days: u32,
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, print, print_message};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::request;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::{duration, parse_noon, second};
@@ -24,9 +24,6 @@ const WHAT: &str = "confirm the time";
   quorate clock
   quorate clock confirm 2027-03-14            after a jump, or an outage of more than a day")]
 pub struct Clock {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
@@ -49,7 +46,7 @@ enum Action {
 impl Clock {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let survey = <Survey>::take(&self.nodes.addresses()?)?;
+        let survey = <Survey>::take(&admin_addresses()?)?;
         match self.action {
             Some(Action::Confirm { today }) => self.confirm(&survey, today),
             None => Ok(self.show(&survey)),

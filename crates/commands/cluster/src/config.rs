@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::request::{self, WithJson};
 use quorate_cli::target::Survey;
 use quorate_contracts::NodeId;
@@ -31,9 +31,6 @@ const LIST_KEYS: &str =
   quorate config set redis.maxmemory 1G files.trash_ms 7d
   quorate config set voters 3")]
 pub struct Config {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
@@ -99,7 +96,7 @@ impl Config {
             },
         };
         let body = changes.iter().map(|(key, value)| (key.name.clone(), json!(value))).collect();
-        let via = <Survey>::take(&self.nodes.addresses()?)?.via;
+        let via = <Survey>::take(&admin_addresses()?)?.via;
         let stored = request::ask(&via, what, api::CONFIGURE.json(&body), CHECK)?;
         let keys: Vec<_> = changes.iter().map(|(key, _)| *key).collect();
         print(self.json, &json!(stored), &self.await_nodes(&keys, &stored));
@@ -110,7 +107,7 @@ impl Config {
     fn await_nodes(&self, keys: &[&Key], stored: &Values) -> String {
         let deadline = Instant::now() + TAKE_UP_WAIT;
         loop {
-            let Ok(survey) = self.nodes.addresses().and_then(|it| <Survey>::take(&it)) else {
+            let Ok(survey) = admin_addresses().and_then(|it| <Survey>::take(&it)) else {
                 return "stored; `quorate config get` shows what the nodes run with".to_owned();
             };
             let nodes: Vec<_> = survey.nodes().map(|node| (node.id, &node.settings)).collect();
@@ -125,7 +122,7 @@ impl Config {
     fn get(&self, key: Option<&str>) -> Result<Done, Failure> {
         let what = "read the settings";
         key.map(|key| find_key(key, what)).transpose()?;
-        let survey = <Survey>::take(&self.nodes.addresses()?)?;
+        let survey = <Survey>::take(&admin_addresses()?)?;
         let stored = request::ask(&survey.via, what, api::SETTINGS, CHECK)?;
         let nodes: Vec<_> = survey.nodes().map(|node| (node.id, &node.settings)).collect();
         let keys = cluster_keys().iter().filter(|it| key.is_none_or(|name| name == it.name));

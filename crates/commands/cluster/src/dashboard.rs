@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, print_message, print_result};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::target::Survey;
 use quorate_cli::{admin, request};
 use quorate_management::api::{LOGIN_LINK, LoginLink};
@@ -16,15 +16,12 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 #[command(after_help = "Examples:
   quorate dashboard --cluster ./ann
   xdg-open \"$(quorate dashboard)\"")]
-pub struct Dashboard {
-    #[command(flatten)]
-    nodes: Nodes,
-}
+pub struct Dashboard {}
 
 impl Dashboard {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let via = <Survey>::take(&self.nodes.addresses()?)?.via;
+        let via = <Survey>::take(&admin_addresses()?)?.via;
         let site = format!("{}://{via}", if admin::speaks_tls() { "https" } else { "http" });
         if !admin::can_prove_itself() {
             print_result(&format!("{site}/"));

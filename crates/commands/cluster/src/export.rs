@@ -46,12 +46,8 @@ pub enum Export {
 Redis 7.0 or later can load the file. It contains all keys and function libraries, but no users or settings.
 Root writes it as the owner of its directory. Exporting from a running cluster needs the grant `backup`.")]
 pub(crate) struct Redis {
-    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, hide = true, value_name = "HOST:PORT")]
-    admin: Option<String>,
-
     /// Export from this `quorate backup` file instead of a running cluster
-    #[arg(long, value_name = "FILE", conflicts_with = "admin")]
+    #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
 
     /// Export this instance, with the keys of all its shards [default: default]
@@ -129,7 +125,7 @@ impl Redis {
         }
         let name = self.instance.as_deref().unwrap_or(DEFAULT);
         let what = format!("export the Redis instance {name}");
-        let cluster = Cluster::find(self.admin.as_deref())?;
+        let cluster = Cluster::find()?;
         let mut read = |call| take(cluster.snapshot(call).map_err(|fault| explain(&what, fault))?);
         if name == DEFAULT {
             return read(api::SNAPSHOT.at(REDIS_CHAIN.name));

@@ -1,12 +1,13 @@
-//! Lists and changes the voters and learners, for `quorate node` and its hidden spelling `quorate member`.
+//! Lists and changes the voters and learners, for `quorate node` and `quorate member`.
 //! All services share one member list. The commands use etcd's Cluster API, so they also work with etcd.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::operate::Subject;
-use quorate_cli::target::Api;
+use quorate_cli::target::{Api, Survey};
 use quorate_cli_clients::Reach;
 use quorate_client::kv::{Kv as Client, KvError};
 use quorate_etcd::Refusal;
@@ -21,15 +22,7 @@ pub struct Member {
     reach: Reach,
 
     #[command(subcommand)]
-    act: Command,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    #[command(flatten)]
-    Etcd(Action),
-    /// Same as `quorate node demote`
-    Demote(Subject),
+    act: Action,
 }
 
 #[derive(Subcommand)]
@@ -92,44 +85,19 @@ impl Connection {
 impl Member {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        match self.act {
-            Command::Etcd(action) => Connection { reach: self.reach }.run(action),
-            Command::Demote(node) => {
-                check_same_cluster(&self.reach, &node)?;
-                demote(&node, self.reach.json)
-            }
-        }
+        Connection { reach: self.reach }.run(self.act)
     }
-}
-
-/// A demotion goes to an admin port, which `--servers` cannot name. So it must not name another cluster.
-fn check_same_cluster(reach: &Reach, node: &Subject) -> Result<(), Failure> {
-    let what = format!("demote member {}", node.id().0);
-    let cluster_id = |reach: &Reach| {
-        reach.with_client(async |client| {
-            let request = pb::MemberListRequest { linearizable: false };
-            let reply = client.once(&format!("{METHOD}List"), &request).await;
-            let reply: pb::MemberListResponse = reply.map_err(|error| explain(&what, error))?;
-            Ok(reply.header.map(|header| header.cluster_id))
-        })
-    };
-    if reach.names_servers()
-        && cluster_id(reach)? != cluster_id(&reach.at(node.endpoints(Api::Etcd)?))?
-    {
-        let cause = "--servers names another cluster than the one that would be changed";
-        let help = "nothing was changed; name the cluster with --cluster instead";
-        return Err(Failure::new(Kind::Usage, what, cause, help));
-    }
-    Ok(())
 }
 
 /// Removes a voter or a learner, and prints nothing.
 pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
     let action = Action::Remove(Id { id: node.id().0 });
-    Reach::of(node.endpoints(Api::Etcd)?).with_client(async move |client| {
-        action.ask(&client, false).await.map_err(|error| explain(what, error))?;
-        Ok(Done::Yes)
-    })
+    Reach::of(<Survey>::take(&admin_addresses()?)?.endpoints(Api::Etcd)?).with_client(
+        async move |client| {
+            action.ask(&client, false).await.map_err(|error| explain(what, error))?;
+            Ok(Done::Yes)
+        },
+    )
 }
 
 pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {

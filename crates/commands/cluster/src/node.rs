@@ -9,7 +9,7 @@ use quorate_cli::cluster::{
     ClusterFile, NodeEntry, Role, ask_status, node_config, node_data, node_directory,
 };
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
-use quorate_cli::operate::{NodeArgument, Subject};
+use quorate_cli::operate::Subject;
 use quorate_cli::process::is_alive;
 use quorate_cli::target::{select, up_directory};
 use quorate_management::api;
@@ -95,7 +95,7 @@ pub(crate) struct Target {
     dir: Option<PathBuf>,
 
     #[command(flatten)]
-    node: NodeArgument,
+    node: Subject,
 }
 
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::request::{self, WithJson};
 use quorate_cli::target::{Api, Survey};
 use quorate_cli::terminal::{Table, bytes, colours, counted, left, right};
@@ -32,11 +32,7 @@ const START_POLL: Duration = Duration::from_millis(50);
   quorate redis create cache --maxmemory 2G --policy allkeys-lru --durability memory
   quorate user add shop --grant redis@cache
   quorate redis list")]
-#[command(mut_arg("dir", |it| it.global(true)), mut_arg("admin", |it| it.global(true)))]
 pub struct Redis {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
@@ -151,7 +147,7 @@ impl Settings {
 impl Redis {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let cluster = Cluster::take(&self.nodes.addresses()?)?;
+        let cluster = Cluster::take(&admin_addresses()?)?;
         let (value, text) = match &self.action {
             Action::Create { settings, durability, shards } => create(
                 cluster,

@@ -70,8 +70,8 @@ pub struct Format {
     dir: Option<PathBuf>,
 
     /// Cluster ID in hexadecimal [default: generate and print a new ID]
-    // The field has the name of the global flag, so that it takes its place.
-    #[arg(long = "cluster-id", alias = "cluster", value_name = "HEX")]
+    // The field has the name of the global flag, so `--cluster` is unknown here, and clap suggests this one.
+    #[arg(long = "cluster-id", value_name = "HEX")]
     cluster: Option<String>,
 
     /// Node ID

@@ -16,7 +16,7 @@ use clap::Args;
 use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_cluster;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
-use quorate_cli::nodes::{Nodes, denial, with_all_members, worker_row};
+use quorate_cli::nodes::{ask_nodes, denial, with_all_members, worker_row};
 use quorate_cli::terminal::{Pace, View, colours, watch};
 use quorate_server::health::{Cluster, Health, Node, assess};
 use quorate_server::{ClusterStatus, ServicesStatus};
@@ -36,12 +36,9 @@ use tables::Detail;
 
 See `quorate help credentials` for TLS and tokens.")]
 pub struct Status {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Query the cluster through the node at this admin address, and show which peers that node can
     /// reach
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["dir", "admin"])]
+    #[arg(long, value_name = "HOST:PORT")]
     via: Option<String>,
 
     /// Print JSON
@@ -97,8 +94,8 @@ impl Status {
     fn rows(&self, timeout: Duration) -> Result<Vec<Row>, Failure> {
         match &self.via {
             Some(via) => rows_via(via),
-            None if self.strict => self.nodes.ask::<ServicesStatus>(timeout).map(with_all_members),
-            None => self.nodes.ask::<ServicesStatus>(timeout),
+            None if self.strict => ask_nodes::<ServicesStatus>(timeout).map(with_all_members),
+            None => ask_nodes::<ServicesStatus>(timeout),
         }
     }
 }

@@ -123,7 +123,7 @@ struct Issue {
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     /// Lifetime of the certificate. A bare number is in days [default: that of the previous one, or 365d]
-    #[arg(long = "lifetime", alias = "days", value_name = "DURATION")]
+    #[arg(long = "lifetime", value_name = "DURATION")]
     #[arg(value_parser = units::DAYS.parser::<u64>(..))]
     days: Option<u64>,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::ask_nodes;
 use quorate_cli::terminal::{Cell, Table, colours, left, right};
 use quorate_contracts::NodeId;
 use quorate_server::{ServicesStatus, ViewStatus};
@@ -34,9 +34,6 @@ pub enum View {
 
 #[derive(Args)]
 pub(crate) struct Options {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -46,7 +43,7 @@ impl View {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let (Self::List(options) | Self::Show { options, .. }) = &self;
-        let views = newest_views(&options.nodes)?;
+        let views = newest_views()?;
         let Self::Show { name, .. } = &self else {
             print(options.json, &json!(views), &list(&views));
             return Ok(Done::Yes);
@@ -59,9 +56,9 @@ impl View {
 }
 
 /// Queries the nodes and returns the newest view reported for each chain.
-fn newest_views(nodes: &Nodes) -> Result<Vec<ViewStatus>, Failure> {
+fn newest_views() -> Result<Vec<ViewStatus>, Failure> {
     let answers: Vec<_> =
-        nodes.ask::<ServicesStatus>(TIMEOUT)?.into_iter().filter_map(|row| row.status).collect();
+        ask_nodes::<ServicesStatus>(TIMEOUT)?.into_iter().filter_map(|row| row.status).collect();
     if answers.is_empty() {
         let help = "`quorate status` with the same options shows why";
         return Err(Failure::new(Kind::Unreachable, "read the views", "no node answers", help));

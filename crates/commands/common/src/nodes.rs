@@ -2,10 +2,8 @@
 
 mod listed;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use quorate_contracts::NodeId;
 use quorate_runtime::status::NodeStatus;
 use serde::de::DeserializeOwned;
@@ -14,42 +12,9 @@ use crate::admin::{Address, is_closed, local_addresses};
 use crate::cluster::ports::joined;
 use crate::cluster::{DEFAULT_DIRECTORY, Role, ask_status_within};
 use crate::failure::{Failure, Kind};
-use crate::servers::listed_address;
-use crate::target::{Resolved, Target, is_reachable, one_admin, resolve};
+use crate::target::{Resolved, Target, is_reachable, resolve};
 
 pub use listed::{with_all_members, worker_row};
-
-/// `--dir` or `--admin`.
-#[derive(Args, Clone, Debug, Default)]
-pub struct Nodes {
-    /// Directory of `quorate up`, or of a voter [default: --cluster, or quorate-data, or this
-    /// host's node]
-    #[arg(long, hide = true, value_name = "DIR", conflicts_with = "admin")]
-    pub(crate) dir: Option<PathBuf>,
-
-    /// Comma-separated admin addresses of the nodes
-    #[arg(long, hide = true, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
-    pub(crate) admin: Vec<String>,
-}
-
-/// `--admin` and `--json`, for commands whose requests go to one voter.
-#[derive(Args)]
-pub struct Voter {
-    /// Admin address of a voter [default: one of --cluster, or this host's]
-    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
-    admin: Option<String>,
-
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-}
-
-impl Voter {
-    /// The voter's admin port.
-    pub fn address(&self) -> Result<Address, Failure> {
-        Address::resolve(&one_admin(self.admin.as_deref())?)
-    }
-}
 
 /// A node and its status. `S` is the type of the services' parts.
 #[derive(Default)]
@@ -92,42 +57,29 @@ pub fn denial<S>(rows: &[Row<S>], what: &str) -> Option<Failure> {
     is_denied.then(|| Failure::new(Kind::Unreachable, what, cause, help).with_failed_login(true))
 }
 
-impl Nodes {
-    /// Asks every node for its status. A node that does not answer in time counts as down.
-    pub fn ask<S: Default + DeserializeOwned + Send>(
-        &self,
-        timeout: Duration,
-    ) -> Result<Vec<Row<S>>, Failure> {
-        let nodes = match self.resolve()? {
-            None => self.addresses()?.into_iter().map(|admin| (None, admin)).collect(),
-            Some(Resolved::Target(target)) => return named_cluster(target, timeout),
-            Some(Resolved::Up(file)) => {
-                file.nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
-            }
-            Some(Resolved::Usual) => return local_cluster(timeout),
-        };
-        Ok(listed::complete(ask_all(nodes, timeout)))
-    }
-
-    /// The admin ports to try for a request that any node can answer. Members come first.
-    pub fn addresses(&self) -> Result<Vec<Address>, Failure> {
-        match self.resolve()? {
-            None => {
-                let given = self.admin.iter().filter(|admin| !admin.is_empty());
-                given.map(|admin| Address::resolve(admin)).collect()
-            }
-            Some(Resolved::Target(target)) => target.addresses(),
-            Some(Resolved::Up(mut file)) => {
-                file.nodes.sort_by_key(|node| node.role == Role::Worker);
-                Ok(file.nodes.iter().map(|node| node.admin.into()).collect())
-            }
-            Some(Resolved::Usual) => Ok(local_addresses().into_iter().map(Address::from).collect()),
+/// Asks every node for its status. A node that does not answer in time counts as down.
+pub fn ask_nodes<S: Default + DeserializeOwned + Send>(
+    timeout: Duration,
+) -> Result<Vec<Row<S>>, Failure> {
+    match resolve()? {
+        Resolved::Target(target) => named_cluster(target, timeout),
+        Resolved::Up(file) => {
+            let nodes = file.nodes.iter().map(|node| (Some(node.id), node.admin.into()));
+            Ok(listed::complete(ask_all(nodes.collect(), timeout)))
         }
+        Resolved::Usual => local_cluster(timeout),
     }
+}
 
-    /// The cluster, unless `--admin` lists its nodes.
-    fn resolve(&self) -> Result<Option<Resolved>, Failure> {
-        self.admin.is_empty().then(|| resolve(self.dir.as_deref())).transpose()
+/// The admin ports to try for a request that any node can answer. Members come first.
+pub fn admin_addresses() -> Result<Vec<Address>, Failure> {
+    match resolve()? {
+        Resolved::Target(target) => target.addresses(),
+        Resolved::Up(mut file) => {
+            file.nodes.sort_by_key(|node| node.role == Role::Worker);
+            Ok(file.nodes.iter().map(|node| node.admin.into()).collect())
+        }
+        Resolved::Usual => Ok(local_addresses().into_iter().map(Address::from).collect()),
     }
 }
 

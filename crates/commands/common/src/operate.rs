@@ -13,48 +13,24 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::admin::{self, Address};
 use crate::cluster::ask_status_within;
 use crate::failure::{Failure, Kind};
-use crate::nodes::{Nodes, is_led};
+use crate::nodes::{admin_addresses, is_led};
 use crate::request;
-use crate::servers::Endpoints;
-use crate::target::{Api, Survey};
+use crate::target::Survey;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node's id on the command line.
+/// The node that a command acts on.
 #[derive(Args)]
-pub struct NodeArgument {
-    /// Node ID
-    #[arg(value_name = "ID", required_unless_present = "id")]
-    node: Option<u64>,
-
-    /// Node ID, as an option
-    #[arg(long, hide = true, value_name = "ID", conflicts_with = "node")]
-    id: Option<u64>,
-}
-
-impl NodeArgument {
-    /// The node's id.
-    pub fn id(&self) -> NodeId {
-        NodeId(self.node.or(self.id).unwrap_or_default())
-    }
-}
-
-/// A node, and where its cluster is.
-#[derive(Args)]
-// In `quorate member demote`, `--servers` is another flag.
-#[command(mut_arg("admin", |it| it.alias(None::<&str>)))]
 pub struct Subject {
-    #[command(flatten)]
-    node: NodeArgument,
-
-    #[command(flatten)]
-    cluster: Nodes,
+    /// Node ID
+    #[arg(value_name = "ID")]
+    node: u64,
 }
 
 impl Subject {
     /// The node's id.
     pub fn id(&self) -> NodeId {
-        self.node.id()
+        NodeId(self.node)
     }
 
     /// Sends a request, and returns its reply. `what` names the action for an error
@@ -65,7 +41,7 @@ impl Subject {
         what: &str,
         help: &str,
     ) -> Result<R, Failure> {
-        Self::send_to(choose(&self.cluster.addresses()?, Some(self.id()), what)?, call, what, help)
+        Self::send_to(choose(&admin_addresses()?, Some(self.id()), what)?, call, what, help)
     }
 
     /// Like [`Self::send`], for a request that a worker cannot answer.
@@ -75,7 +51,7 @@ impl Subject {
         what: &str,
         help: &str,
     ) -> Result<R, Failure> {
-        let survey: Survey = Survey::take(&self.cluster.addresses()?)?;
+        let survey: Survey = Survey::take(&admin_addresses()?)?;
         let asked = ask_status_within::<Services>(survey.via.clone(), STATUS_TIMEOUT);
         let member = match asked.is_ok_and(|status| status.is_worker()) {
             true => survey.cluster.nodes.iter().find_map(|node| survey.admin_of(node.id)),
@@ -96,21 +72,15 @@ impl Subject {
             error.explain(what, help, "quorate status")
         })
     }
-
-    /// The client ports of the node's cluster.
-    pub fn endpoints(&self, api: Api) -> Result<Endpoints, Failure> {
-        <Survey>::take(&self.cluster.addresses()?)?.endpoints(api)
-    }
 }
 
 /// Like [`Subject::send`], for a request that concerns no single node.
 pub fn send_to_cluster<R: DeserializeOwned>(
-    nodes: &Nodes,
     call: Call<R>,
     what: &str,
     help: &str,
 ) -> Result<R, Failure> {
-    Subject::send_to(choose(&nodes.addresses()?, None, what)?, call, what, help)
+    Subject::send_to(choose(&admin_addresses()?, None, what)?, call, what, help)
 }
 
 /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may

@@ -70,7 +70,7 @@ impl Endpoints {
             let is_url = takes_urls && given.iter().any(|it| it.starts_with("https://"));
             return Ok(Self { addresses: given.to_vec(), tls: admin::tls(tls || is_url)? });
         }
-        let listed = match resolve(None)? {
+        let listed = match resolve()? {
             Resolved::Target(target) => return target.endpoints(api)?.with_tls(tls),
             Resolved::Up(file) => ports_in(file, api, tls),
             Resolved::Usual => None,

@@ -1,11 +1,10 @@
 //! The one resolver for a command's cluster. Unless a flag or variable lists a service's ports, it
 //! takes the first of:
 //!
-//! 1. the directory in `--dir`;
-//! 2. `--cluster`, or `QUORATE_CLUSTER`;
-//! 3. `./quorate-data`, from `quorate up`;
-//! 4. a node of this host that `init` or `join` has made;
-//! 5. the usual ports of this machine.
+//! 1. `--cluster`, or `QUORATE_CLUSTER`;
+//! 2. `./quorate-data`, from `quorate up`;
+//! 3. a node of this host that `init` or `join` has made;
+//! 4. the usual ports of this machine.
 //!
 //! That gives admin addresses, and often a user's folder with credentials.
 //!
@@ -29,7 +28,7 @@ use std::sync::OnceLock;
 use quorate_runtime::config::address::check_address;
 
 use crate::admin::{self, Address};
-use crate::cluster::ports::ADMIN_PORT;
+use crate::cluster::ports::{ADMIN_PORT, loopback};
 use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, Role};
 use crate::failure::{Failure, Kind};
 use crate::servers::host_and_port;
@@ -79,20 +78,25 @@ pub enum Resolved {
     Usual,
 }
 
-/// Finds the cluster, whose credentials all later requests use. `directory` is the flag `--dir`.
-pub fn resolve(directory: Option<&Path>) -> Result<Resolved, Failure> {
+/// Finds the cluster, whose credentials all later requests use.
+pub fn resolve() -> Result<Resolved, Failure> {
     let found = |target| Ok(Resolved::Target(FOUND.get_or_init(|| target)));
-    if let Some(target) = if directory.is_none() { Target::in_use()? } else { None } {
+    if let Some(target) = Target::in_use()? {
         return Ok(Resolved::Target(target));
     }
-    let Some(directory) = ClusterFile::locate(directory) else {
+    let Some(directory) = ClusterFile::locate(None) else {
         return Target::of_host().clone()?.map_or(Ok(Resolved::Usual), found);
     };
-    let is_up = ClusterFile::path(directory).exists() || !host::is_node(directory);
-    match is_up.then(|| ClusterFile::read(directory)).transpose()? {
-        Some(file) if file.admin_folder.is_none() => Ok(Resolved::Up(file)),
+    match ClusterFile::read(directory)? {
+        file if file.admin_folder.is_none() => Ok(Resolved::Up(file)),
         _ => found(Target::of_directory(directory)?),
     }
+}
+
+/// Makes later requests use the administrator's folder in a node's directory. Returns false if it has none.
+pub fn use_node(directory: &Path) -> bool {
+    host::is_node(directory)
+        && Target::of_directory(directory).map(|target| FOUND.get_or_init(|| target)).is_ok()
 }
 
 /// The directory of `quorate up` for a command without `--dir`: `./quorate-data`, or that of a
@@ -134,7 +138,7 @@ pub struct Target {
 impl Target {
     /// The cluster that is named or found, unless it is a local one without users.
     pub fn selected() -> Result<Option<&'static Self>, Failure> {
-        Ok(match resolve(None)? {
+        Ok(match resolve()? {
             Resolved::Target(target) => Some(target),
             Resolved::Up(_) | Resolved::Usual => None,
         })
@@ -152,7 +156,7 @@ impl Target {
         FOUND.get().is_some()
     }
 
-    /// Uses this host's credentials for an admin port in a flag, if it is one of their cluster's.
+    /// Uses this host's credentials for an admin port in a flag or a variable, if it is one of their cluster's.
     pub(crate) fn use_host_if_it_lists(admin: &str) {
         if selection().is_none()
             && !Self::is_found()
@@ -242,26 +246,23 @@ impl Target {
     }
 
     /// The admin port of a voter that is up.
-    fn voter(&self) -> Result<String, Failure> {
+    fn voter(&self) -> Result<Address, Failure> {
         let addresses = self.addresses()?;
         match <Survey>::take(&addresses) {
-            Ok(survey) => Ok(survey.voter().to_string()),
+            Ok(survey) => Ok(survey.voter()),
             Err(failure) if self.folder.is_some() => Err(failure),
             // The command's own request reports what is wrong.
-            Err(_) => Ok(addresses[0].to_string()),
+            Err(_) => Ok(addresses[0].clone()),
         }
     }
 }
 
-/// The admin port for a command that needs one voter: the given one, or one that [`resolve`] leads to.
-pub fn one_admin(given: Option<&str>) -> Result<String, Failure> {
-    if let Some(given) = given {
-        return Ok(given.to_owned());
-    }
-    match resolve(None)? {
+/// The admin port for a command that needs one voter.
+pub fn voter_address() -> Result<Address, Failure> {
+    match resolve()? {
         Resolved::Target(target) => target.voter(),
         Resolved::Up(file) if !file.nodes.is_empty() => Target::of_up(Path::new(""), file).voter(),
-        _ => Ok(format!("127.0.0.1:{ADMIN_PORT}")),
+        _ => Ok(loopback(ADMIN_PORT).into()),
     }
 }
 

@@ -120,9 +120,6 @@ pub enum Sim {
     KvLab(Catalogue),
     /// Run regression tests for bugs reported in other Raft implementations
     Regression(Catalogue),
-    /// Another name of `regression`
-    #[command(hide = true)]
-    Lesson(Catalogue),
 }
 
 /// Gives a scenario an example, unless it has its own.
@@ -236,7 +233,6 @@ impl Sim {
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
             Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),
             Self::Regression(tests) => tests.run(regressions::NAME, regressions::CATALOGUE),
-            Self::Lesson(tests) => tests.run("lesson", regressions::CATALOGUE),
         }
     }
 }

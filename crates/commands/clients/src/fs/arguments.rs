@@ -28,19 +28,9 @@ Examples:
   quorate fs tail -f /app.log"
 )]
 pub struct Fs {
-    /// Comma-separated WebHDFS addresses to connect to, with automatic failover [default: those of
-    /// --cluster, or of `quorate up`]
-    #[arg(long, hide = true, global = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = quorate_cli::servers::listed_address)]
-    pub(super) servers: Vec<String>,
-
     /// Print JSON
     #[arg(long, global = true)]
     pub(super) json: bool,
-
-    /// Connect over TLS (see `quorate help credentials`). Implied by https://
-    /// addresses
-    #[arg(long, hide = true, global = true)]
-    pub(super) tls: bool,
 
     /// Stop retrying a failed request after this long
     #[arg(long, global = true, value_name = "DURATION", default_value = "30s")]

@@ -42,17 +42,12 @@ pub(crate) fn client(
 
 /// Like [`client`], but if nothing names the file system, it is that of the cluster with the given
 /// admin ports.
-pub(crate) fn client_beside(
-    admins: &[Address],
-    servers: &[String],
-    tls: bool,
-) -> Result<Files, Failure> {
-    if admins.is_empty() || !servers.is_empty() || service_variable(SERVERS).is_some() {
-        return client(servers, tls, None);
+pub(crate) fn client_beside(admins: &[Address]) -> Result<Files, Failure> {
+    if admins.is_empty() || service_variable(SERVERS).is_some() {
+        return client(&[], false, None);
     }
-    let survey: Survey = Survey::take(admins)?;
-    let found = survey.endpoints(Api::WebHdfs)?;
-    client(&found.addresses, tls || found.tls.is_some(), None)
+    let found = <Survey>::take(admins)?.endpoints(Api::WebHdfs)?;
+    client(&found.addresses, found.tls.is_some(), None)
 }
 
 fn endpoints(given: &[String], tls: bool) -> Result<Endpoints, Failure> {

@@ -26,7 +26,7 @@ use quorate_cli::terminal::printable;
 impl Fs {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let files = client(&self.servers, self.tls, Some(self.timeout))?;
+        let files = client(&[], false, Some(self.timeout))?;
         let what = self.verb.action();
         let session = session::Session::new(files, self.json);
         let done = verbs::run(&session, self.verb);

@@ -72,12 +72,12 @@ fn stream(arguments: &[String]) -> Result<(), Exit> {
     let Translation { streaming, options, warnings, .. } = Translation::parse(arguments)?;
     let Streaming { mut request, is_background } = streaming;
     warnings.into_iter().for_each(warn);
-    let places = Places(crate::fs::client_beside(&Coordinator::named(&[])?, &[], false)?);
+    let places = Places(crate::fs::client_beside(&Coordinator::named()?)?);
     for uri in arguments.iter().filter_map(|word| default_file_system(word)) {
         places.0.resolve(uri).map_err(|error| Error::Invalid(error.to_string()))?;
     }
     places.resolve(&mut request, Plain::Cluster, Plain::Cluster)?;
-    let coordinator = Coordinator::find(&[])?;
+    let coordinator = Coordinator::find()?;
     let prepared = Prepared::new(&places, &coordinator, request, options, is_background)?;
     let status = prepared.submit(&coordinator)?;
     let job = JobName { submitted_ms: status.submitted_ms, id: status.id };

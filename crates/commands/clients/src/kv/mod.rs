@@ -287,16 +287,6 @@ impl Reach {
         }
     }
 
-    /// Whether `--servers` was given.
-    pub fn names_servers(&self) -> bool {
-        !self.servers.is_empty()
-    }
-
-    /// The same options for other servers.
-    pub fn at(&self, endpoints: Endpoints) -> Self {
-        Self { user: self.user.clone(), timeout: self.timeout, ..Self::of(endpoints) }
-    }
-
     /// Runs `act` with a client. If `act` fails, queries the servers to diagnose the failure.
     pub fn with_client<T>(
         &self,

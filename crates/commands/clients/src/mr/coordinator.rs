@@ -8,7 +8,7 @@ use quorate_cli::admin::Address;
 use quorate_cli::api::NODE_STATUS;
 use quorate_cli::cluster::Readiness;
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::ask_nodes;
 use quorate_cli::request::{self, RequestError, WithJson};
 use quorate_cli::target::{Survey, Target, service_variable};
 use quorate_cli::waiting::announce_if_slow;
@@ -46,27 +46,24 @@ struct Levels {
 }
 
 impl Coordinator {
-    /// The given admin addresses, or else those in the environment. The list may be empty.
-    pub(crate) fn named(given: &[String]) -> Result<Vec<Address>, Failure> {
-        let list = match given {
-            [] => service_variable(VARIABLE).unwrap_or_default(),
-            given => given.join(","),
-        };
+    /// The admin addresses in the environment. The list may be empty.
+    pub(crate) fn named() -> Result<Vec<Address>, Failure> {
+        let list = service_variable(VARIABLE).unwrap_or_default();
         let named = list.split(',').map(str::trim).filter(|address| !address.is_empty());
         named.map(Address::resolve).collect()
     }
 
     /// Creates a client for the [named](Self::named) addresses. If there are none, falls back to
     /// `--cluster`, and then to the local cluster.
-    pub(crate) fn find(given: &[String]) -> Result<Self, Failure> {
-        let mut nodes = Self::named(given)?;
+    pub(crate) fn find() -> Result<Self, Failure> {
+        let mut nodes = Self::named()?;
         if nodes.is_empty()
             && let Some(target) = Target::selected()?
         {
             nodes = <Survey>::take(&target.addresses()?)?.admins();
         }
         if nodes.is_empty() {
-            let mut rows = Nodes::default().ask::<Readiness>(Duration::from_secs(1))?;
+            let mut rows = ask_nodes::<Readiness>(Duration::from_secs(1))?;
             rows.sort_by_key(|row| row.status.is_none());
             nodes.extend(rows.into_iter().filter_map(|row| row.admin));
         }

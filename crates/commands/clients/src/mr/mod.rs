@@ -13,7 +13,6 @@ pub(crate) mod text;
 use clap::{Args, Subcommand};
 pub(crate) use coordinator::Coordinator;
 use quorate_cli::failure::{Done, Failure};
-use quorate_cli::servers::listed_address;
 use quorate_jobs::JobId;
 pub(crate) use storage::{Places, Plain};
 pub(crate) use submission::{Prepared, failure};
@@ -24,10 +23,6 @@ pub(crate) use submission::{Prepared, failure};
 pub struct Mr {
     #[command(subcommand)]
     verb: Verb,
-
-    /// Comma-separated admin addresses of the nodes [default: those of --cluster, QUORATE_JOBS, or the local cluster]
-    #[arg(long, hide = true, global = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
-    admin: Vec<String>,
 
     /// Print JSON
     #[arg(long, global = true)]
@@ -71,14 +66,13 @@ enum Verb {
 impl Mr {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let coordinator = || Coordinator::find(&self.admin);
         let json = self.json;
         match self.verb {
             Verb::Run(run) if run.local => run::locally(&run, json),
-            Verb::Run(run) => run::in_cluster(&run, &self.admin, json),
-            Verb::List => inspect::list(&coordinator()?, json),
+            Verb::Run(run) => run::in_cluster(&run, json),
+            Verb::List => inspect::list(&Coordinator::find()?, json),
             Verb::Status { job, wait, attempts } => {
-                let coordinator = coordinator()?;
+                let coordinator = Coordinator::find()?;
                 let mut status = coordinator.status(job, 0)?;
                 if wait {
                     status = run::watch(&coordinator, status)?;
@@ -89,8 +83,8 @@ impl Mr {
                     inspect::result(&status, json)
                 }
             }
-            Verb::Logs { of } => inspect::logs(&coordinator()?, of, json),
-            Verb::Kill { job } => inspect::kill(&coordinator()?, job, json),
+            Verb::Logs { of } => inspect::logs(&Coordinator::find()?, of, json),
+            Verb::Kill { job } => inspect::kill(&Coordinator::find()?, job, json),
         }
     }
 }

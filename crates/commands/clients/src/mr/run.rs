@@ -20,11 +20,11 @@ use crate::fs;
 /// The interval between progress lines when the output is not a terminal.
 const LOG_PERIOD_MS: u64 = 10_000;
 
-pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done, Failure> {
+pub(super) fn in_cluster(run: &Run, json: bool) -> Result<Done, Failure> {
     let request = run.request().map_err(failure)?;
-    let files = fs::client_beside(&Coordinator::named(admin)?, &run.servers, run.tls)?;
+    let files = fs::client_beside(&Coordinator::named()?)?;
     let (places, request) = resolve(files, request, Plain::ByPrefix)?;
-    let coordinator = Coordinator::find(admin)?;
+    let coordinator = Coordinator::find()?;
     let prepared = Prepared::new(&places, &coordinator, request, run.options(), run.detach)
         .map_err(failure)?;
     let status = prepared.submit(&coordinator)?;
@@ -43,7 +43,7 @@ pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
     let files = match paths.any(|path| path.contains("hdfs:"))
         || request.job.output.path.contains("hdfs:")
     {
-        true => fs::client(&run.servers, run.tls, None)?,
+        true => fs::client(&[], false, None)?,
         false => Files::new(&usual_addresses(Api::WebHdfs), Options::default()),
     };
     let (places, request) = resolve(files, request, Plain::Local)?;

@@ -85,7 +85,7 @@ impl Apply {
 
 impl Declaration {
     pub(crate) fn apply(&self, is_dry_run: bool, as_json: bool) -> Result<(), Failure> {
-        let cluster = Cluster::find(None)?;
+        let cluster = Cluster::find()?;
         let folder = Target::selected()?.and_then(|target| target.folder.clone());
         let has_users = folder.is_some();
         let named = target::absolute_name().map(PathBuf::from);

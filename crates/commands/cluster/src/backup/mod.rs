@@ -77,10 +77,6 @@ pub struct Backup {
     #[command(subcommand)]
     action: Option<Action>,
 
-    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, hide = true, value_name = "HOST:PORT")]
-    admin: Option<String>,
-
     /// Directory or s3://BUCKET/PREFIX to add a backup of the whole cluster to. The repository is created if necessary
     #[arg(long, value_name = "DIR", required_unless_present = "to")]
     repository: Option<PathBuf>,

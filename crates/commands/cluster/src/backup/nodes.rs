@@ -10,7 +10,7 @@ use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_status_within;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::request::{self, RequestError};
-use quorate_cli::target::{Survey, one_admin};
+use quorate_cli::target::{Survey, voter_address};
 use quorate_contracts::StateMachine;
 use quorate_contracts::admin::{Call, Need, Request};
 use quorate_http1::Response;
@@ -40,8 +40,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn find(admin: Option<&str>) -> Result<Self, Failure> {
-        let survey = Survey::<ServicesStatus>::take(&[Address::resolve(&one_admin(admin)?)?])?;
+    pub(crate) fn find() -> Result<Self, Failure> {
+        let survey = Survey::<ServicesStatus>::take(&[voter_address()?])?;
         let is_worker = |id| survey.cluster.workers.contains_key(&id);
         let workers = survey
             .nodes()

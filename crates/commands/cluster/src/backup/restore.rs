@@ -58,7 +58,7 @@ pub struct Restore {
     from: Option<PathBuf>,
 
     /// Data directories of the new nodes, in the order of their IDs
-    #[arg(long, value_name = "DATA_DIR", num_args = 1.., conflicts_with = "admin")]
+    #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
     pub(super) to: Vec<PathBuf>,
 
     /// The new nodes' IDs [default: the old ones if there are as many nodes, or else 1, 2, ...]
@@ -117,10 +117,6 @@ pub struct Restore {
     /// Without the grant `admin`, accept that the versions and counters of the znodes or keys start again
     #[arg(long, conflicts_with_all = ["to", "finish", "path", "guest", "instance"])]
     discard_versions: bool,
-
-    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, hide = true, value_name = "HOST:PORT")]
-    admin: Option<String>,
 
     /// Print JSON
     #[arg(long)]
@@ -246,7 +242,7 @@ impl Restore {
     fn restore_online(&self, root: &Path) -> Result<Done, Failure> {
         let repository = self.password.open(root, Access::Read)?;
         let manifest = select(&repository, self.backup.as_deref())?;
-        let cluster = Cluster::find(self.admin.as_deref())?;
+        let cluster = Cluster::find()?;
         let restoring = Restoring {
             repository,
             manifest,

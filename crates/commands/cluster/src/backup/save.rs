@@ -23,7 +23,7 @@ use super::{Backup, FILES, RECORDS, list};
 
 pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let begun = Instant::now();
-    let cluster = Cluster::find(options.admin.as_deref())?;
+    let cluster = Cluster::find()?;
     let is_on_own_s3 =
         is_url(root) && s3_endpoint().is_some_and(|it| is_own_s3(&it, cluster.survey.nodes()));
     if is_on_own_s3 && !options.allow_loss_with_cluster {

@@ -27,7 +27,7 @@ use crate::import::{NewCluster, count_keys};
 
 impl Backup {
     pub(super) fn save_file(&self, to: &Path) -> Result<Done, Failure> {
-        let cluster = Cluster::find(self.admin.as_deref())?.without_retries();
+        let cluster = Cluster::find()?.without_retries();
         let what = format!("back up {}", cluster.survey.via);
         let temporary = to.with_added_extension("unfinished");
         let backup = Contents::download(&cluster, &temporary)?;
@@ -44,7 +44,7 @@ impl Backup {
         rename_durably(&temporary, to).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
-        let unsaved = Unsaved::find(self.admin.as_deref());
+        let unsaved = Unsaved::find();
         let report = json!(Saved { contents: backup.json(), unsaved: &unsaved });
         let text = format!("{}: {}, {} bytes", to.display(), backup.text(), backup.bytes);
         print(self.json, &report, &text);

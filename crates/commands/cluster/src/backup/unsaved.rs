@@ -26,8 +26,8 @@ pub(super) struct Unsaved {
 
 impl Unsaved {
     /// Asks all nodes, because a service may be off or behind on one.
-    pub(super) fn find(admin: Option<&str>) -> Self {
-        let Ok(cluster) = Cluster::find(admin) else { return Self::default() };
+    pub(super) fn find() -> Self {
+        let Ok(cluster) = Cluster::find() else { return Self::default() };
         let most = |count: fn(&ServicesStatus) -> u64| {
             cluster.survey.nodes().map(|node| count(&node.services)).max()
         };

@@ -38,7 +38,7 @@ use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, node_config};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::process::is_alive;
-use quorate_cli::target::resolve;
+use quorate_cli::target::use_node;
 use quorate_server::ServeConfig;
 use quorate_server::health::{self, Severity};
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ impl Doctor {
         let configs = self.configs()?;
         // A running node tells its status only to a user, such as its host's administrator.
         let mut managed = configs.iter().filter(|it| it.managed);
-        _ = managed.any(|config| resolve(config.data_dir.parent()).is_ok());
+        _ = managed.any(|config| config.data_dir.parent().is_some_and(use_node));
         let findings: Vec<Finding> = configs.iter().flat_map(examine).collect();
         let healthy = findings.iter().all(|finding| finding.severity != Severity::Error);
         let listed: Vec<Value> = findings.iter().map(as_json).collect();

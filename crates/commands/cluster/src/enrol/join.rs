@@ -52,7 +52,7 @@ pub struct Join {
     replace_same_address: bool,
 
     /// How long to keep trying while the cluster is unavailable
-    #[arg(long = "timeout", alias = "wait", value_name = "DURATION", default_value = "1m")]
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "1m")]
     #[arg(value_parser = parse_duration)]
     wait: Duration,
 

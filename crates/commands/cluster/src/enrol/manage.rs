@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, print, print_message};
-use quorate_cli::nodes::Voter;
 use quorate_cli::request::{self, UNCHANGED, WithJson};
+use quorate_cli::target::voter_address;
 use quorate_cli::terminal;
 use quorate_cli::units::parse_duration;
 use quorate_contracts::admin::Call;
@@ -22,16 +22,16 @@ use super::read;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-fn ask<R: DeserializeOwned>(voter: &Voter, what: &str, call: Call<R>) -> Result<R, Failure> {
+fn ask<R: DeserializeOwned>(what: &str, call: Call<R>) -> Result<R, Failure> {
     let is_of_tokens = call.request.target.starts_with("/invitations");
     let check = if is_of_tokens { "quorate invite --list" } else { "quorate authority show" };
-    request::send(&voter.address()?, &call, TIMEOUT)
+    request::send(&voter_address()?, &call, TIMEOUT)
         .map_err(|error| error.explain(what, UNCHANGED, check))
 }
 
 /// The id of the secret that opens the authority in backups, if they keep it.
-fn recovery_secret(voter: &Voter) -> Option<String> {
-    ask(voter, "read the setting", KEPT_AUTHORITY).ok()?.secret_id
+fn recovery_secret() -> Option<String> {
+    ask("read the setting", KEPT_AUTHORITY).ok()?.secret_id
 }
 
 /// Print a token with which further hosts join, or list and revoke tokens
@@ -62,8 +62,9 @@ pub struct Invite {
     #[arg(long, value_name = "ID", value_parser = token_id, conflicts_with_all = ["role", "uses", "expires"])]
     revoke: Option<String>,
 
-    #[command(flatten)]
-    voter: Voter,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
 }
 
 fn join_role() -> impl TypedValueParser<Value = JoinRole> {
@@ -81,22 +82,18 @@ fn token_id(text: &str) -> Result<String, &'static str> {
 impl Invite {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let Self { role, uses, expires, voter, .. } = &self;
+        let Self { role, uses, expires, .. } = &self;
         if let Some(id) = &self.revoke {
-            let answer = ask(voter, "revoke the token", api::REVOKE.at(id))?;
-            print(voter.json, &json!(answer), &format!("token {id} is revoked"));
+            let answer = ask("revoke the token", api::REVOKE.at(id))?;
+            print(self.json, &json!(answer), &format!("token {id} is revoked"));
         } else if self.list {
-            let all = ask(voter, "list the tokens", api::TOKENS)?;
+            let all = ask("list the tokens", api::TOKENS)?;
             let rows: String = all.iter().map(row).collect();
-            print(
-                voter.json,
-                &json!(all),
-                &format!("id            role    uses  expires in{rows}"),
-            );
+            print(self.json, &json!(all), &format!("id            role    uses  expires in{rows}"));
         } else {
             let terms = Terms { role: *role, uses: Some(*uses), valid_s: Some(expires.as_secs()) };
-            let answer = ask(voter, "create a token", api::INVITE.json(&terms))?;
-            print(voter.json, &json!(answer), &answer.token);
+            let answer = ask("create a token", api::INVITE.json(&terms))?;
+            print(self.json, &json!(answer), &answer.token);
         }
         Ok(Done::Yes)
     }
@@ -143,8 +140,9 @@ pub struct Authority {
     #[command(subcommand)]
     step: Step,
 
-    #[command(flatten)]
-    voter: Voter,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
 }
 
 #[derive(Subcommand)]
@@ -174,19 +172,18 @@ If backups keep the authority and their recovery secret may have leaked, replace
 impl Authority {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let voter = &self.voter;
         match self.step {
             Step::Show => {
-                let answer = ask(voter, "read the authority", api::AUTHORITY)?;
-                print(voter.json, &json!(answer), (answer.ca + &answer.parents).trim_end());
+                let answer = ask("read the authority", api::AUTHORITY)?;
+                print(self.json, &json!(answer), (answer.ca + &answer.parents).trim_end());
             }
             Step::Rotate(own) => {
                 let body = RotateRequest { own: own.read()? };
-                let recovery_secret = recovery_secret(voter);
-                let answer = ask(voter, "replace the authority", api::ROTATE.json(&body))?;
+                let recovery_secret = recovery_secret();
+                let answer = ask("replace the authority", api::ROTATE.json(&body))?;
                 let next = "A new authority signs from now on. Give each user a new certificate with \
                             `quorate user renew`, and then run `quorate authority retire`.";
-                print(voter.json, &json!(answer), next);
+                print(self.json, &json!(answer), next);
                 if let Some(id) = recovery_secret {
                     print_message(&format!(
                         "note: the recovery secret {id} also opens the new authority in backups. If \
@@ -204,13 +201,13 @@ impl Authority {
                 }
             }
             Step::Abandon => {
-                let answer = ask(voter, "abandon the rotation", api::ABANDON)?;
-                print(voter.json, &json!(answer), "The former authority signs again.");
+                let answer = ask("abandon the rotation", api::ABANDON)?;
+                print(self.json, &json!(answer), "The former authority signs again.");
             }
             Step::Retire { force } => {
                 let body = RetireRequest { force };
-                let answer = ask(voter, "retire the authority", api::RETIRE.json(&body))?;
-                print(voter.json, &json!(answer), "The former authority is retired.");
+                let answer = ask("retire the authority", api::RETIRE.json(&body))?;
+                print(self.json, &json!(answer), "The former authority is retired.");
             }
         }
         Ok(Done::Yes)

@@ -82,7 +82,7 @@ fn download<T>(
     top: &str,
     decode: impl FnOnce(Page) -> Result<T, Malformed>,
 ) -> Result<T, Failure> {
-    decode(service.read(&Cluster::find(None)?, what, top, Subject::Items)?).map_err(|error| {
+    decode(service.read(&Cluster::find()?, what, top, Subject::Items)?).map_err(|error| {
         Failure::new(Kind::Refused, what, error, "use the command of the cluster's build")
     })
 }

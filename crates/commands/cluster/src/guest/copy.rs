@@ -10,7 +10,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::nodes::Nodes;
 use quorate_cli::request::fetch;
 use quorate_guests::{Content, Tree};
 use quorate_server::guests_api;
@@ -28,9 +27,6 @@ pub(crate) struct Copy {
 
     /// Local path of the copy, which must not exist
     destination: PathBuf,
-
-    #[command(flatten)]
-    nodes: Nodes,
 }
 
 fn source(text: &str) -> Result<(String, String), &'static str> {
@@ -42,9 +38,9 @@ fn source(text: &str) -> Result<(String, String), &'static str> {
 
 impl Copy {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let Self { source: (name, path), destination, nodes } = self;
+        let Self { source: (name, path), destination } = self;
         let request = guests_api::FILES.at(&name).body(path.into()).request;
-        let target = Target { name, nodes };
+        let target = Target { name };
         let (_, image) = target.retry("copy from", |node| fetch(node, &request, CALL_TIMEOUT))?;
         let tree = Tree::from_image(&image.into()).map_err(io::Error::other);
         tree.and_then(|tree| write(&tree, &destination)).map_err(|error| {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message, print_result};
-use quorate_cli::nodes::{Nodes, denial};
+use quorate_cli::nodes::{ask_nodes, denial};
 use quorate_cli::request;
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
@@ -47,8 +47,6 @@ pub enum Guest {
     /// Show all guests and where they run
     #[command(after_help = "Example:\n  quorate guest list")]
     List {
-        #[command(flatten)]
-        nodes: Nodes,
         /// Print JSON, including per-node statistics
         #[arg(long)]
         json: bool,
@@ -118,7 +116,7 @@ impl Guest {
             Self::Run(run) => return run.run(),
             Self::Upgrade(upgrade) => upgrade.run()?,
             Self::Cp(copy) => copy.run()?,
-            Self::List { nodes, json } => list(&nodes, json)?,
+            Self::List { json } => list(json)?,
             Self::Logs { target, follow } => logs(&target, follow)?,
             Self::Stop { target, discard_files } => {
                 let call = guests_api::STOP.at(&target.name).query(consent(discard_files));
@@ -142,8 +140,8 @@ fn consent(discard_files: bool) -> &'static str {
     if discard_files { guests_api::DISCARD_FILES } else { "" }
 }
 
-fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
-    let rows = nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+fn list(as_json: bool) -> Result<(), Failure> {
+    let rows = ask_nodes::<ServicesStatus>(STATUS_TIMEOUT)?;
     if rows.iter().all(|row| row.status.is_none()) {
         let what = "list the guests";
         return Err(denial(&rows, what).unwrap_or_else(|| target::no_node(what)));

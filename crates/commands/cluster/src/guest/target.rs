@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::nodes::{Nodes, denial, is_led};
+use quorate_cli::nodes::{ask_nodes, denial, is_led};
 use quorate_cli::request::{self, RequestError};
 use quorate_cli::waiting::{LoginWatch, announce_if_slow};
 use quorate_contracts::Feature;
@@ -29,9 +29,6 @@ pub(crate) struct Target {
     /// Name of the guest
     #[arg(value_parser = name)]
     pub(super) name: String,
-
-    #[command(flatten)]
-    pub(super) nodes: Nodes,
 }
 
 pub(super) fn name(text: &str) -> Result<String, &'static str> {
@@ -84,7 +81,7 @@ impl Target {
     pub(super) fn is_cluster_old(&self) -> Result<bool, Failure> {
         let began = Instant::now();
         while began.elapsed() < LEVEL_TIMEOUT {
-            let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+            let rows = ask_nodes::<ServicesStatus>(STATUS_TIMEOUT)?;
             let level = rows.iter().flat_map(|row| &row.status).map(|it| it.cluster_level).max();
             if level.is_none_or(|level| Feature::UsersAndObjects.is_on(level)) {
                 return Ok(false);
@@ -99,7 +96,7 @@ impl Target {
         verb: &str,
         ask: impl Fn(&Address) -> Result<T, RequestError>,
     ) -> Result<(Address, T), Failure> {
-        let mut rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+        let mut rows = ask_nodes::<ServicesStatus>(STATUS_TIMEOUT)?;
         let what = format!("{verb} the guest {}", self.name);
         if let Some(failure) = denial(&rows, &what) {
             return Err(failure);
@@ -154,7 +151,7 @@ impl Target {
         let what = format!("wait for the guest {}", self.name);
         let mut login = LoginWatch::default();
         while began.elapsed() < timeout {
-            let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+            let rows = ask_nodes::<ServicesStatus>(STATUS_TIMEOUT)?;
             login.check(denial(&rows, &what).as_ref(), &what)?;
             let mut groups = rows.iter().flat_map(|row| &row.status).flat_map(|node| &node.groups);
             let mut nodes = rows.iter().flat_map(|row| &row.status);

@@ -87,7 +87,7 @@ impl Etcd {
     }
 
     fn load(&self, prefix: &str) -> Result<Done, Failure> {
-        let cluster = Cluster::find(None)?;
+        let cluster = Cluster::find()?;
         if self.part.abort {
             let top = self.part.top(prefix);
             return ETCD

@@ -239,10 +239,9 @@ impl Zookeeper {
 
     fn load(&self, from: &str) -> Result<Done, Failure> {
         if self.part.abort {
-            return ZOOKEEPER
-                .abort(&Cluster::find(None)?, self.part.top(from), self.json, &|_| Ok(()));
+            return ZOOKEEPER.abort(&Cluster::find()?, self.part.top(from), self.json, &|_| Ok(()));
         }
-        let cluster = Cluster::find(None)?;
+        let cluster = Cluster::find()?;
         let (mut tree, report) = self.read()?;
         self.completeness.check("import all writes", &report.lacks)?;
         self.sizes.check(&ZOOKEEPER, Some(&cluster), tree.largest_znode())?;

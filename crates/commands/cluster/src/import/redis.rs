@@ -70,16 +70,6 @@ pub(crate) struct Redis {
     #[command(flatten)]
     completeness: Completeness,
 
-    /// Admin address of any running node, for --instance [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(
-        long,
-        hide = true,
-        value_name = "HOST:PORT",
-        requires = "instance",
-        conflicts_with = "to"
-    )]
-    admin: Option<String>,
-
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -137,7 +127,7 @@ impl Redis {
     }
 
     fn load_instance(&self, name: &str) -> Result<Done, Failure> {
-        let cluster = Cluster::find(self.admin.as_deref())?;
+        let cluster = Cluster::find()?;
         let mut live = self.live.is_some().then(|| self.download()).transpose()?;
         let follower = live.as_mut().and_then(|live| live.follower.take());
         let mut options = RedisOptions::default();

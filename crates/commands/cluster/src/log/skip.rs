@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
 use quorate_cli::failure::{Done, Failure, Kind, print};
-use quorate_cli::nodes::{Nodes, Row};
+use quorate_cli::nodes::{Row, ask_nodes};
 use quorate_cli::operate::{Services, send_to_cluster};
 use quorate_cli::units;
 use quorate_contracts::{EntryId, LogIndex};
@@ -61,9 +61,6 @@ pub(crate) struct Skip {
     /// Print JSON
     #[arg(long, requires = "group")]
     json: bool,
-
-    #[command(flatten)]
-    nodes: Nodes,
 }
 
 /// The name becomes part of a request's path.
@@ -125,7 +122,7 @@ impl Skip {
             call = call.query(&format!("lose_writes_of={}", ids.join(",")));
         }
         let help = "`quorate status` shows the state of each replica";
-        let skipped = send_to_cluster(&self.nodes, call, what, help)?;
+        let skipped = send_to_cluster(call, what, help)?;
         let obstacle = self.wait(&skipped)?;
         let Skipped { group, term, .. } = &skipped;
         let state = obstacle.clone().unwrap_or_else(|| format!("{group} serves again"));
@@ -141,7 +138,7 @@ impl Skip {
         let began = Instant::now();
         let name = &skipped.group;
         loop {
-            let rows: Vec<Row<Services>> = self.nodes.ask(STATUS_TIMEOUT)?;
+            let rows: Vec<Row<Services>> = ask_nodes(STATUS_TIMEOUT)?;
             let nodes = rows.iter().filter(|row| !row.removed).flat_map(|row| &row.status);
             let replicas: Vec<&GroupStatus> =
                 nodes.flat_map(|node| &node.groups).filter(|it| it.name == *name).collect();

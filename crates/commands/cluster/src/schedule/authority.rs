@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use quorate_bulk::text;
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::nodes::Voter;
 use quorate_cli::request::{self, WithJson};
+use quorate_cli::target::voter_address;
 use quorate_management::api::{self, KeepRequest, KeptAuthority};
 use quorate_management::authority::RecoveryKey;
 use quorate_runtime::disk::write_privately;
@@ -28,8 +28,9 @@ pub(crate) struct Authority {
     #[command(subcommand)]
     action: Action,
 
-    #[command(flatten)]
-    voter: Voter,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
 }
 
 #[derive(Subcommand)]
@@ -73,7 +74,7 @@ fn create_secret(path: &Path) -> io::Result<()> {
 
 impl Authority {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
-        let via = self.voter.address()?;
+        let via = voter_address()?;
         let answer = match &self.action {
             Action::Keep { recovery_secret_file, replace } => {
                 keep(via, recovery_secret_file, *replace)?
@@ -85,7 +86,7 @@ impl Authority {
             Some(id) => format!("Backups keep the authority, sealed to the recovery secret {id}."),
             None => "Backups leave the authority out.".into(),
         };
-        print(self.voter.json, &json!(answer), &text);
+        print(self.json, &json!(answer), &text);
         Ok(Done::Yes)
     }
 }

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
-use quorate_cli::nodes::Voter;
 use quorate_cli::request::{self, WithJson};
+use quorate_cli::target::voter_address;
 use quorate_contracts::admin::Call;
 use quorate_management::api::{self, Scheduled};
 use serde_json::json;
@@ -41,8 +41,9 @@ pub(crate) struct Schedule {
     #[command(subcommand)]
     action: Action,
 
-    #[command(flatten)]
-    voter: Voter,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
 }
 
 #[derive(Subcommand)]
@@ -80,7 +81,7 @@ impl Schedule {
             Action::Set { options, wait } => {
                 let schedule_request = options.schedule_request()?;
                 if let Some(s3) = &schedule_request.s3 {
-                    set::refuse_own_s3(&s3.endpoint, self.voter.address()?)?;
+                    set::refuse_own_s3(&s3.endpoint, voter_address()?)?;
                 }
                 let call = api::SET_SCHEDULE.json(&schedule_request);
                 self.begin(self.ask("schedule backups", call)?, *wait)
@@ -92,7 +93,7 @@ impl Schedule {
             Action::Remove => {
                 let none = self.ask("remove the schedule", api::REMOVE_SCHEDULE)?;
                 print(
-                    self.voter.json,
+                    self.json,
                     &json!(none),
                     "The schedule is removed. The repository keeps its backups.",
                 );
@@ -107,13 +108,13 @@ impl Schedule {
     }
 
     fn ask(&self, what: &str, call: Call<Option<Scheduled>>) -> Result<Option<Scheduled>, Failure> {
-        request::ask(&self.voter.address()?, what, call, CHECK)
+        request::ask(&voter_address()?, what, call, CHECK)
     }
 
     fn print(&self, schedule: &Option<Scheduled>) -> Result<Done, Failure> {
         let none = "No backups are scheduled; `quorate backup schedule set` changes that.";
         let text = schedule.as_ref().map_or(none.into(), show::text);
-        print(self.voter.json, &json!(schedule), &text);
+        print(self.json, &json!(schedule), &text);
         Ok(Done::Yes)
     }
 

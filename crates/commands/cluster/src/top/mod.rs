@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::ask_nodes;
 use quorate_cli::request;
 use quorate_cli::terminal::{Pace, View as _, watch};
 use quorate_management::api;
@@ -29,9 +29,6 @@ use view::Samples;
 
 The requests/s column counts completed ZooKeeper and etcd requests. p50 and p99 are their latency percentiles.")]
 pub struct Top {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Print each update as a line of JSON
     #[arg(long)]
     json: bool,
@@ -50,19 +47,19 @@ impl Top {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let mut view = Samples::new(self.json);
-        view.take(look(&self.nodes));
+        view.take(look());
         if let Some(failure) = view.failure() {
             return Err(failure.clone());
         }
         std::thread::sleep(FIRST);
-        watch(view, self.pace, move || look(&self.nodes))?;
+        watch(view, self.pace, look)?;
         Ok(Done::Yes)
     }
 }
 
 /// Samples every node's status and client counters.
-fn look(nodes: &Nodes) -> Result<Vec<Sample>, Failure> {
-    let rows = nodes.ask::<ServicesStatus>(TIMEOUT)?;
+fn look() -> Result<Vec<Sample>, Failure> {
+    let rows = ask_nodes::<ServicesStatus>(TIMEOUT)?;
     Ok(std::thread::scope(|scope| {
         let asked: Vec<_> = rows.into_iter().map(|row| scope.spawn(|| with_clients(row))).collect();
         asked.into_iter().filter_map(|look| look.join().ok()).collect()

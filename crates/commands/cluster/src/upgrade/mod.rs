@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::request::{UNCHANGED, send};
 use quorate_cli::target;
 use quorate_cli::units;
@@ -44,9 +44,6 @@ const STOPPED: &str = "no further node was stopped; fix that, and run the comman
 A node stops only while all others are well and all data has its replicas. The restarts stop at the
 first node that does not come back, and the command is safe to repeat.")]
 pub struct Upgrade {
-    #[command(flatten)]
-    nodes: Nodes,
-
     /// Restart each node with this shell command, which gets QUORATE_NODE_ID and QUORATE_NODE_HOST
     #[arg(long, value_name = "COMMAND")]
     run: Option<String>,
@@ -80,7 +77,7 @@ pub struct Upgrade {
 impl Upgrade {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let survey = Survey::take(&self.nodes.addresses()?)?;
+        let survey = Survey::take(&admin_addresses()?)?;
         // These two restart nothing, and let a held cluster of 0.2.0 reach its level.
         if self.finish || self.cancel {
             check_level(&survey, |node| node.build_level)?;

@@ -33,6 +33,13 @@ pub enum Api {
 }
 
 impl Api {
+    fn how_to_name_ports(self) -> &'static str {
+        match self {
+            Self::WebHdfs => "name them in QUORATE_FILES",
+            _ => "name them with --servers",
+        }
+    }
+
     /// The keys of its ports in a node's status, the preferred one first.
     fn ports(self) -> &'static [&'static str] {
         match self {
@@ -143,7 +150,7 @@ impl<S> Survey<S> {
     pub fn endpoints(&self, api: Api) -> Result<Endpoints, Failure> {
         let ports = self.ports(api).map_err(|cause| {
             let what = format!("find the {} ports of the cluster at {}", api.ports()[0], self.via);
-            Failure::new(Kind::Unreachable, what, cause, "name them with --servers")
+            Failure::new(Kind::Unreachable, what, cause, api.how_to_name_ports())
         })?;
         let addresses = ports.iter().map(|port| port.address.clone()).collect();
         Ok(Endpoints { addresses, tls: admin::tls(ports[0].tls)? })

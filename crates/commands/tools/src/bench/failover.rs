@@ -35,7 +35,7 @@ pub(crate) struct Failover {
     kv: bool,
 
     /// How long to measure
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     seconds: u64,
 

@@ -29,7 +29,7 @@ pub(crate) struct Groups {
     nodes: u64,
 
     /// How long to measure
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     seconds: u64,
 

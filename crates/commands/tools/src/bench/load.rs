@@ -55,7 +55,7 @@ pub(super) struct Load {
     pub(super) rate: Option<u64>,
 
     /// How long to measure
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = units::SECONDS.parser::<u64>(1..))]
     pub(super) seconds: u64,
 

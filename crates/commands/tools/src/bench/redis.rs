@@ -61,7 +61,7 @@ pub(crate) struct Redis {
     keys: u64,
 
     /// Append `WAIT N 0` to each pipeline. WAIT is not counted as an operation
-    #[arg(long = "wait-replicas", alias = "wait", value_name = "N")]
+    #[arg(long = "wait-replicas", value_name = "N")]
     wait: Option<usize>,
 
     /// Wait with `WAITAOF 1 N 0` instead, until the server and those replicas have synced the writes

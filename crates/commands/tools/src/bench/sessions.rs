@@ -36,12 +36,7 @@ pub(crate) struct Sessions {
     sessions: usize,
 
     /// Session timeout. A bare number is in milliseconds
-    #[arg(
-        long = "session-timeout",
-        alias = "timeout-ms",
-        value_name = "DURATION",
-        default_value = "20s"
-    )]
+    #[arg(long = "session-timeout", value_name = "DURATION", default_value = "20s")]
     #[arg(value_parser = units::MILLISECONDS.parser::<u32>(..))]
     timeout_ms: u32,
 

@@ -51,7 +51,7 @@ pub(crate) struct Watch {
     writes: u64,
 
     /// How long to measure
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = units::SECONDS.parser::<u64>(1..))]
     seconds: u64,
 

@@ -50,7 +50,7 @@ pub struct Verify {
     api: Api,
 
     /// How long the clients run
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     seconds: u64,
 

@@ -25,10 +25,6 @@ pub use register::Register;
 pub use set::Set;
 pub use txn::Txn;
 
-// Released names, which other programs may use.
-#[doc(hidden)]
-pub use self::{HistoryFormat as Spoken, Invocation as Said, ParsedOperation as Heard};
-
 use std::sync::Arc;
 
 use crate::history::{ClientId, Outcome};

@@ -7,7 +7,6 @@ mod scripts;
 use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 
 use clap::{ArgGroup, Args, ValueEnum};
-use quorate_cli::servers::listed_address;
 use quorate_cli::units::{self, parse_size};
 
 const EXAMPLES: &str = "Input and output paths refer to the cluster's file system. Paths that start with `./`, `../` or `file:` are local.
@@ -98,12 +97,6 @@ pub(super) struct Run {
     /// Number of tasks to run in parallel with --local [default: the number of cores]
     #[arg(long, requires = "local", value_name = "N")]
     pub(super) threads: Option<NonZeroUsize>,
-    /// Comma-separated WebHDFS addresses [default: those of the cluster that runs the job]
-    #[arg(long, hide = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
-    pub(super) servers: Vec<String>,
-    /// Connect to WebHDFS over TLS
-    #[arg(long, hide = true)]
-    pub(super) tls: bool,
 
     /// Regular expression to search for (`grep` job)
     #[arg(long, value_name = "REGEX", allow_hyphen_values = true, required_if_eq("job", "grep"), help_heading = STANDARD)]
