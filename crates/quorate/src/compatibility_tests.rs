@@ -1,4 +1,4 @@
-//! Tests that the commands, flags, flag values and exit codes from earlier releases still exist.
+//! Tests that the commands, flags, flag values and exit codes of the last release still exist.
 //! `tests/suite/up/compatibility.rs` does the same for configuration keys and HTTP responses.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
-//! Lists of the names that users' scripts, configurations and dashboards depend on, one per line. A
-//! listed name must never be removed, and every name must be listed, so that its removal is noticed.
+//! Lists of the names that users' scripts, configurations and dashboards depend on, one per line. Every
+//! name must be listed, so that its removal is noticed. A name leaves a list by hand, with its upgrade
+//! step in CHANGELOG.md.
 //! `UPDATE_GOLDENFILES=1 cargo test --workspace released` adds new names to the lists.
 
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ pub(crate) fn check(file: &str, found: BTreeSet<String>) {
     let gone = lines(released.difference(&found));
     assert!(
         gone.is_empty(),
-        "users depend on the names in {place}; restore these, as aliases if necessary:\n{gone}"
+        "users depend on the names in {place}; restore these, or delete them there and give the upgrade step in CHANGELOG.md:\n{gone}"
     );
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         return std::fs::write(&path, lines(found.iter())).unwrap();
@@ -22,7 +23,7 @@ pub(crate) fn check(file: &str, found: BTreeSet<String>) {
     let new = lines(found.difference(&released));
     assert!(
         new.is_empty(),
-        "these names are not in {place}; to keep them for good, run this test with UPDATE_GOLDENFILES=1:\n{new}"
+        "these names are not in {place}; to add them, run this test with UPDATE_GOLDENFILES=1:\n{new}"
     );
 }
 
