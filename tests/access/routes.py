@@ -75,7 +75,6 @@ ROUTES = {
     "/remove/{id}": [("POST", "/remove/99", "members")],
     "/demote/{id}": [("POST", "/demote/99", "members")],
     "/skip/{group}/{index}": [("POST", "/skip/none/99", "admin")],
-    "/restart/{id}": [("POST", "/restart/99", "members")],
     "/clock/confirm/{unix_ms}": [("POST", "/clock/confirm/0", "admin")],
     "/invitations": [("GET", "/invitations", "members"), ("POST", "/invitations", "members")],
     "/invitations/{id}": [("DELETE", "/invitations/none", "members")],

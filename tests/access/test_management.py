@@ -46,7 +46,6 @@ def test_a_node_checks_its_file_before_a_restart(shared, admin):
     shared[3].configure({"rak": 1})
     admin.fails(check, "rak")
     admin.fails("quorate restart --only 3", "n3 refuses to restart")
-    assert admin.request("POST", "/restart/3", at=3).status == 409
     shared[3].configure({"rak": None})
     with shared[3].host.enter():
         admin.shell(check)

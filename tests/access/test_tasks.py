@@ -80,8 +80,7 @@ def test_a_job_ends_with_its_grant_but_outlasts_a_rotation(shared, admin):
 def test_a_restart_leaves_no_program_behind(shared, admin):
     start_sleepers(add_submitter(shared, "bob"), 610)
     first = sleepers(610)
-    for node in (2, 1):
-        admin.request("POST", f"/restart/{node}", at=node).ok()
+    admin.quorate("restart --allow-downtime")
     wait_until("their end", lambda: not any(Path("/proc", pid).exists() for pid in first))
     wait_until("the next attempt", lambda: len(sleepers(610)) == 2)
     eventually(lambda: admin.quorate("user remove bob"))

@@ -66,7 +66,6 @@ ROWS = [
     ("POST /level/finish", "upgrade --finish", UNKNOWN),
     ("POST /restarts", "upgrade --only 3 --run true", UNKNOWN),
     ("DELETE /restarts", "upgrade --cancel", UNKNOWN),
-    ("POST /restart/{id}", "upgrade --only 3", UNKNOWN),
     ("POST /join", "join $(quorate invite --role worker) --dir new --advertise 10.77.0.200 --port-offset 1 --no-start; cat new/quorate.toml", "node = 4"),
     ("POST /remove/{id}", "node remove 4", UNKNOWN),
     ("POST /authority/rotate", "authority rotate", UNKNOWN),
@@ -75,8 +74,8 @@ ROWS = [
 ]
 # This cluster refuses these requests, which the command cannot know. It accepts all others.
 REFUSED = {"POST /clock/confirm/{unix_ms}", "POST /skip/{group}/{index}", "POST /demote/{id}", "POST /authority/retire"}
-# A command sends these only if the cluster seems to be old, a move seems to hang for a minute, or Redis seems to be down.
-HIDDEN_FIELDS = {"POST /restart/{id}": "cluster_level", "DELETE /guests/{name}/move": "primary", "POST /redis/recover/{chain}": "state"}
+# A command sends these only if a move seems to hang for a minute, or Redis seems to be down.
+HIDDEN_FIELDS = {"DELETE /guests/{name}/move": "primary", "POST /redis/recover/{chain}": "state"}
 LONG = {"DELETE /guests/{name}/move"}
 # Only nodes, browsers and ZooKeeper's tools send these.
 WITHOUT_COMMAND = {

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use quorate_contracts::{LogIndex, NodeId};
 use quorate_management::api;
 use quorate_management::roles::{
-    Completed, Level, Operation, OperationError, Restarter, RoleList, SkipRequest,
+    Completed, Level, Operation, OperationError, RoleList, SkipRequest,
 };
 use quorate_management::timekeeping::ConfirmError;
 use serde_json::Value;
@@ -33,7 +33,6 @@ pub(crate) fn routes() -> Router<AdminHandle> {
         .serve(api::CANCEL_DRAIN, on(|node| Operation::Drain(node, false)))
         .serve(api::REMOVE, remove)
         .serve(api::DEMOTE, on(Operation::Demote))
-        .serve(api::RESTART, restart)
         .serve(api::RESTART_PROGRESS, on_all(Operation::RestartProgress))
         .serve(api::BEGIN_RESTARTS, begin_restarts)
         .serve(api::CANCEL_RESTARTS, on_all(Operation::CancelRestart))
@@ -51,17 +50,6 @@ async fn roles(State(admin): Admin) -> Answer<RoleList> {
 async fn lead(State(admin): Admin, Path(id): Path<NodeId>) -> Answer<Completed> {
     let done = admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(id).await).await?;
     Ok(Json(Completed { done: done.map_err(ApiError::conflict)? }))
-}
-
-/// The id guards against an address that leads to another node than the caller believes.
-async fn restart(State(admin): Admin, Path(id): Path<NodeId>) -> Answer<Completed> {
-    let own = admin.status().await?.id;
-    if own != id {
-        return Err(ApiError::conflict(format!("this is {own}, and a node restarts only itself")));
-    }
-    let begun = admin.ask(Restarter::TIMEOUT, async |node| node.roles.restart().await).await?;
-    begun.map_err(|cause| ApiError::conflict(format!("{id} refuses to restart: {cause}")))?;
-    Ok(Json(Completed { done: format!("{id} restarts") }))
 }
 
 async fn begin_restarts(State(admin): Admin, body: String) -> Answer<Value> {

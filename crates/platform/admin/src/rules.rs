@@ -49,8 +49,7 @@ pub(crate) fn reach(method: &Method, path: &str, web: &[&Web]) -> Option<Reach> 
     if is_status(method, path, web) || matches!(path, "/dashboard/links" | "/dashboard/session") {
         return None;
     }
-    let is_local = is_read(method) || path.starts_with("/restart/");
-    Some(if is_local { Reach::Local } else { Reach::Majority })
+    Some(if is_read(method) { Reach::Local } else { Reach::Majority })
 }
 
 /// Whether a request reads a page that shows no data of the services' clients.
@@ -74,7 +73,6 @@ mod tests {
             (Method::GET, "/dashboard/stream", None),
             (Method::POST, "/dashboard/session", None),
             (Method::GET, "/users", Some(Reach::Local)),
-            (Method::POST, "/restart/2", Some(Reach::Local)),
             (Method::POST, "/users/a", Some(Reach::Majority)),
         ] {
             assert_eq!(reach(&method, path, &[]), expected, "{method} {path}");

@@ -61,8 +61,6 @@ admin_routes! {
     REMOVE = POST "/remove/{id}", Grant(MEMBERS), Change, () => Completed;
     /// Makes a member a worker.
     DEMOTE = POST "/demote/{id}", Grant(MEMBERS), Change, () => Completed;
-    /// Restarts this node, which must have that id, with the installed binary.
-    RESTART = POST "/restart/{id}", Grant(MEMBERS), Change, () => Completed;
     /// The state of the present or the last rolling restart.
     RESTART_PROGRESS = GET "/restarts", Grant(MEMBERS), Read, () => RestartProgress;
     /// Begins a rolling restart. It takes `only`, `timeout_s`, `allow_downtime` and `by_command`.

@@ -51,7 +51,8 @@ pub use quorate_controller::draining::DrainProgress;
 pub use quorate_controller::levels::Level;
 pub use quorate_controller::restarts::{End, Restart, RestartRequest};
 pub use quorate_roster::{REMOVED, Role};
-pub use restarting::{RestartCheck, Restarter};
+pub use restarting::RestartCheck;
+pub(crate) use restarting::Restarter;
 pub(crate) use skipping::OwnSkips;
 pub use skipping::{SkipRequest, Skipped};
 

@@ -20,7 +20,7 @@ const DELAY: Duration = Duration::from_millis(200);
 pub type RestartCheck = Arc<dyn Fn(u32) -> Result<(), String> + Send + Sync>;
 
 /// Makes the node stop in order, and start its program again.
-pub struct Restarter {
+pub(crate) struct Restarter {
     pub(crate) notify: Rc<Notify>,
     check: RestartCheck,
     has_agreed: Cell<bool>,
@@ -28,7 +28,7 @@ pub struct Restarter {
 
 impl Restarter {
     /// The longest time that a node takes to agree.
-    pub const TIMEOUT: Duration = Duration::from_secs(15);
+    pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
     pub(crate) fn new(check: RestartCheck) -> Rc<Self> {
         Rc::new(Self { notify: Rc::default(), check, has_agreed: Cell::new(false) })
@@ -57,13 +57,6 @@ impl Restarter {
 }
 
 impl Roles {
-    /// Restarts this node whatever the others do, or says why it would not start again.
-    pub async fn restart(&self) -> Result<(), String> {
-        self.node.restarter.check(self.node.level.get()).await?;
-        self.node.restarter.agree();
-        Ok(())
-    }
-
     /// Follows the leader's order. Returns the cause if this node would not start again.
     pub(super) async fn restart_in_turn(&self, run: RunId) -> Option<String> {
         let restarter = &self.node.restarter;
