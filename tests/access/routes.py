@@ -57,7 +57,6 @@ ROUTES = {
     "/commands": [("GET", "/commands", "status")],
     "/commands/{name}": [("GET", "/commands/monitor", "status")] + [("GET", f"/commands/{it}", "admin") for it in ("dump", "wchp", "%64ump", "srst")],
     "/commands/snapshot": [("POST", "/commands/snapshot", "backup")],
-    "/backup": [("GET", "/backup", "backup")],
     "/backup/records": [("GET", "/backup/records", "backup"), ("POST", "/backup/records", "backup")],
     "/backup/schedule": [("GET", "/backup/schedule", "status"), ("PUT", "/backup/schedule", "admin"), ("DELETE", "/backup/schedule", "admin")],
     "/backup/schedule/run": [("POST", "/backup/schedule/run", "admin")],

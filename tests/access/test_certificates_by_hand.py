@@ -85,7 +85,7 @@ def test_every_port_serves_only_a_known_certificate(shared):
 
 def test_administrators_may_do_what_their_role_allows(shared, admin):
     def statuses(user):
-        return [user.request(*it.split()).status for it in ("GET /health", "GET /status", "GET /", "GET /backup", "POST /commands/snapshot")]
+        return [user.request(*it.split()).status for it in ("GET /health", "GET /status", "GET /", "GET /backup/services/zookeeper", "POST /commands/snapshot")]
 
     app, tokens = admin.but(certificate=pair_at(shared.dir / "app")), shared.dir / "tokens"
     viewer, operator = app.but(token=new_token(shared, "viewer", "grafana")), app.but(token=new_token(shared, "admin", "bob"))

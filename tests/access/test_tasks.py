@@ -57,7 +57,7 @@ def test_a_job_runs_as_its_submitter_and_finds_no_secret():
         secrets = [key, node.dir / "admin/token", node.dir / "local/token", *node.dir.glob("tls/*.key")]
         wait_until("the host's folder", lambda: all(it.exists() for it in secrets))
         task = f"""head -qn1 {ca} {" ".join(map(str, secrets))}
-            curl -sk -o /dev/null -w '%{{http_code}}\\n' {bob.url("admin")}/backup
+            curl -sk -o /dev/null -w '%{{http_code}}\\n' {bob.url("admin")}/backup/records
             {cluster.binary} user list >&2; echo $?"""
         bob.shell(f"HADOOP_USER_NAME=admin {job_command(bob, task)}")
         assert bob.quorate("fs cat '/bob/out/part-*'").split() == ["-----BEGIN", "CERTIFICATE-----", "401", "64"]

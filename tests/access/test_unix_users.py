@@ -76,6 +76,6 @@ def test_a_task_cannot_reach_an_admin_port(shared, admin):
 
 
 def test_a_setting_trusts_everyone(shared):
-    assert "admin_trusts_everyone" in request_as(STRANGER, shared, "GET", "/backup").text
+    assert "admin_trusts_everyone" in request_as(STRANGER, shared, "GET", "/backup/records").text
     with ManualCluster(1, config={"admin_trusts_everyone": True}, prepare=run_as_service) as trusting:
         assert request_as(STRANGER, trusting, "GET", "/dashboard/znodes/").status == 200

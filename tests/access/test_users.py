@@ -157,12 +157,11 @@ def test_a_grant_ends_with_its_instance_unless_it_is_kept(shared):
 def test_actions_are_audited_without_secrets(shared, app):
     saver = shared.add_user("saver", "backup")
     saver.quorate("backup --to all.backup --unencrypted-secrets --allow-incomplete")
-    saver.request("GET", "/backup").ok()
     app.fails("quorate backup --to none.backup", "grant `backup`")
     shared.quorate("user remove saver")
     done = {(it["user"], it["action"]) for it in audit_log(shared[1]) if it["outcome"] == "200"}
     assert {("admin", "POST /users/app " + " ".join(APP)), ("admin", "DELETE /users/saver")} <= done
-    assert {("saver", "GET /backup"), ("saver", "GET /backup/services/etcd")} <= done
+    assert {("saver", "GET /backup/records"), ("saver", "GET /backup/services/etcd")} <= done
     text = str(audit_log(shared[1])) + shared.quorate("user list --json") + "".join(node.log.read() for node in shared)
     assert not any(secret in text for secret in (app.token, app.s3_key[1], "PRIVATE KEY"))
 

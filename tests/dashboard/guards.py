@@ -46,7 +46,7 @@ def _with_half_a_session(console: Console, requests: list[Request]) -> None:
     with with_token(console.cluster).http() as connection:
         for method, path, _ in requests:
             assert [connection.request(method, path, headers=it).status for it in attempts] == [401, 401, 401, 403], (method, path)
-        for method, path, status in (("GET", "/backup", 401), ("POST", "/dashboard/links", 401), ("POST", "/dashboard/session", 401), ("POST", "/drain/99", 404)):
+        for method, path, status in (("GET", "/backup/records", 401), ("POST", "/dashboard/links", 401), ("POST", "/dashboard/session", 401), ("POST", "/drain/99", 404)):
             assert connection.request(method, path, headers=cookie | key).status == status, path
 
 

@@ -83,7 +83,7 @@ def test_the_cookie_opens_only_the_pages_and_the_status(site):
     assert status(site, "GET /dashboard/me", Cookie=cookie) == 200
     # The set-up by hand runs no jobs.
     assert status(site, "GET /jobs", Cookie=cookie) == (200 if site.admin.folder else 404)
-    for request in ("GET /backup", "POST /lead/1", "POST /config", "POST /dashboard/links", "POST /dashboard/session", "POST /dashboard/edits",
+    for request in ("GET /backup/records", "POST /lead/1", "POST /config", "POST /dashboard/links", "POST /dashboard/session", "POST /dashboard/edits",
                     "GET /dashboard/znodes/", "GET /dashboard/keys/0/", "GET /dashboard/webhdfs/v1/?op=LISTSTATUS", "GET /jobs/1/logs/1-map-0.0",
                     "GET /redis/instances/cache/password"):
         assert status(site, request, Cookie=cookie) == 401, request

@@ -325,7 +325,7 @@ mod tests {
         }
         const WEB: &[&Web] = &[&Web { routes: &[ROUTES], ..Web::new(PAGE) }];
         assert_eq!(needed_role(&Method::GET, "/status", WEB), Role::Viewer);
-        assert_eq!(needed_role(&Method::GET, "/backup", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::GET, "/backup/records", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::GET, "/backup/services/a", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::DELETE, "/drain/2", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::POST, "/lead/2", WEB), Role::Admin);

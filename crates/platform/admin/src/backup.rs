@@ -1,9 +1,4 @@
-//! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
-//! included.
-//!
-//! A repository fetches each snapshot alone. In a single file, the snapshots are ordered by service, starting with the service that was added to Quorate most
-//! recently. This order makes it possible to tell a truncated backup from a complete one that an
-//! older build wrote.
+//! Online backups (ZK-19, KV-8). The node takes a snapshot of one service and sends the file, checksums included.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -54,7 +49,6 @@ const PIECES_AHEAD: usize = 4;
 /// The node's and the services' routes for backups. They refuse all requests unless `may_back_up`.
 pub(super) fn routes(web: &[&Web], may_back_up: bool) -> Router<AdminHandle> {
     let own = Router::new()
-        .serve(api::WHOLE_BACKUP, give)
         .serve(api::SNAPSHOT, give_service)
         .serve(api::PART, crate::part::give)
         .serve(api::RECORDS, read_records)
@@ -84,7 +78,10 @@ async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), ApiError> {
 /// Sends a file, or status 204 if there is nothing to save.
 pub fn send(file: io::Result<Option<File>>) -> Result<Response, ApiError> {
     match file.map_err(ApiError::unavailable)? {
-        Some(file) => stream_files(vec![file]).map_err(ApiError::unavailable),
+        Some(file) => {
+            let length = file.metadata().map_err(ApiError::unavailable)?.len();
+            stream(Box::new(file), Some(length)).map_err(ApiError::unavailable)
+        }
         None => Ok(StatusCode::NO_CONTENT.into_response()),
     }
 }
@@ -145,27 +142,6 @@ async fn give_service(
     }
 }
 
-/// Sends a backup in a single file.
-async fn give(State(admin): State<AdminHandle>) -> Result<Response, ApiError> {
-    for service in admin.catalog.services().filter(|service| !service.groups.is_empty()) {
-        admin.catch_up(service.name).await?;
-    }
-    let status = admin.status().await?;
-    check_groups(&status, |it| it.id != GroupId::SYSTEM)?;
-    let groups = admin.catalog.groups().rev();
-    let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == *group));
-    // Start all snapshots together, so that they are taken at nearly the same time.
-    let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();
-    let client = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);
-    let mut files = client.await?.map_err(ApiError::unavailable)?;
-    let records = for_backup(&admin.records().current()).map_err(|_| ApiError::unanswered())?;
-    files.splice(..0, records);
-    for snapshot in taken {
-        files.push(snapshot.await.map_err(|_| ApiError::unanswered())??);
-    }
-    stream_files(files).map_err(|_| ApiError::unanswered())
-}
-
 impl AdminHandle {
     /// The snapshot file of a state on disk is useless elsewhere, so such a state is exported.
     async fn send_snapshot(self, group: GroupId) -> Result<Response, ApiError> {
@@ -175,7 +151,7 @@ impl AdminHandle {
         else {
             return send(Ok(Some(self.snapshot(group).await?)));
         };
-        stream(vec![export], None).map_err(|_| ApiError::unanswered())
+        stream(export, None).map_err(|_| ApiError::unanswered())
     }
 
     /// Takes a new snapshot of a group and opens the file.
@@ -198,32 +174,22 @@ async fn refuse() -> ApiError {
     ApiError::forbidden(OPEN_PORT)
 }
 
-/// Streams files, and announces their total length.
-fn stream_files(files: Vec<File>) -> io::Result<Response> {
-    let mut left = 0;
-    for file in &files {
-        left += file.metadata()?.len();
-    }
-    stream(files.into_iter().map(|file| Box::new(file) as Export).collect(), Some(left))
-}
-
-/// Streams files, which are read on a separate thread.
-fn stream(files: Vec<Export>, left: Option<u64>) -> io::Result<Response> {
+/// Streams a file, which is read on a separate thread. `left` is its length, if that is known.
+fn stream(file: Export, left: Option<u64>) -> io::Result<Response> {
     let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
-    let read = move || files.into_iter().all(|file| read(file, &sender));
-    spawn_temporary_thread("backup", read)?;
+    spawn_temporary_thread("backup", move || read(file, &sender))?;
     Ok(Body::new(StreamedBody { pieces, left }).into_response())
 }
 
-/// Sends a whole file. Returns false if reading failed or the receiver is gone.
-fn read(mut file: Export, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
+/// Sends a whole file, unless reading fails or the receiver is gone.
+fn read(mut file: Export, sender: &mpsc::Sender<io::Result<Bytes>>) {
     loop {
         let mut piece = Vec::new();
         let read = file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece);
         let ended = matches!(read, Ok(0));
         let failed = read.is_err();
         if ended || sender.blocking_send(read.map(|_| Bytes::from(piece))).is_err() || failed {
-            return ended;
+            return;
         }
     }
 }

@@ -309,7 +309,7 @@ mod tests {
             ("GET /backup/schedule", false, true),
             ("POST /dashboard/edits", false, true),
             ("POST /config", false, true),
-            ("GET /backup", false, false),
+            ("GET /backup/records", false, false),
             ("POST /dashboard/links", false, false),
         ] {
             for (key, expected) in [("", without_key), ("bob", without_key), ("ann", with_key)] {

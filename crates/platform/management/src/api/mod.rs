@@ -74,8 +74,6 @@ admin_routes! {
     /// Ends the hold.
     FINISH_UPGRADE = POST "/level/finish", Grant(MEMBERS), Change, () => Level;
 
-    /// A backup in a single file, or 503 if the node cannot catch up.
-    WHOLE_BACKUP = GET "/backup", Grant(BACKUP), Secret;
     /// A snapshot of one service, or 204 if it was never used.
     SNAPSHOT = GET "/backup/services/{name}", Grant(BACKUP), Secret;
     /// One subtree of `zookeeper` or one prefix of `etcd`, in a binary format.

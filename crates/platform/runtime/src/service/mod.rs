@@ -3,16 +3,14 @@
 mod context;
 mod traits;
 
-use std::fs::File;
 use std::io;
 use std::rc::Rc;
 
-use quorate_chain::Instances;
 use quorate_contracts::NodeId;
 
 use crate::catalog::edits::{Author, EditError, EditResult, read_edit};
 use crate::error::ServeError;
-use crate::status::{Metrics, NodeStatus, ViewStatus};
+use crate::status::{Metrics, NodeStatus};
 
 pub use crate::threads::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
@@ -62,22 +60,6 @@ impl Services {
         for service in &*self.running {
             service.flush().await;
         }
-    }
-
-    /// Takes snapshots of the state that services keep outside their Raft groups. The snapshots are
-    /// ordered by service, starting with the service that was added to Quorate most recently.
-    pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
-        let mut files = Vec::new();
-        for service in self.running.iter().rev() {
-            files.extend(service.back_up(status).await?);
-        }
-        let is_own = |view: &&ViewStatus| Instances::parse_chain(&view.name).is_none();
-        if files.len() < status.views.iter().filter(is_own).count() {
-            return Err(io::Error::other(
-                "a service of the cluster is off on this node; ask another node",
-            ));
-        }
-        Ok(files)
     }
 
     /// Returns what the services have yet to move off a node.
