@@ -74,7 +74,7 @@ def test_a_removed_users_name_is_used_again_only_on_request(shared, admin):
 
 def test_a_lost_rotation_spares_the_password_in_use(shared, admin):
     deployed = shared.add_user("store", "redis").token
-    lost = admin.request("POST", "/users/store/rotate?confirm=true").json()["secrets"]["token"]
+    lost = admin.request("POST", "/users/store/rotate").json()["secrets"]["token"]
     admin.fails("quorate user rotate store --finish", "may have reached no folder")
     for flags, statuses in (("--keep-old --to next", [200, 401, 200]), ("--finish", [401, 401, 200])):
         admin.quorate(f"user rotate store {flags}")

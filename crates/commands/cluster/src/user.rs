@@ -332,6 +332,7 @@ impl Issue {
                 format!("add {name}"),
                 api::ADD.query(if new.inherits { api::INHERIT } else { "" }),
             ),
+            // Without the query, a node of 0.2.0 ends older credentials at once.
             None => {
                 (format!("rotate the credentials of {name}"), api::ROTATE.query("confirm=true"))
             }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Extension, FromRequest, FromRequestParts, Path, RawQuery, Request, State};
+use axum::extract::{Extension, FromRequest, FromRequestParts, Path, Request, State};
 use bytes::Bytes;
 use quorate_contracts::{Feature, NodeId};
 use quorate_management::api::GRANTS;
@@ -397,19 +397,11 @@ async fn revoke(call: Call) -> Audited<Changed> {
     call.answer(user.as_ref(), None, call.warn_of_files().await)
 }
 
-/// The option is in the query, because older builds refuse unknown fields of a body.
-async fn rotate(RawQuery(query): RawQuery, call: Call) -> Audited<Changed> {
-    let confirms =
-        query.as_deref() == Some("confirm=true") && call.has(Feature::FifthRelease).await;
+async fn rotate(call: Call) -> Audited<Changed> {
     let (secrets, credential) = call.issue().await?;
-    let in_use = call.login.as_ref().map(|login| login.credential().id.as_str());
     let rotated = call.change(|user| {
         call.check_login(user)?;
-        if confirms {
-            user.offer(credential.clone(), |it| call.holds(it));
-        } else {
-            user.rotate(credential.clone(), in_use);
-        }
+        user.offer(credential.clone(), |it| call.holds(it));
         Ok(())
     });
     call.answer(rotated.await?.as_ref(), Some(secrets), None)

@@ -24,8 +24,8 @@ admin_routes! {
     GRANT = POST "/users/{name}/grant", Grant(ADMIN), Change, UserRequest => Changed;
     /// Takes `grants` away. It may need `?move_login=true` too.
     REVOKE = POST "/users/{name}/revoke", Grant(ADMIN), Change, UserRequest => Changed;
-    /// Adds a credential for `days`, and answers with its secrets. With `?confirm=true`, it ends no
-    /// other before `rotated` or `keep`.
+    /// Adds a credential for `days`, and answers with its secrets. It ends no other before
+    /// `rotated` or `keep`.
     ROTATE = POST "/users/{name}/rotate", User, Change, UserRequest => Changed;
     /// Says that the credential `id` is stored, in place of the one with `token_sha256`.
     ROTATED = POST "/users/{name}/rotated", User, Change, UserRequest => Changed;

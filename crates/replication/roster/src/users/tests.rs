@@ -99,16 +99,12 @@ fn a_revocation_removes_what_it_names_or_fails() {
 }
 
 #[test]
-fn a_rotation_whose_reply_is_lost_locks_nobody_out() {
-    let ids = |user: &User| user.credentials.iter().map(|it| it.id.clone()).collect::<String>();
+fn only_a_credential_that_exists_can_be_the_one_to_stay() {
     let mut ann = user("ann", "", "1");
-    ann.rotate(credential("2"), Some("1"));
-    ann.rotate(credential("3"), Some("1"));
-    assert_eq!(ids(&ann), "13");
-    assert!(ann.keep_only("2").is_err());
-    ann.rotate(credential("4"), None);
-    ann.keep_only("4").unwrap();
-    assert_eq!(ids(&ann), "4");
+    ann.offer(credential("2"), |_| false);
+    assert!(ann.keep_only("3").is_err());
+    ann.keep_only("2").unwrap();
+    assert_eq!(Vec::from_iter(ann.credentials.iter().map(|it| &*it.id)), ["2"]);
 }
 
 /// The user starts with the credential 1. A step is a verb, an id, and the ids that the client holds.
@@ -124,7 +120,6 @@ fn a_credential_that_nobody_has_stored_displaces_none() {
         ("two at once", "offer 2, offer 3, confirm 2", "1 2 3?"),
         ("a late confirmation", "offer 2, offer 3, confirm 3, confirm 2", "refused 1 3"),
         ("many lost replies", "offer 2, offer 3, offer 4, offer 5, offer 6", "1 3? 4? 5? 6?"),
-        ("an older client", "offer 2, rotate 3", "1 3"),
         ("the end", "offer 2, confirm 2, finish -, finish -", "2"),
         ("the end after a lost reply", "offer 2, finish - 1", "refused 1 2?"),
         ("the end after a lost confirmation", "offer 2, finish - 2", "2"),
@@ -137,7 +132,6 @@ fn a_credential_that_nobody_has_stored_displaces_none() {
             let mut outcome = Ok(());
             match words[0] {
                 "offer" => ann.offer(credential(words[1]), is_held),
-                "rotate" => ann.rotate(credential(words[1]), None),
                 "confirm" => outcome = ann.confirm(words[1], is_held),
                 _ => outcome = ann.keep_newest(is_held),
             }

@@ -237,14 +237,6 @@ impl User {
         Ok(())
     }
 
-    /// Adds a credential, and keeps one older one: the one with the id `in_use`, or else the newest.
-    /// This is for clients that do not [confirm](Self::confirm) a rotation.
-    pub fn rotate(&mut self, new: Credential, in_use: Option<&str>) {
-        let used = self.credentials.iter().find(|it| Some(it.id.as_str()) == in_use);
-        let kept = used.or(self.newest_confirmed()).cloned();
-        self.credentials = kept.into_iter().chain([new]).collect();
-    }
-
     /// Begins a rotation. The new credential is valid, but ends no other before it is confirmed.
     /// `is_held` accepts the credentials that the client is known to have.
     pub fn offer(&mut self, new: Credential, is_held: impl Fn(&Credential) -> bool) {
