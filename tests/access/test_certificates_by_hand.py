@@ -12,6 +12,7 @@ from tests.zookeeper.recipes import Sessions
 from .authority import certify, first_certificate, pair_at, use_certificates
 from .probes import ask, http_request, wait_until_closed
 
+# The labels of the tables in the status and the metrics.
 TABLES = ("member_tls", "client_tls", "etcd_tls", "admin_tls", "metrics_tls")
 # What each port answers.
 GREETINGS = {
@@ -30,7 +31,7 @@ def shared():
         folder = cluster.dir
         certify(folder)
         for node in cluster:
-            use_certificates(node, folder, *TABLES)
+            use_certificates(node, folder, "member_tls", "zookeeper.tls", "etcd.tls", "admin_tls", "metrics_tls")
             node.configure({f"members.{it.id - 1}.zookeeper_tls": it.address("zookeeper_tls") for it in cluster})
             node.configure({"metrics": node.address("metrics"), "admin_access": {"tokens": f"{folder}/tokens", "admins": ["CN=root,O=Quorate"]}})
         (folder / "alice.token").write_text(new_token(cluster, "admin", "alice"))

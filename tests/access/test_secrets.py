@@ -41,7 +41,7 @@ def shared():
         (node.dir / "members.secret").write_text(SECRETS["members"])
         log_everything(node)
 
-    config = {"member_secret_file": "members.secret", "super_digest": DIGESTS["super"], "sasl_passwords.sam": SECRETS["sasl"]}
+    config = {"member_secret_file": "members.secret", "zookeeper.super_digest": DIGESTS["super"], "zookeeper.sasl_passwords.sam": SECRETS["sasl"]}
     with ManualCluster(config=config, prepare=prepare) as cluster:
         yield cluster
 
@@ -104,7 +104,7 @@ def test_no_output_has_a_secret(shared, admin):
 
 
 def test_an_error_repeats_no_password(admin):
-    for line in ('super_digest = "super:{}', "[sasl_passwords]\nsam = {}", 'sasl_passwords = "{}"'):
+    for line in ('zookeeper.super_digest = "super:{}', "[zookeeper.sasl_passwords]\nsam = {}", 'zookeeper.sasl_passwords = "{}"', 'super_digest = "super:{}"'):
         (admin.home / "broken.toml").write_text(f"node = 1\n{line.format(SECRETS['sasl'])}\n")
         for verb in ("serve", "doctor", "up --dir data"):
             assert not leaks(admin.fails(f"quorate {verb} --config broken.toml", "line "))
@@ -112,7 +112,7 @@ def test_an_error_repeats_no_password(admin):
 
 
 def test_up_lets_only_the_owner_read_its_copy_of_the_configuration():
-    with LocalCluster(config={"sasl_passwords.sam": SECRETS["sasl"]}) as cluster:
+    with LocalCluster(config={"zookeeper.sasl_passwords.sam": SECRETS["sasl"]}) as cluster:
         assert [node.config_file.stat().st_mode & 0o077 for node in cluster] == [0, 0, 0]
 
 

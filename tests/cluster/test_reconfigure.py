@@ -21,7 +21,7 @@ SUPERUSER = {"auth_data": [("digest", "super:test")], "command_retry": EAGER}
 
 @pytest.fixture
 def cluster():
-    with ManualCluster(config={"super_digest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=", "reconfig_enabled": True}) as cluster:
+    with ManualCluster(config={"zookeeper.super_digest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=", "zookeeper.reconfig_enabled": True}) as cluster:
         yield cluster
 
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.needs(tools.CHROMIUM)
 
 @pytest.fixture(scope="module")
 def shared():
-    with ManualCluster(config=THREADS | {"reconfig_enabled": True}) as cluster:
+    with ManualCluster(config=THREADS | {"zookeeper.reconfig_enabled": True}) as cluster:
         yield cluster
 
 

@@ -100,7 +100,7 @@ def save_backups(observer: Node) -> None:
 
 
 def make(binary: Path, to: Path) -> None:
-    config = SMALL_LOG | {"session_timeout_max_ms": SESSION_MS, "reconfig_enabled": True}
+    config = SMALL_LOG | {"zookeeper.session_timeout_max_ms": SESSION_MS, "zookeeper.reconfig_enabled": True}
     with ManualCluster(1, binary=binary, config=config, compare_digests=False) as cluster:
         zk, etcd = wire.Connection(cluster.admin, timeout_ms=SESSION_MS), cluster.admin.etcd()
         eventually(lambda: etcd.get("k"))

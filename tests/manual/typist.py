@@ -36,7 +36,7 @@ JEPSEN = """{:process 1 :type :invoke :f :write :value 1}
 {:process 2 :type :invoke :f :read :value nil}
 {:process 2 :type :ok :f :read :value 1}
 """
-CONFIG = {"reconfig_enabled": True, "super_digest": make_digest_acl_credential("super", "secret")}
+CONFIG = {"zookeeper.reconfig_enabled": True, "zookeeper.super_digest": make_digest_acl_credential("super", "secret")}
 
 
 class Typist(contextlib.ExitStack[bool | None]):

@@ -13,9 +13,10 @@ from .recipes import wait_until_serving
 CLIENTS = TARGET / "interop-clients"
 # What kazoo's own suite expects of its servers. The superuser's password is `test`.
 KAZOO_CONFIG = {
-    "super_digest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=", "reconfig_enabled": True, "read_only_mode": True, "sasl_passwords.jaasuser": "jaas_password",
-    "client_tls.certificate": TLS / "server.pem", "client_tls.key": TLS / "server.key", "client_tls.ca": TLS / "ca.pem",
-    "client_tls.client_certificate": "need",
+    "zookeeper.super_digest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=", "zookeeper.reconfig_enabled": True, "zookeeper.read_only_mode": True,
+    "zookeeper.sasl_passwords.jaasuser": "jaas_password",
+    "zookeeper.tls.certificate": TLS / "server.pem", "zookeeper.tls.key": TLS / "server.key", "zookeeper.tls.ca": TLS / "ca.pem",
+    "zookeeper.tls.client_certificate": "need",
 }
 
 

@@ -89,7 +89,7 @@ def test_writes_at_the_survivors_pause_briefly(cluster, scaled, fault):
         wait_until_serving(cluster)
 
 
-@pytest.mark.parametrize(("config", "auth", "fault"), [({}, LINEARIZABLE, faults.killed), ({"linearizable_reads": True}, None, faults.cut)],
+@pytest.mark.parametrize(("config", "auth", "fault"), [({}, LINEARIZABLE, faults.killed), ({"zookeeper.linearizable_reads": True}, None, faults.cut)],
                          ids=["asked-by-the-session", "configured"])
 def test_linearizable_reads_are_never_stale(config, auth, fault):
     """ZK-8"""
@@ -109,7 +109,7 @@ def test_linearizable_reads_are_never_stale(config, auth, fault):
 
 
 def test_read_only_clients_keep_reading_without_a_quorum():
-    with Cluster(config={"read_only_mode": True}) as cluster:
+    with Cluster(config={"zookeeper.read_only_mode": True}) as cluster:
         app, admin = cluster.add_user("app", "zookeeper:/app"), cluster.admin
         assert [four_letter_word(admin, node, "isro") for node in cluster] == ["rw"] * 3
         with app.zookeeper(read_only=True, session_s=10) as client:

@@ -1,10 +1,8 @@
-//! Parses a configuration file. Each service has its own table, and some of its keys have top-level aliases. Error
-//! messages never contain a password.
+//! Parses a configuration file. Each service has its own table. Error messages never contain a password.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::config::address::check_address;
 use quorate_runtime::config::units::Unit;
@@ -29,7 +27,7 @@ pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
             *value.get_mut() = DeValue::parse(number).map_err(message)?.into_inner();
         }
     }
-    let services = take_services(text, file.get_mut())?;
+    let services = take_services(text, file.get_mut());
     let services = ServicesConfig::deserialize(Deserializer::from(services)).map_err(message)?;
     let keys: Vec<_> = file.get_ref().keys().map(Spanned::span).collect();
     let clients = take_member_keys(file.get_mut()).map_err(message)?;
@@ -57,21 +55,13 @@ fn plain_numbers(text: &str, file: &mut DeTable<'_>) -> Result<Vec<(String, Stri
     Ok(numbers)
 }
 
-/// The path of each key that has a unit, including the aliases and the budgets.
+/// The path of each key that has a unit, including the budgets.
 fn units() -> Vec<(String, Unit)> {
     let declared = crate::keys::declared_keys().into_iter();
     let mut units: Vec<_> =
         declared.filter_map(|key| Some((key.name, key.setting.unit?))).collect();
-    let mut budgets = vec!["budget".to_owned()];
-    for service in CATALOG.services() {
-        budgets.push(format!("budget.{}", service.name));
-        for (outside, inside) in service.aliases {
-            let path = format!("{}.{inside}", service.name);
-            let unit = units.iter().find(|(known, _)| *known == path).map(|(_, unit)| *unit);
-            units.extend(unit.map(|unit| ((*outside).to_owned(), unit)));
-        }
-    }
-    for table in budgets {
+    let of_services = CATALOG.services().map(|service| format!("budget.{}", service.name));
+    for table in of_services.chain(["budget".to_owned()]) {
         units.extend(
             ["memory_bytes", "disk_bytes"].map(|key| (format!("{table}.{key}"), Unit::Bytes)),
         );
@@ -113,43 +103,17 @@ fn take_member_keys(file: &mut DeTable<'_>) -> Result<Vec<BTreeMap<String, Strin
     members.iter_mut().map(take).collect()
 }
 
-/// Extracts each service's table. Settings that were written as top-level aliases are moved into
-/// the corresponding table.
-fn take_services<'i>(text: &str, file: &mut DeTable<'i>) -> Result<Spanned<DeTable<'i>>, String> {
+/// Extracts each service's table.
+fn take_services<'i>(text: &str, file: &mut DeTable<'i>) -> Spanned<DeTable<'i>> {
     let mut tables = DeTable::new();
     for service in CATALOG.services() {
-        let known = file.remove_entry(service.name);
-        let (name, mut table) = known.unwrap_or_else(|| {
+        let (name, table) = file.remove_entry(service.name).unwrap_or_else(|| {
             let empty = DeValue::Table(DeTable::new());
             (Spanned::new(0..0, service.name.into()), Spanned::new(0..0, empty))
         });
-        if let DeValue::Table(table) = table.get_mut() {
-            take_aliases(text, service, file, table)?;
-        }
         tables.insert(name, table);
     }
-    Ok(Spanned::new(0..text.len(), tables))
-}
-
-fn take_aliases<'i>(
-    text: &str,
-    service: &Descriptor,
-    file: &mut DeTable<'i>,
-    table: &mut DeTable<'i>,
-) -> Result<(), String> {
-    for (outside, inside) in service.aliases {
-        let Some((key, value)) = file.remove_entry(*outside) else { continue };
-        if let Some((twin, _)) = table.get_key_value(*inside) {
-            let line = line_of(text, key.span().start);
-            let twin = line_of(text, twin.span().start);
-            let name = service.name;
-            return Err(format!(
-                "`{outside}` in line {line} is the same as `{inside}` of `[{name}]` in line {twin}: leave one of them out"
-            ));
-        }
-        table.insert(Spanned::new(key.span(), (*inside).into()), value);
-    }
-    Ok(())
+    Spanned::new(0..text.len(), tables)
 }
 
 /// Returns a hint that an unknown key may belong in one of the services' tables.
@@ -176,6 +140,10 @@ fn explain(text: &str, error: &Error) -> String {
     let secrets: Vec<&str> =
         CATALOG.services().flat_map(|service| service.secret_keys).copied().collect();
     match near.flat_map(|line| secrets.iter().filter(|key| line.contains(**key))).next() {
+        // This message names only keys.
+        Some(_) if error.message().starts_with("unknown field") => {
+            format!("line {}: {}\n", line + 1, error.message())
+        }
         Some(key) => format!("line {}: the value of `{key}` is invalid", line + 1),
         None => error.to_string() + &hint(text, error).unwrap_or_default(),
     }
@@ -195,12 +163,9 @@ fn hint(text: &str, error: &Error) -> Option<String> {
     let mut names = message.strip_prefix("unknown ")?.split('`').skip(1).step_by(2);
     let unknown = names.next()?;
     let mut known: Vec<&str> = names.collect();
-    // At the top level, the services' table names and key aliases are valid too.
+    // At the top level, the services' table names are valid too.
     if known.contains(&"data_dir") {
-        for service in CATALOG.services() {
-            known.push(service.name);
-            known.extend(service.aliases.iter().map(|(outside, _)| *outside));
-        }
+        known.extend(CATALOG.services().map(|service| service.name));
     }
     let mut others = String::new();
     if known.contains(&"member_listen") {
@@ -223,34 +188,27 @@ mod tests {
         parse(text).expect_err("it does not read")
     }
 
-    /// A key and its alias have the same effect.
     #[test]
-    fn service_keys_are_accepted_at_top_level_or_in_their_tables() {
-        let flat = "session_timeout_min_ms = 7\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\n\
-                    [etcd_tls]\ncertificate = \"c\"\nkey = \"k\"\n";
-        let tables = "[zookeeper]\nsession_timeout_min_ms = 7\nsasl_passwords.ann = \"x\"\n\
-                      [etcd]\nquota_bytes = 8\n[etcd.tls]\ncertificate = \"c\"\nkey = \"k\"\n";
-        let mixed = "kv_quota_bytes = 8\n[zookeeper]\nsession_timeout_min_ms = 7\n[sasl_passwords]\nann = \"x\"\n\
-                     [etcd]\ntls = { certificate = \"c\", key = \"k\" }\n";
-        for text in [flat, tables, mixed] {
-            let ServicesConfig { zookeeper, etcd, .. } = parse(text).unwrap().services;
-            assert_eq!(
-                (zookeeper.session_timeout_min_ms, etcd.quota_bytes),
-                (7, Some(8)),
-                "{text}"
-            );
-            assert_eq!(zookeeper.sasl_passwords["ann"], "x", "{text}");
-            assert_eq!(etcd.tls.unwrap().key.to_str(), Some("k"), "{text}");
+    fn a_service_key_is_accepted_only_in_its_table() {
+        for (table, line) in [
+            ("zookeeper", "connections_max = 7"),
+            ("zookeeper", "super_digest = 'root:hunter2'"),
+            ("etcd", "quota_bytes = 8"),
+        ] {
+            parse(&format!("[{table}]\n{line}\n")).unwrap();
+            let message = wrong(line);
+            let unknown = format!("unknown field `{}`", line.split(' ').next().unwrap());
+            assert!(message.contains(&unknown) && !message.contains("hunter2"), "{message}");
         }
     }
 
     #[test]
-    fn values_may_have_units_in_tables_aliases_and_budgets() {
+    fn values_may_have_units_in_tables_and_budgets() {
         let written = |text: &str| toml::to_string(&parse(text).unwrap()).unwrap();
         for (key, with_unit, plain) in [
             ("heartbeat_ms", "0.2s", 200_u64),
             ("replace_dead_voters", "10m", 600_000),
-            ("kv_quota_bytes", "4G", 4 << 30),
+            ("etcd.quota_bytes", "4G", 4 << 30),
             ("zookeeper.watch_bytes_max", "8m", 8 << 20),
             ("redis.max_busy_seconds", "5m", 300),
             ("files.s3.expiry_pause_ms", "1d", 86_400_000),
@@ -269,38 +227,10 @@ mod tests {
         assert!(wrong("\nfiles.chunk_bytes = '8G'").contains("line 2"));
     }
 
-    #[test]
-    fn a_duplicate_key_error_names_both_lines() {
-        let message = wrong("node = 1\nclient_tls = {}\n\n[zookeeper]\ntls = {}\n");
-        assert_eq!(
-            message,
-            "`client_tls` in line 2 is the same as `tls` of `[zookeeper]` in line 5: leave one of them out"
-        );
-    }
-
-    /// Every alias refers to an existing key, and belongs to only one service.
-    #[test]
-    fn top_level_aliases_map_to_existing_service_keys() {
-        let mut seen = std::collections::BTreeSet::new();
-        for (service, (outside, inside)) in CATALOG
-            .services()
-            .flat_map(|service| service.aliases.iter().map(move |key| (service, key)))
-        {
-            assert!(seen.insert(outside), "{outside}");
-            // A list of lists is invalid for every key, so parsing always fails. If the key were
-            // unknown, the parser would report that first.
-            let table = format!("[{}]\n{inside} = [[]]\n", service.name);
-            for text in [format!("{outside} = [[]]\n"), table] {
-                let message = wrong(&text);
-                assert!(!message.contains("unknown field"), "{text}{message}");
-            }
-        }
-    }
-
     /// A configuration is unchanged after `quorate up` writes it and the node reads it back.
     #[test]
     fn a_configuration_round_trips_through_toml() {
-        let text = "node = 3\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\nclient_tls = { certificate = \"c\", key = \"k\" }\n";
+        let text = "node = 3\netcd.quota_bytes = 8\n[zookeeper]\nsasl_passwords = { ann = \"x\" }\ntls = { certificate = \"c\", key = \"k\" }\n";
         let written = toml::to_string(&parse(text).unwrap()).unwrap();
         let again = toml::to_string(&parse(&written).unwrap()).unwrap();
         assert_eq!(written, again);
@@ -314,7 +244,6 @@ mod tests {
     fn typos_get_a_hint() {
         for (text, hint) in [
             ("hartbeat_ms = 1", "did you mean `heartbeat_ms`?"),
-            ("kv_quota_byte = 1", "did you mean `kv_quota_bytes`?"),
             ("[etcd]\nqouta_bytes = 1", "did you mean `quota_bytes`?"),
             ("[etcd]\n[zookeper]", "did you mean `zookeeper`?"),
             ("[[members]]\nadmn = 1", "did you mean `admin`?"),
@@ -339,10 +268,10 @@ mod tests {
         for text in [
             "node = 1\nsuper_digest = \"root:hunter2\nnode = 2\n",
             "node = 1\nsuper_digest = [\"root:hunter2\"]\n",
-            "sasl_passwords = \"bob:hunter2\"\n",
-            "[sasl_passwords]\nann = \"x\"\nbob = hunter2\n",
-            "[sasl_passwords]\nbob = \"hunter2\n\n[[members]]\nid = 1\n",
-            "sasl_passwords.bob = [\"hunter2\"]\n",
+            "zookeeper.sasl_passwords = \"bob:hunter2\"\n",
+            "[zookeeper.sasl_passwords]\nann = \"x\"\nbob = hunter2\n",
+            "[zookeeper.sasl_passwords]\nbob = \"hunter2\n\n[[members]]\nid = 1\n",
+            "zookeeper.sasl_passwords.bob = [\"hunter2\"]\n",
             "[zookeeper]\nsuper_digest = [\"root:hunter2\"]\n",
             "[zookeeper.sasl_passwords]\nbob = [\"hunter2\"]\n",
         ] {

@@ -286,8 +286,8 @@ impl Up {
     ) -> Result<ClusterFile, Failure> {
         let what = format!("make a cluster in {}", directory.display());
         if self.playground && (base.member_tls.is_some() || base.services.etcd.tls.is_some()) {
-            let cause = "it does not work with `member_tls` or `etcd_tls`";
-            let help = "leave out `member_tls` and `etcd_tls`, or --playground";
+            let cause = "it does not work with `member_tls` or `etcd.tls`";
+            let help = "leave out `member_tls` and `etcd.tls`, or --playground";
             return Err(Failure::new(Kind::Usage, "open the playground", cause, help));
         }
         let mut entries = self.entries(layout, stored);

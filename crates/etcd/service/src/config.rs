@@ -92,18 +92,6 @@ quorate_runtime::settings!(Config {
     connections_max: Setting::count(1),
 });
 
-/// Maps each top-level configuration alias to the corresponding key in this table.
-pub(super) const ALIASES: [(&str, &str); 8] = [
-    ("kv_request_bytes_max", "request_bytes_max"),
-    ("kv_quota_bytes", "quota_bytes"),
-    ("kv_progress_notify_ms", "progress_notify_ms"),
-    ("kv_client_idle_ms", "client_idle_ms"),
-    ("kv_history_ms", "history_ms"),
-    ("etcd_tls", "tls"),
-    ("etcd_also_plain", "also_plain"),
-    ("etcd_jwt", "jwt"),
-];
-
 impl Default for Config {
     fn default() -> Self {
         Self {

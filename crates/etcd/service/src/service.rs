@@ -45,14 +45,13 @@ use super::group_handle::GroupHandle;
 use super::jwt::Signed;
 use super::listening::Handlers;
 use super::message::{GroupMessage, NodeMessage};
-use super::{config, dashboard, listen};
+use super::{dashboard, listen};
 use crate::{Config, Status};
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 16, more_memory: 17, descriptors: 22, disk: 10 },
     sizing: Some(crate::budget::SIZING),
-    aliases: &config::ALIASES,
     member_keys: &[
         MemberKey { name: PORT, is_port: true },
         MemberKey { name: ADVERTISE, is_port: false },

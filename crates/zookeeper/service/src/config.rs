@@ -101,27 +101,6 @@ quorate_runtime::settings!(Config {
     request_bytes_max: Setting::bytes(MIB).or_zero(),
 });
 
-/// Maps each top-level configuration alias to the corresponding key in this table.
-pub(super) const ALIASES: [(&str, &str); 17] = [
-    ("session_timeout_min_ms", "session_timeout_min_ms"),
-    ("session_timeout_max_ms", "session_timeout_max_ms"),
-    ("super_digest", "super_digest"),
-    ("sasl_passwords", "sasl_passwords"),
-    ("sasl_super_user", "sasl_super_user"),
-    ("x509_super_user", "x509_super_user"),
-    ("four_letter_words", "four_letter_words"),
-    ("connections_per_address_max", "connections_per_address_max"),
-    ("connections_max", "connections_max"),
-    ("client_tls", "tls"),
-    ("reconfig_enabled", "reconfig_enabled"),
-    ("linearizable_reads", "linearizable_reads"),
-    ("read_only_mode", "read_only_mode"),
-    ("container_check_ms", "container_check_ms"),
-    ("packet_bytes_max", "packet_bytes_max"),
-    ("listing_bytes_max", "listing_bytes_max"),
-    ("client_backlog_bytes_max", "client_backlog_bytes_max"),
-];
-
 impl Default for Config {
     fn default() -> Self {
         Self {

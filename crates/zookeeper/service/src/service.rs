@@ -40,14 +40,13 @@ use super::dashboard::{self, DashboardClient};
 use super::listening::{Listening, Ports};
 use super::relay::Relay;
 use super::users::{GRANT, READ_GRANT};
-use super::{admin, config, metrics};
+use super::{admin, metrics};
 use crate::{Config, Status};
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 17, descriptors: 30, disk: 5 },
     sizing: Some(crate::budget::SIZING),
-    aliases: &config::ALIASES,
     secret_keys: &["sasl_passwords", "super_digest"],
     member_keys: &[
         MemberKey { name: PORT, is_port: true },

@@ -36,8 +36,6 @@ pub struct Descriptor {
     pub sizing: Option<Sizing>,
     /// Whether the service can run on a node without Raft state.
     pub runs_on_workers: bool,
-    /// Top-level aliases for keys in the service's table, as pairs of alias and key.
-    pub aliases: &'static [(&'static str, &'static str)],
     /// Configuration keys whose values are secret and must not appear in messages.
     pub secret_keys: &'static [&'static str],
     /// The keys that the service adds to each entry of `members`.
@@ -72,7 +70,6 @@ impl Descriptor {
             weights: Weights::DEFAULT,
             sizing: None,
             runs_on_workers: false,
-            aliases: &[],
             secret_keys: &[],
             member_keys: &[],
             dashboard_fields: &[],

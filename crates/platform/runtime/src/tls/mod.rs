@@ -35,7 +35,7 @@ pub use subject::{common_name, fingerprint, subject};
 /// The application protocol by which members agree on a second session (see `members::second_session`).
 pub(crate) const SECOND_SESSION: &[u8] = b"quorate-second-session";
 
-/// TLS for clients (`[client_tls]`).
+/// TLS for clients (such as `[zookeeper.tls]`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientTls {

@@ -44,7 +44,7 @@ fn released_admin_routes_are_stable() {
 }
 
 const SETTINGS: &str = r#"
-[etcd_tls]
+[etcd.tls]
 certificate = "n1.pem"
 key = "n1.key"
 client_certificate = "none"

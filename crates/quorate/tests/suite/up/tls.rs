@@ -19,7 +19,7 @@ certificate = "n1-member.pem"
 key = "n1-member.key"
 ca = "members-ca.pem"
 
-[client_tls]
+[zookeeper.tls]
 certificate = "n1.pem"
 key = "n1.key"
 ca = "ca.pem"
