@@ -1,13 +1,11 @@
 //! What the command refuses before it changes anything.
 
 use quorate_cli::failure::{Failure, Kind};
-use quorate_contracts::NodeId;
+use quorate_contracts::{LOWEST_LEVEL, NodeId};
 use quorate_server::NodeStatus;
 
 use super::Survey;
 
-/// The level of 0.2.0, from which a rolling upgrade starts.
-const LOWEST_LEVEL: u32 = 14;
 /// With fewer voters, a restart leaves no majority.
 const VOTERS_MIN: usize = 3;
 
