@@ -75,7 +75,7 @@ impl<S: ChainService> Replica<S> {
     }
 
     pub(crate) fn compare_digests(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        if let Some(interval) = self.config.digest_interval.filter(|_| self.is_upgraded()) {
+        if let Some(interval) = self.config.digest_interval {
             self.digests.start(now, interval);
         }
         let is_steady = self.files.is_usable() && self.accepts_entries() && !self.is_executing();

@@ -130,7 +130,7 @@ pub enum Body<M> {
         /// The tail's commit index.
         commit: LogIndex,
     },
-    /// Says that a message to this replica is still arriving. It is sent only from level 14 on.
+    /// Says that a message to this replica is still arriving.
     Receiving {
         /// Where that message comes from.
         sender: NodeId,

@@ -151,7 +151,7 @@ impl fmt::Display for Transfer {
 impl fmt::Display for CopyCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Asked => "it has none, or the cluster has a node of an older version",
+            Self::Asked => "it has none",
             Self::EntriesGone => "the entries that it lacks have been discarded",
             Self::StateDiffers => "its state contains entries that the chain does not have",
             Self::WrittenOffline => {

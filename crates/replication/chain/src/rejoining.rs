@@ -52,7 +52,7 @@ impl<S: ChainService> Replica<S> {
 
     /// The request that lets this newcomer keep its log, unless it must ask for a copy.
     pub(crate) fn request_for_entries(&self) -> Option<Body<S::Message>> {
-        if !self.is_upgraded() || self.log.last() == EntryId::ZERO {
+        if self.log.last() == EntryId::ZERO {
             return None;
         }
         let mut log = self.log.outline().clone();

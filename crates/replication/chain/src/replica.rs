@@ -51,8 +51,6 @@ pub struct Replica<S: ChainService> {
     pub(crate) executions: Executions<S::Machine>,
     /// The highest index that this replica may report as synced. See `busy`.
     pub(crate) reported_max: LogIndex,
-    is_upgraded: bool,
-    pub(crate) reports_arrivals: bool,
     pub(crate) reports_intact: bool,
     /// Whether recovery has discarded the end of the log. See `restoring`.
     pub(crate) has_torn_tail: bool,
@@ -130,8 +128,6 @@ impl<S: ChainService> Process for Replica<S> {
             Input::Requested(ChainRequest::Arriving { sender, bytes_per_second }) => {
                 self.message_is_arriving(now, sender, bytes_per_second, out);
             }
-            Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,
-            Input::Requested(ChainRequest::ReportArrivals) => self.reports_arrivals = true,
             Input::Requested(ChainRequest::ReportIntact) => self.reports_intact = true,
             Input::Requested(ChainRequest::Recover(recovery)) => self.recovery = Some(recovery),
             Input::Requested(ChainRequest::WritesMin(count)) => self.config.set_writes_min(count),
@@ -173,8 +169,6 @@ impl<S: ChainService> Replica<S> {
             executed: applied,
             executions: Executions::default(),
             reported_max: LogIndex(u64::MAX),
-            is_upgraded: false,
-            reports_arrivals: false,
             reports_intact: false,
             has_torn_tail: false,
             recovery: None,
@@ -258,9 +252,9 @@ impl<S: ChainService> Replica<S> {
             && (self.executed != self.applied || !self.service.is_reading())
     }
 
-    /// See [`ChainRequest::Upgrade`].
-    pub fn is_upgraded(&self) -> bool {
-        self.is_upgraded
+    /// See [`ChainRequest::ReportIntact`].
+    pub fn reports_intact(&self) -> bool {
+        self.reports_intact
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

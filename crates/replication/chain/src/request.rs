@@ -35,10 +35,6 @@ pub enum ChainRequest<R> {
         /// Its speed in that time.
         bytes_per_second: u64,
     },
-    /// Every member of the cluster understands the messages with which a replica keeps its log.
-    Upgrade,
-    /// Every member of the cluster understands [`Body::Receiving`](crate::Body::Receiving).
-    ReportArrivals,
     /// Every member of the cluster understands [`Body::Intact`](crate::Body::Intact).
     ReportIntact,
     /// An operator accepts the loss of the writes that this replica lacks.

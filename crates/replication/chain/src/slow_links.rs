@@ -84,9 +84,6 @@ impl<S: ChainService> Replica<S> {
     ) {
         // The sender's answers wait behind that message.
         self.wait_for_transfer(now, sender, true);
-        if !self.reports_arrivals {
-            return;
-        }
         // Nobody but the tail waits for a newcomer.
         let serving = self.view().serving().map(|member| member.node);
         let waiting = serving.filter(|to| *to == sender || self.is_serving());

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{Feature, NodeId};
+use quorate_contracts::NodeId;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
@@ -83,10 +83,6 @@ impl Supervisor {
         Err(io::Error::other(message))
     }
 
-    fn has_heartbeats(&self) -> bool {
-        Feature::FifthRelease.is_on(self.state.borrow().level)
-    }
-
     fn is_out_of_view(&self) -> bool {
         let own = self.start.borrow().credentials.node;
         self.view().is_some_and(|view| view.serving().all(|it| it.node != own))
@@ -95,9 +91,7 @@ impl Supervisor {
     async fn fetch(&self, node: NodeId, connector: &Connector) -> io::Result<File> {
         let address = self.state.borrow().members.get(&node).cloned();
         let channel = connector.connect(node, &address.ok_or(io::ErrorKind::NotFound)?).await?;
-        // Without heartbeats, only the admin port limits the wait.
-        let silence_max = if self.has_heartbeats() { TICK * TICKS_MAX } else { Duration::MAX };
-        let (is_snapshot, length) = read_header(&channel, silence_max).await?;
+        let (is_snapshot, length) = read_header(&channel, TICK * TICKS_MAX).await?;
         if !is_snapshot {
             let text = read(&channel, length.min(ERROR_BYTES_MAX)).await?;
             return Err(io::Error::other(String::from_utf8_lossy(&text)));
@@ -132,11 +126,7 @@ pub(super) fn open_lane(
 /// Sends a snapshot to a node that has connected for one.
 pub(super) async fn serve(supervisor: Rc<Supervisor>, peer: NodeId, channel: Channel) {
     let Ok(_permit) = SENDS.try_acquire() else { return };
-    let snapshot = take_snapshot(&supervisor);
-    let snapshot = match supervisor.has_heartbeats() {
-        true => with_heartbeats(&channel, TICK, snapshot).await,
-        false => snapshot.await,
-    };
+    let snapshot = with_heartbeats(&channel, TICK, take_snapshot(&supervisor)).await;
     if let Err(error) = send(&channel, snapshot).await {
         tracing::warn!(%peer, %error, "could not send a snapshot for a backup");
     }

@@ -220,6 +220,7 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
         durability: start.durability,
         storage: StorageOptions {
             segment_bytes,
+            sector_bytes: Some(SECTOR_BYTES),
             reserve_bytes: start.reserve_bytes,
             free_bytes_min: start.free_bytes_min,
             free_bytes_of_others: start.free_bytes_of_others,
@@ -407,15 +408,6 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     fn reach_level(&mut self, level: u32) {
         self.level = level;
         self.driver.env_mut().adapter.reach_level(level);
-        if Feature::Safeguards.is_on(level) {
-            self.driver.set_sector_bytes(SECTOR_BYTES);
-        }
-        if Feature::BoundedWork.is_on(level) {
-            self.driver.upgrade();
-        }
-        if Feature::FifthRelease.is_on(level) {
-            self.driver.report_arrivals();
-        }
         if Feature::SixthRelease.is_on(level) {
             self.driver.report_intact();
         }

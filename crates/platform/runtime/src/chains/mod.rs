@@ -369,7 +369,6 @@ impl Chain {
                 let known = chain.supervisor.state.borrow().level;
                 level.risen_above(known).await;
                 chain.for_each(|supervisor| supervisor.set_level(level.get()));
-                chain.supervisor.tasks.push(Task::Refresh);
             }
         });
     }

@@ -2,7 +2,7 @@
 //! the receivers.
 
 use quorate_chain::Path;
-use quorate_contracts::{Feature, GroupId, NodeId, WireFormat, wire_format};
+use quorate_contracts::{GroupId, NodeId, WireFormat, wire_format};
 use quorate_roster::Placement;
 
 use super::protocol::{MemberNotice, NodeMessage};
@@ -29,11 +29,7 @@ pub(super) struct Notices<'a> {
 impl Notices<'_> {
     /// Tells the other nodes about this node's replica.
     pub(super) fn announce(&self, notice: MemberNotice) {
-        let feature =
-            if notice == MemberNotice::Used { Feature::Workers } else { Feature::BoundedWork };
-        let is_understood = feature.is_on(self.supervisor.state.borrow().level);
-        let members: Vec<NodeId> =
-            self.shared.known.heard().into_iter().filter(|_| is_understood).collect();
+        let members: Vec<NodeId> = self.shared.known.heard().into_iter().collect();
         self.send(self.supervisor.placer.borrow().audience(&members, &self.link.peers()), notice);
     }
 

@@ -156,8 +156,7 @@ impl Report {
     }
 }
 
-/// What a node tells the others about its replica, on the control connection or on a link. Members
-/// understand the first two from `Feature::BoundedWork` on, and the others from `Feature::Workers` on.
+/// What a node tells the others about its replica, on the control connection or on a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MemberNotice {
     /// The replica is working on something slow.

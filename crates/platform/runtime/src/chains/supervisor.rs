@@ -16,7 +16,7 @@ pub(super) use quorate_chain::Supervisor as Lifecycle;
 use quorate_chain::{
     Assignment, Deletion, Exit, Needs, Placer, PlacerConfig, SupervisorAction, Verdict,
 };
-use quorate_contracts::{Feature, NodeId};
+use quorate_contracts::NodeId;
 use quorate_node::clock::{Reading, Source};
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
@@ -48,7 +48,7 @@ pub(super) enum Task {
     /// Tell the other nodes.
     Announce(MemberNotice),
     MarkUsed,
-    /// The table, the view, the cluster's level or the process has changed.
+    /// The table, the view or the process has changed.
     Refresh,
     Link(LinkEvent),
 }
@@ -223,9 +223,6 @@ impl Supervisor {
 
     pub(super) fn set_level(&self, level: u32) {
         self.state.borrow_mut().level = level;
-        if Feature::Workers.is_on(level) {
-            self.placer.borrow_mut().enable_table();
-        }
         self.send(&NodeMessage::Level(level));
     }
 
@@ -306,9 +303,9 @@ impl Supervisor {
         self.route.send_if_modified(|known| std::mem::replace(known, route.clone()) != *route);
     }
 
-    /// Whether this node has a replica, or starts one when the chain is used.
+    /// Whether this node has a replica, or is about to start one.
     pub(super) fn has_replica(&self) -> bool {
-        self.placer.borrow().expects_replica() || self.directory.exists()
+        self.placer.borrow().must_run() || self.directory.exists()
     }
 
     pub(super) fn pass_fatal(&self, operation: Operation) {

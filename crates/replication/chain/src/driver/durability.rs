@@ -110,10 +110,6 @@ impl<D: Disk> LogStore<D> {
         self.unreported = Some(mark);
     }
 
-    pub(super) fn set_sector_bytes(&mut self, bytes: u64) {
-        self.storage.set_sector_bytes(bytes);
-    }
-
     pub(super) fn snapshot(&mut self, work: SnapshotOutput) {
         self.storage.snapshot(self.group, work, &mut self.events);
     }

@@ -221,11 +221,6 @@ impl<E: ChainEnvironment> Driver<E> {
         self.step(Input::Requested(LeasedRequest::Replica(request)));
     }
 
-    /// See [`ChainRequest::ReportArrivals`].
-    pub fn report_arrivals(&mut self) {
-        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::ReportArrivals)));
-    }
-
     /// See [`ChainRequest::ReportIntact`].
     pub fn report_intact(&mut self) {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::ReportIntact)));
@@ -237,21 +232,11 @@ impl<E: ChainEnvironment> Driver<E> {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Recover(recovery))));
     }
 
-    /// See [`ChainRequest::Upgrade`].
-    pub fn upgrade(&mut self) {
-        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Upgrade)));
-    }
-
     /// See [`Config::set_writes_min`]. The next round reports to the environment.
     pub fn set_writes_min(&mut self, count: usize) {
         self.config.replica.set_writes_min(count);
         self.report_soon();
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::WritesMin(count))));
-    }
-
-    /// Sets [`StorageOptions::sector_bytes`] for all later writes.
-    pub fn set_sector_bytes(&mut self, bytes: u64) {
-        self.sink.log.set_sector_bytes(bytes);
     }
 
     /// Requests a snapshot file with all entries applied so far. `backup` is passed to

@@ -1,7 +1,4 @@
 //! Makes a node's replica follow the placement table, and runs the chain's planner on voters.
-//!
-//! Until all members can read the table, every member runs a replica, as older builds do. The first
-//! one connects to the others, which makes them start their own.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,8 +51,6 @@ pub struct ViewKnowledge<'a> {
 pub struct Placer {
     pub(super) config: PlacerConfig,
     planner: Planner,
-    /// Whether all members can read the table.
-    has_table: bool,
     used_since: Option<Time>,
     assignment: Option<Assignment>,
     must_run: bool,
@@ -70,7 +65,6 @@ impl Placer {
         Self {
             config,
             planner: Planner::new(config.chain, config.replace_after),
-            has_table: false,
             used_since: None,
             assignment: None,
             must_run: false,
@@ -82,11 +76,6 @@ impl Placer {
     /// See [`Planner::set_replace_after`].
     pub fn set_replace_after(&mut self, replace_after: Duration) {
         self.planner.set_replace_after(replace_after);
-    }
-
-    /// Records that all members can read the table.
-    pub fn enable_table(&mut self) {
-        self.has_table = true;
     }
 
     /// Records that the chain is in use. Returns false if that was known.
@@ -109,10 +98,10 @@ impl Placer {
         let PlacerConfig { chain, node, had_files, .. } = self.config;
         let Some(assignment) = chain.assignment(placement, node, had_files) else {
             self.assignment = None;
-            self.must_run = self.used_since.is_some() && self.runs_everywhere();
+            self.must_run = false;
             self.peers = None;
             let has_waited = self.used_since.is_some_and(|since| since + ROW_WAIT <= now);
-            let is_local = !has_waited || self.expects_replica() || has_files();
+            let is_local = !has_waited || has_files();
             self.route = ChainRoute { is_local, replicas: Vec::new() };
             return;
         };
@@ -166,15 +155,6 @@ impl Placer {
         self.must_run
     }
 
-    /// Whether a replica must run, or will as soon as the chain is used.
-    pub fn expects_replica(&self) -> bool {
-        self.must_run || self.runs_everywhere()
-    }
-
-    fn runs_everywhere(&self) -> bool {
-        !self.config.is_worker && !self.has_table && self.assignment.is_none()
-    }
-
     /// The nodes that the replica connects to. Without a row, it connects to all members.
     pub fn peers(&self) -> Option<&BTreeSet<NodeId>> {
         self.peers.as_ref()
@@ -218,6 +198,6 @@ impl Placer {
             Some(Role::Learner) => !voters.any(|(voter, _)| chain.can_run(placement, *voter)),
             Some(Role::Worker) | None => false,
         };
-        is_fit && !is_worker && self.has_table
+        is_fit && !is_worker
     }
 }

@@ -1,4 +1,4 @@
-//! Tests the decisions that the simulator does not reach: long back-offs, learners and older clusters.
+//! Tests the decisions that the simulator does not reach: long back-offs and learners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,23 +72,17 @@ fn a_node_that_stops_finishes_a_deletion_but_not_a_pause() {
 }
 
 #[test]
-fn without_a_row_only_the_members_of_an_older_cluster_run_replicas() {
+fn without_a_row_only_a_node_with_files_serves_its_own_clients() {
     let placement = placement(false);
-    for (node, has_table, must_run, asks) in [
-        (1, false, true, true),
-        (3, false, false, true),
-        (1, true, false, false),
-        (2, true, false, true),
-    ] {
+    for (node, has_files, asks) in
+        [(1, false, false), (1, true, false), (2, false, true), (3, false, true)]
+    {
         let mut placer = placer(node);
-        if has_table {
-            placer.enable_table();
-        }
         placer.follow(Time::ZERO, &placement, None, || false);
         assert!(!placer.must_run() && !placer.must_ask_for_row(&placement), "n{node} is unused");
         placer.mark_used(Time::ZERO);
-        placer.follow(Time::ZERO + 5 * SECOND, &placement, None, || false);
-        assert_eq!([placer.must_run(), placer.route().is_local], [must_run; 2], "n{node}");
+        placer.follow(Time::ZERO + 5 * SECOND, &placement, None, || has_files);
+        assert_eq!([placer.must_run(), placer.route().is_local], [false, has_files], "n{node}");
         assert_eq!(placer.must_ask_for_row(&placement), asks, "n{node}");
     }
 }

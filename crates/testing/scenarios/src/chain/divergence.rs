@@ -27,7 +27,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut profile = FaultProfile::of_seed(seed);
     profile.digest_interval = Some(INTERVAL);
-    profile.is_upgraded = true;
+    profile.reports_intact = true;
     let mut script = Script {
         run: Run::new(seed, profile),
         random: Random::new(seed).derive("divergence"),

@@ -59,8 +59,8 @@ pub(super) struct FaultProfile {
     pub(super) shortage_ppm: u32,
     /// The minimum number of serving replicas needed to accept a write.
     pub(super) writes_min: usize,
-    /// Whether the replicas may send the messages that older builds do not know.
-    pub(super) is_upgraded: bool,
+    /// Whether the cluster has level 15, at which a replica can say that its log is intact.
+    pub(super) reports_intact: bool,
     /// How often the replicas compare their digests, if they do.
     pub(super) digest_interval: Option<Duration>,
     lease_ms: u64,
@@ -106,7 +106,7 @@ impl FaultProfile {
             sync_failure_ppm: some_of(&mut random.derive("sync failures"), 1_000),
             shortage_ppm: some_of(&mut random.derive("shortages"), 200_000),
             writes_min: 1,
-            is_upgraded: random.derive("upgrade").chance_ppm(800_000),
+            reports_intact: random.derive("upgrade").chance_ppm(800_000),
             lease_ms: random.between(150, 1_000),
             restore_wait: Duration::from_millis(
                 some_of(&mut random.derive("restore"), 1_500).into(),
@@ -159,7 +159,7 @@ impl FaultProfile {
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,
             writes_min: 1,
-            is_upgraded: true,
+            reports_intact: true,
             lease_ms: lease.as_millis() as u64,
             restore_wait: Config::new(NodeId(0), Incarnation(0)).restore_wait,
             snapshot_log_bytes: 1 << 20,
@@ -193,7 +193,7 @@ impl FaultProfile {
             terms,
             config,
             durability: self.durability,
-            is_upgraded: self.is_upgraded,
+            reports_intact: self.reports_intact,
             nodes: self.nodes,
             workers: self.workers,
             view_store: self.view_store,

@@ -232,9 +232,7 @@ impl<W: Workload> Node<W> {
         let slot = &mut self.slots[chain];
         let Ok(driver) = &mut slot.driver else { return };
         slot.is_woken = false;
-        if self.setting.is_upgraded && !driver.replica().is_upgraded() {
-            driver.upgrade();
-            driver.report_arrivals();
+        if self.setting.reports_intact && !driver.replica().reports_intact() {
             driver.report_intact();
         }
         driver.env_mut().finish_operations(now);

@@ -89,7 +89,7 @@ pub(super) struct Setting {
     /// The template for a node's configuration. `node` and `incarnation` are set at startup.
     pub(super) config: Config,
     pub(super) durability: Durability,
-    pub(super) is_upgraded: bool,
+    pub(super) reports_intact: bool,
     pub(super) nodes: u64,
     /// How many of the nodes are workers. They have the highest ids.
     pub(super) workers: u64,

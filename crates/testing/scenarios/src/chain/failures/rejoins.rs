@@ -131,17 +131,6 @@ fn a_replica_whose_state_has_lost_entries_gets_a_copy() {
 }
 
 #[test]
-fn a_replica_asks_for_a_copy_until_the_cluster_is_upgraded() {
-    let mut profile = FaultProfile::quiet(3, LEASE);
-    profile.is_upgraded = false;
-    let mut fixture = Fixture::start(1, profile);
-    let victim = fixture.line()[0];
-    fixture.outage(Run::crash, victim);
-    assert!(matches!(fixture.bring_back(victim), Transfer::ReceivesCopy(_)));
-    assert_eq!(fixture.copy_cause(fixture.line()[1]), Some(CopyCause::Asked));
-}
-
-#[test]
 fn recovery_leaves_a_long_log_on_the_disk_and_replays_it_from_there() {
     let mut fixture = Fixture::compacting(Durability::Always);
     fixture.write_many(150);

@@ -19,10 +19,9 @@ enum Slow {
 }
 
 /// Starts a chain, and returns it at the moment when links become slow.
-fn start(slow: Slow, change: impl Fn(&mut FaultProfile)) -> Fixture {
+fn start(slow: Slow) -> Fixture {
     let mut profile = FaultProfile::quiet(3, LEASE);
     profile.bytes_per_second_min = HEALTHY;
-    change(&mut profile);
     let fixture = Fixture::start(5, profile);
     let of = match slow {
         Slow::All => None,
@@ -45,7 +44,7 @@ fn members_after_writes(fixture: &mut Fixture, node: NodeId) -> Vec<NodeId> {
 #[test]
 fn nobody_leaves_if_all_links_are_slow() {
     for origin in 0..3 {
-        let mut fixture = start(Slow::All, |_| {});
+        let mut fixture = start(Slow::All);
         let line = fixture.line();
         let began = fixture.now();
         assert_eq!(members_after_writes(&mut fixture, line[origin]), line, "from {origin}");
@@ -54,16 +53,9 @@ fn nobody_leaves_if_all_links_are_slow() {
 }
 
 #[test]
-fn without_reports_a_slow_successor_looks_dead() {
-    let mut fixture = start(Slow::All, |profile| profile.is_upgraded = false);
-    let line = fixture.line();
-    assert_eq!(members_after_writes(&mut fixture, line[0]), [line[0], line[2]]);
-}
-
-#[test]
 fn a_replica_leaves_if_only_its_links_are_slow() {
     for position in 0..3 {
-        let mut fixture = start(Slow::Only(position), |_| {});
+        let mut fixture = start(Slow::Only(position));
         let mut line = fixture.line();
         let began = fixture.now();
         let members = members_after_writes(&mut fixture, line[0]);
@@ -75,7 +67,7 @@ fn a_replica_leaves_if_only_its_links_are_slow() {
 
 #[test]
 fn a_slow_replica_stays_if_writes_need_it() {
-    let mut fixture = start(Slow::Only(1), |_| {});
+    let mut fixture = start(Slow::Only(1));
     let line = fixture.line();
     for node in &line {
         fixture.run.command(*node, super::Command::SetWritesMin(3));
@@ -85,7 +77,7 @@ fn a_slow_replica_stays_if_writes_need_it() {
 
 #[test]
 fn a_slow_link_that_stops_is_noticed_as_quickly_as_any() {
-    let mut fixture = start(Slow::All, |_| {});
+    let mut fixture = start(Slow::All);
     let line = fixture.line();
     fixture.write(line[0]);
     fixture.pass(LEASE);

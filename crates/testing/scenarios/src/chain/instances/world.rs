@@ -68,7 +68,7 @@ impl World {
         profile.nodes = NODES;
         profile.workers = NODES - 3;
         profile.clients = 2;
-        let setting = Setting { names: NAMES, is_upgraded: true, ..profile.setting() };
+        let setting = Setting { names: NAMES, reports_intact: true, ..profile.setting() };
         let mut volume = |_| Volume::new(Random::new(random.next_u64()));
         let volumes: BTreeMap<_, Vec<_>> =
             setting.members().map(|id| (id, NAMES.iter().map(&mut volume).collect())).collect();

@@ -119,15 +119,13 @@ impl<W: Workload> Run<W> {
         }
         let has_files = self.volume(node).has_files;
         let placer = placing.placers.entry(node).or_insert_with(|| {
-            let mut placer = Placer::new(PlacerConfig {
+            Placer::new(PlacerConfig {
                 chain: KEY,
                 node,
                 is_worker: self.setting.is_worker(node),
                 had_files: has_files,
                 replace_after: placing.replace_after,
-            });
-            placer.enable_table();
-            placer
+            })
         });
         let known = placer.assignment().cloned();
         placer.follow(self.peers.now(), placing.table.at(node), self.view_at(node), || has_files);
