@@ -13,7 +13,7 @@
 //! ```
 //!
 //! The head has executed an entry of version 2 before logging it, and has replaced each script by
-//! its effects. Proposals have version 1. So have the entries of a cluster with an older member,
+//! its effects. Proposals have version 1. So have the entries that were logged at level 1,
 //! whose scripts run on every replica.
 
 use quorate_contracts::{Malformed, NodeId, Object, WireReader, WireWriter};

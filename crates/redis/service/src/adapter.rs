@@ -24,7 +24,6 @@ pub(super) struct RedisAdapter {
     connections: Connections,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
-    level: u32,
     denials: Reported,
     pass: Defragmentation,
     /// What the server has last been told about its memory.
@@ -34,24 +33,7 @@ pub(super) struct RedisAdapter {
 impl RedisAdapter {
     pub(super) fn new(config: Config, connections: Connections) -> Self {
         let (catching_up, denials, pass, memory_percent) = Default::default();
-        Self {
-            config,
-            connections,
-            catching_up,
-            has_started: false,
-            level: 0,
-            denials,
-            pass,
-            memory_percent,
-        }
-    }
-
-    fn set_accounts(&mut self, mut accounts: Accounts) {
-        if Feature::Instances.is_on(self.level) {
-            accounts.upgrade();
-        }
-        self.config.accounts = Some(accounts.clone());
-        self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
+        Self { config, connections, catching_up, has_started: false, denials, pass, memory_percent }
     }
 }
 
@@ -74,17 +56,8 @@ impl ChainAdapter for RedisAdapter {
     }
 
     fn reach_level(&mut self, level: u32) {
-        if Feature::BoundedWork.is_on(level) {
-            self.connections.sockets.push(Request::Upgrade);
-        }
         if Feature::SixthRelease.is_on(level) {
             self.connections.sockets.push(Request::UpgradeDialect(Dialect::Valkey));
-        } else if Feature::UsersAndObjects.is_on(level) {
-            self.connections.sockets.push(Request::UpgradeDialect(Dialect::Redis74));
-        }
-        self.level = level;
-        if let Some(accounts) = self.config.accounts.take() {
-            self.set_accounts(accounts);
         }
     }
 
@@ -102,7 +75,8 @@ impl ChainAdapter for RedisAdapter {
                 accounts.require_instance_name(token_sha256);
             }
         }
-        self.set_accounts(accounts);
+        self.config.accounts = Some(accounts.clone());
+        self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
     }
 
     fn set_limits(&mut self, replicas_min: usize, settings: &[u8]) {

@@ -203,8 +203,6 @@ struct Driver {
     output: Meter,
     started: Instant,
     measure_at: Time,
-    /// Whether the replicas are told how much output fits. Older builds would close the link.
-    reports_room: bool,
     changes: Changes,
     load: LoadEstimate,
 }
@@ -247,7 +245,6 @@ impl Driver {
             output: meter("gateway_output"),
             started: Instant::now(),
             measure_at: Time::ZERO,
-            reports_room: false,
             changes: Changes::follow(node.clone(), handle.waker.clone()),
             load: LoadEstimate::default(),
             node,
@@ -275,8 +272,7 @@ impl Driver {
         self.connections.output.set_limit(config.reply_bytes);
         self.input.set_limit(config.input_bytes as u64);
         self.output.set_limit(config.reply_bytes as u64);
-        // The next round reports the new room.
-        self.reports_room = false;
+        self.connections.output.report_room(&self.connections.sockets);
         true
     }
 
@@ -289,7 +285,7 @@ impl Driver {
             .take()
             .into_iter()
             .for_each(|(arrival, counted)| self.adopt(arrival, counted));
-        self.report_room();
+        self.connections.output.report_new_room(&self.connections.sockets);
         self.relay.step(now, self.connections.sockets.take_requests(), &mut actions);
         self.load.count(actions.len());
         actions.into_iter().for_each(|action| self.act(action));
@@ -326,16 +322,6 @@ impl Driver {
             sockets.adopt(channel, peer, input).await;
             drop((slot, counted));
         });
-    }
-
-    fn report_room(&mut self) {
-        let Connections { output, sockets, .. } = &self.connections;
-        if self.reports_room {
-            output.report_new_room(sockets);
-        } else if self.node.level.has(Feature::Safeguards) {
-            self.reports_room = true;
-            output.report_room(sockets);
-        }
     }
 
     fn act(&mut self, action: GatewayAction) {
@@ -377,10 +363,10 @@ impl Changes {
         let flag = has_changed.clone();
         waker.notify_one();
         spawn_essential("redis gateway settings", async move {
-            let mut is_upgraded = false;
+            let mut has_level_15 = false;
             loop {
                 tokio::select! {
-                    () = node.level.reached(Feature::SixthRelease), if !is_upgraded => is_upgraded = true,
+                    () = node.level.reached(Feature::SixthRelease), if !has_level_15 => has_level_15 = true,
                     Ok(()) = node.route.changed() => {}
                     Ok(()) = node.limits.changed() => {}
                     Ok(()) = node.instances.changed() => {}

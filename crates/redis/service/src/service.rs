@@ -239,7 +239,6 @@ fn host_instances(
     let chains = chain.host_instances(node, INSTANCE_LANE, processes);
     let manager = Remote::new(Rc::new(Manager {
         chains: chains.clone(),
-        level: node.level.clone(),
         has_users: default.has_users,
         is_secured: default.password.is_some() || default.needs_tls,
         master_name: default.master_name.clone().unwrap_or(SentinelConfig::default().master_name),

@@ -15,21 +15,19 @@ use crate::Store;
 pub struct Accounts {
     /// Maps a password's SHA-256, in hexadecimal, to the text from [`Granted::describe`].
     by_password: BTreeMap<String, String>,
-    /// Each user's text, under the old rules and the current ones. A relayed connection can
-    /// bring either, because nodes learn of a new level at different times.
+    /// The texts of `by_password`.
     users: BTreeSet<String>,
     /// The names of the users who may not use Redis, by the SHA-256 of their passwords.
     outsiders: BTreeMap<String, String>,
     /// The SHA-256 of the passwords that lead here only if the login names this instance.
     named_only: BTreeSet<String>,
-    is_upgraded: bool,
 }
 
 impl Accounts {
     /// Adds one credential of a user. Without patterns, the user may use all keys.
     pub fn add(&mut self, name: &str, id: &str, sha256: &str, patterns: Option<&[String]>) {
         let user = Granted::describe(name, id, patterns);
-        self.users.extend([Granted::upgrade(&user), user.clone()]);
+        self.users.insert(user.clone());
         self.by_password.insert(sha256.into(), user);
     }
 
@@ -37,12 +35,6 @@ impl Accounts {
     /// means another instance.
     pub fn require_instance_name(&mut self, sha256: &str) {
         self.named_only.insert(sha256.into());
-    }
-
-    /// Applies [`Granted::upgrade`] to the users that have been added, and to their connections.
-    pub fn upgrade(&mut self) {
-        self.by_password.values_mut().for_each(|user| *user = Granted::upgrade(user));
-        self.is_upgraded = true;
     }
 
     /// Adds a credential of a user who may not use Redis, so that a denial can name the user.
@@ -74,9 +66,6 @@ impl Server {
     /// Replaces the accounts, and closes the connections whose credential or patterns have changed.
     pub(super) fn set_accounts(&mut self, accounts: Accounts) {
         self.close_where(|it| it.user != DEFAULT_USER && !accounts.users.contains(&it.user));
-        if accounts.is_upgraded {
-            self.connections.values_mut().for_each(|it| it.user = Granted::upgrade(&it.user));
-        }
         self.config.accounts = Some(accounts);
     }
 

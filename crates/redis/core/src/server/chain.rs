@@ -39,7 +39,7 @@ pub(super) struct Chain {
 
 impl Chain {
     pub(super) fn new(seed: u64) -> Self {
-        Self { seed, ..Self::default() }
+        Self { seed, known_dialect: Dialect::Redis74, ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {

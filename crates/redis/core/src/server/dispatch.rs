@@ -66,7 +66,7 @@ impl Turn<'_> {
 
     /// The error for a request that the parser has discarded.
     pub(super) fn too_large(&self) -> Stop {
-        let limit = self.server.request_bytes_max(self.store);
+        let limit = self.server.request_bytes_max();
         let is_fixed = limit < self.server.config.limits.buffer_bytes / 8 * 7;
         let hint = if is_fixed { "" } else { self.server.limit_hint() };
         format!("ERR a request is limited to {limit} bytes{hint}").into()
@@ -135,13 +135,6 @@ impl Turn<'_> {
             return Err(Dialect::refusal(command).into());
         }
         let name = command.name;
-        // An older build would refuse the parameter, and so diverge.
-        if !self.server.is_upgraded
-            && name == "config|set"
-            && args.iter().any(|it| is(it, "script-timeout"))
-        {
-            return Err("ERR 'script-timeout' can be set once all members run this version".into());
-        }
         if self.server.config.is_memory_only && name == "config|set" && asks_for_disk(&args[2..]) {
             return Err(
                 "ERR the durability of this instance is `memory`, and CONFIG SET cannot change \
@@ -181,9 +174,7 @@ impl Turn<'_> {
     }
 
     fn is_read_only_script(&self, command: &Command, args: Args<'_>) -> bool {
-        self.server.is_upgraded
-            && command.runs_script()
-            && self.store.keyspace().is_read_only_script(command, args)
+        command.runs_script() && self.store.keyspace().is_read_only_script(command, args)
     }
 
     fn read(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {

@@ -170,7 +170,7 @@ impl Turn<'_> {
             self.check_protected_mode()?;
         }
         let bulk_bytes = self.server.settings.bulk_bytes_max;
-        let request_bytes = self.server.request_bytes_max(self.store);
+        let request_bytes = self.server.request_bytes_max();
         let limits = Limits { bulk_bytes, request_bytes, is_anonymous };
         if !requests.parse(limits).map_err(|error| format!("ERR Protocol error: {error}"))? {
             return Ok(false);

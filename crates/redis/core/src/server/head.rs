@@ -122,12 +122,6 @@ impl Work {
 }
 
 impl Server {
-    /// Chooses the values that make a proposal deterministic.
-    pub(super) fn stamp(&self, now_ms: i64, proposal: &Proposal, store: &Store) -> Stamp {
-        let seed = self.chain.seed ^ proposal.id().0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        Stamp { now_ms, seed, evicts: store.keyspace().may_evict(), bounds: None }
-    }
-
     pub(super) fn execute_proposal(
         &mut self,
         turn: ExecutionTurn<'_>,
@@ -136,14 +130,14 @@ impl Server {
     ) -> Result<Progress<Applied>, Malformed> {
         let ExecutionTurn { proposal, at, is_last } = turn;
         let Entry::Batch(batch) = Entry::decode(proposal.command())?.1 else {
-            let entry = stamped(proposal, self.bounded_stamp(proposal, store));
+            let entry = stamped(proposal, self.stamp(proposal, store));
             let outcome = store.apply(at, entry.command(), events);
             return Ok(Progress::Done { entry, outcome });
         };
         let mut work = match self.head.paused.take() {
             Some(work) => *work,
             None if store.admit(&batch) => {
-                let stamp = self.bounded_stamp(proposal, store);
+                let stamp = self.stamp(proposal, store);
                 store.prepare(stamp);
                 let execution = Execution::new(stamp, &batch);
                 Work { stamp, execution, logged: Vec::new(), copied: 0, script: None }
@@ -166,11 +160,14 @@ impl Server {
         Ok(Progress::Done { entry, outcome: Applied::Batch(work.execution.into_results()) })
     }
 
-    fn bounded_stamp(&self, proposal: &Proposal, store: &mut Store) -> Stamp {
+    /// Chooses the values that make a proposal deterministic.
+    fn stamp(&self, proposal: &Proposal, store: &mut Store) -> Stamp {
         let super::Limits { reply_bytes, memory_bytes, .. } = self.config.limits;
         let bounds = Bounds { reply_bytes, memory_bytes: self.pressure.ceiling(memory_bytes) };
         store.keyspace_mut().set_bounds(bounds);
-        Stamp { bounds: Some(bounds), ..self.stamp(self.unix_ms(self.now), proposal, store) }
+        let seed = self.chain.seed ^ proposal.id().0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let evicts = store.keyspace().may_evict();
+        Stamp { now_ms: self.unix_ms(self.now), seed, evicts, bounds: Some(bounds) }
     }
 
     /// Returns whether the batch has ended. Otherwise a script has paused.
@@ -277,7 +274,7 @@ fn command_at<'a>(batch: &Batch<'a>, span: Range<usize>) -> Result<Vec<&'a [u8]>
 }
 
 /// Replaces the empty stamp of a proposal.
-pub(super) fn stamped(proposal: &Proposal, stamp: Stamp) -> Proposal {
+fn stamped(proposal: &Proposal, stamp: Stamp) -> Proposal {
     Proposal::encode(proposal.origin(), proposal.id(), |out: &mut WireWriter| {
         stamp.encode(out);
         out.raw(&proposal.command()[Stamp::BYTES..]);

@@ -221,8 +221,6 @@ pub enum Request {
     CatchUp(u64),
     /// The node is shutting down, so the server must not start any more commands.
     Drain,
-    /// Every member of the cluster can apply entries that the head has executed.
-    Upgrade,
     /// Every member of the cluster knows this dialect.
     UpgradeDialect(Dialect),
     /// The settings have changed.

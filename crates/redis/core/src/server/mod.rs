@@ -71,8 +71,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{
-    ChainService, Execution, ExecutionTurn, Object, Proposal, Random, ReadOptions, Refusal,
-    RequestId, Service, ServiceInput, ServiceOutput, Time,
+    ChainService, Execution, ExecutionTurn, Object, Random, ReadOptions, Refusal, RequestId,
+    Service, ServiceInput, ServiceOutput, Time,
 };
 use quorate_keyspace::Event;
 use rustc_hash::FxHashMap;
@@ -141,7 +141,6 @@ pub struct Server {
     /// When a replica was last known to be busy. No write's timeout starts earlier.
     waits_since: Time,
     is_draining: bool,
-    is_upgraded: bool,
 }
 
 /// A reader that is waiting for a read barrier.
@@ -175,7 +174,6 @@ impl Server {
             buffers: Default::default(),
             backpressure: Default::default(),
             waits_since: Time::ZERO,
-            is_upgraded: false,
             now: Time::ZERO,
             epoch_ms: 0,
             connections: FxHashMap::default(),
@@ -274,7 +272,6 @@ impl Server {
             Request::MemoryUsed { percent } => {
                 self.pressure.set(percent, store.keyspace().stats().used_memory as usize);
             }
-            Request::Upgrade => self.is_upgraded = true,
             Request::UpgradeDialect(dialect) => self.chain.known_dialect = dialect,
             Request::Fatal(position) => self.head.remember_fatal(position),
         }
@@ -415,16 +412,6 @@ impl Service for Server {
     type Request = Vec<Request>;
     type Reply = Response;
 
-    fn before_append(
-        &self,
-        now: Time,
-        proposal: Proposal,
-        _: Option<&[u8]>,
-        store: &Store,
-    ) -> Proposal {
-        head::stamped(&proposal, self.stamp(self.unix_ms(now), &proposal, store))
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let deadlines = [
             (self.pipeline.deadline(), "writes must be proposed"),
@@ -504,7 +491,7 @@ impl ChainService for Server {
     }
 
     fn executes_first(&self) -> bool {
-        self.is_upgraded
+        true
     }
 
     fn execute(

@@ -4,14 +4,13 @@
 //! One connection at a time has the node's stage. Its request stays in its input buffer, or in its
 //! queued transaction, until the last piece has been applied.
 
-use quorate_keyspace::{Args, Command, Dialect, Route};
+use quorate_keyspace::{Args, Command, Route};
 
 use super::connection::Wait;
 use super::executor::{Stop, Turn};
 use super::pipeline::{OpenBatch, Pending};
 use super::transaction::Transaction;
 use super::{ConnectionId, Server};
-use crate::Store;
 use crate::entry::Operation;
 use crate::store::Place;
 
@@ -90,10 +89,6 @@ impl Sizes {
     }
 }
 
-fn may_stage(store: &Store) -> bool {
-    store.keyspace().dialect() >= Dialect::Redis74
-}
-
 impl Server {
     pub(super) fn sizes(&self) -> Sizes {
         Sizes { entry: self.config.entry_bytes }
@@ -108,9 +103,8 @@ impl Server {
     }
 
     /// The size of one request or transaction. It leaves the other clients some room for theirs.
-    pub(super) fn request_bytes_max(&self, store: &Store) -> usize {
-        let most = if may_stage(store) { REQUEST_BYTES_MAX } else { self.config.entry_bytes };
-        most.min(self.config.limits.buffer_bytes / 8 * 7)
+    pub(super) fn request_bytes_max(&self) -> usize {
+        REQUEST_BYTES_MAX.min(self.config.limits.buffer_bytes / 8 * 7)
     }
 }
 
@@ -122,7 +116,7 @@ impl Turn<'_> {
         args: Args<'_>,
     ) -> Result<(), Stop> {
         let sizes = self.server.sizes();
-        if !may_stage(self.store) || sizes.unstaged_bytes(command, args) > sizes.entry {
+        if sizes.unstaged_bytes(command, args) > sizes.entry {
             return Err(sizes.refusal());
         }
         self.require_staged(&[(command, args.to_vec())])?;

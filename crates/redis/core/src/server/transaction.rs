@@ -61,7 +61,7 @@ impl Turn<'_> {
             return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
         }
         let sizes = self.server.sizes();
-        let limit = self.server.request_bytes_max(self.store);
+        let limit = self.server.request_bytes_max();
         let transaction = self.connection.transaction.get_or_insert_default();
         let limit = limit.max(sizes.entry);
         if transaction.bytes + Transaction::bytes_of(args) > limit {

@@ -309,12 +309,11 @@ fn a_waiting_client_that_sends_too_much_is_throttled() {
 }
 
 #[test]
-fn an_open_connection_takes_the_new_rules_of_its_scope() {
-    run("scopes old
+fn commands_on_whole_databases_keep_to_the_scope() {
+    run("scopes
          2a> MSET a:1 1 b:1 1
-         1a> AUTH secret; FLUSHDB
-         1a< +OK -NOPERM...
-         scopes new
+         1a> AUTH secret
+         1a< +OK
          1a> DBSIZE; MULTI; FLUSHDB; DBSIZE; EXEC
          1a< :1 +OK +QUEUED +QUEUED *2 +OK :0
          2a> KEYS *

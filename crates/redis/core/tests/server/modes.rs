@@ -5,17 +5,10 @@ use quorate_redis::SentinelAccess;
 use crate::script::{run, run_with};
 
 #[test]
-fn new_commands_and_replies_wait_for_the_upgrade() {
+fn a_chain_takes_the_dialect_of_7_4_before_its_first_write() {
     run("old
-         1a> HSETEX h FIELDS 1 f v
-         1a< -ERR 'hsetex' is available once all members run this version
-         1a> ZINCRBY z 0.1 m; SET k 1 IFNE 2; ACL SETUSER u +hexpire
-         1a< $19 0.10000000000000001 -ERR syntax error -ERR Error in ACL SETUSER modifier...
-         1a> EVAL \"return redis.pcall('DELEX', 'z')\" 0
-         1a< -ERR Unknown Redis command called from script
-         upgrade
-         1a> HSETEX h FIELDS 1 f v; ZSCORE z m; SET k 1 IFNE 2; ACL SETUSER u +hexpire
-         1a< :1 $3 0.1 +OK +OK");
+         1a> HSETEX h FIELDS 1 f v; ZINCRBY z 0.1 m
+         1a< :1 $3 0.1");
 }
 
 /// An older build refuses the library, and so must every replica that replays the same entry.
@@ -24,7 +17,6 @@ fn a_library_with_valkeys_name_waits_for_the_upgrade() {
     let load = r##"FUNCTION LOAD "#!lua name=a\nserver.register_function('f', function() return server.call('INCR', 'n') end)""##;
     run(&format!(
         "old
-         upgrade 7.4
          1a> {load}
          1a< -ERR Error registering functions: ...
          1a> EVAL \"return server.call('INCR', 'n')\" 0

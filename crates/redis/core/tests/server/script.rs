@@ -13,8 +13,8 @@
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
 //! | `pass` | passes the newest waiting barrier |
 //! | `mute`, `cut` | loses the output on the gateway's link; breaks the link, which only the gateway notices |
-//! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest, or with `7.4` that one |
-//! | `scopes old`, `scopes new` | gives node 1 the user `ann`, with the password `secret` and the scope `a:*`, under these rules |
+//! | `old`, `upgrade` | as the first line, keeps the dialect of level 14; tells node 2 that all members have the newest |
+//! | `scopes` | gives node 1 the user `ann`, with the password `secret` and the scope `a:*` |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `room 100` | tells node 1 that its sockets can take 100 more bytes |
 //! | `gateway-room 100` | tells the gateway the same |
@@ -100,7 +100,6 @@ impl Cluster {
             config.script_pause = Duration::from_millis(1);
             configure(&mut config);
             cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
-            cluster.step(node, ServiceInput::Requested(vec![Request::Upgrade]));
         }
         cluster
     }
@@ -117,17 +116,13 @@ impl Cluster {
             "delay" | "commit" => self.is_delayed = word == "delay",
             "old" => {}
             "upgrade" => {
-                use quorate_redis::Dialect;
-                let dialect = if rest == "7.4" { Dialect::Redis74 } else { Dialect::NEWEST };
-                self.step(NODES[1], ServiceInput::Requested(vec![Request::UpgradeDialect(dialect)]))
+                let request = Request::UpgradeDialect(quorate_redis::Dialect::NEWEST);
+                self.step(NODES[1], ServiceInput::Requested(vec![request]));
             }
             "scopes" => {
                 let mut accounts = quorate_redis::Accounts::default();
                 let sha256 = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
                 accounts.add("ann", "1", sha256, Some(&["a:*".into()]));
-                if rest == "new" {
-                    accounts.upgrade();
-                }
                 self.step(
                     NODES[0],
                     ServiceInput::Requested(vec![Request::Accounts(accounts.into())]),

@@ -71,7 +71,4 @@ fn what_cannot_be_sent_in_pieces_is_refused() {
          1a< -ERR a request or transaction is limited to 960 bytes...
          1a> QUORATE ONCE me 1 SET a LONG
          1a< -ERR QUORATE ONCE is limited to 960 bytes");
-    run("old
-         1a> *3; $3; SET; $1; k; $1000; LONG
-         1a< -ERR a request is limited to 960 bytes");
 }

@@ -38,7 +38,10 @@ pub struct Granted<'a> {
 impl<'a> Granted<'a> {
     /// Builds the text that stands for a user. Without patterns, the user may use all keys.
     pub fn describe(name: &str, credential: &str, patterns: Option<&[String]>) -> String {
-        format!("{name} {credential} {}", patterns.map_or("*".into(), |all| all.join(" ")))
+        match patterns.map(|all| all.join(" ")).filter(|text| text != "*") {
+            Some(scope) => format!("{name} {credential} {OWN_KEYS}{scope}"),
+            None => format!("{name} {credential} *"),
+        }
     }
 
     /// Adds the patterns that a user may only read, or else all keys, to the user's other patterns.
@@ -46,16 +49,6 @@ impl<'a> Granted<'a> {
         let readable = readable.unwrap_or(vec!["*".into()]);
         patterns.extend(readable.iter().map(|pattern| format!("{READ_ONLY}{pattern}")));
         patterns
-    }
-
-    /// The text for the same user under the current rules. Every replica must know those.
-    pub fn upgrade(user: &str) -> String {
-        match Granted::parse(user).filter(|it| !it.has_all() && !it.has_own_keys) {
-            Some(Granted { patterns, .. }) => {
-                [&user[..user.len() - patterns.len()], OWN_KEYS, patterns].concat()
-            }
-            None => user.into(),
-        }
     }
 
     /// The name of an ACL user or of a user of the cluster.
@@ -176,8 +169,8 @@ mod tests {
 
     #[test]
     fn a_pattern_covers_keys_and_channels() {
-        let old = Granted::describe("ann", "1", Some(&["a:*".into(), "b".into()]));
-        let new = Granted::upgrade(&old);
+        let old = "ann 1 a:* b";
+        let new = Granted::describe("ann", "1", Some(&["a:*".into(), "b".into()]));
         let allowed =
             "MGET a:1 b, EVAL x 0, PUBLISH a:1 c, PSUBSCRIBE a:*, MULTI, SORT a:1 STORE b";
         let denied = "MGET a:1 bb, RENAME b c, EVAL x 1 c, WATCH c, SORT b STORE b STORE c, \
@@ -191,7 +184,11 @@ mod tests {
             [(allowed, [true; 2]), (denied, [false; 2]), (added, [false, true])]
         {
             for line in lines.split(", ") {
-                assert_eq!([&old, &new].map(|user| is_allowed(user, line)), expected, "{line}");
+                assert_eq!(
+                    [old, new.as_str()].map(|user| is_allowed(user, line)),
+                    expected,
+                    "{line}"
+                );
             }
         }
     }
@@ -210,7 +207,7 @@ mod tests {
                 "DEL c, FLUSHDB, FLUSHALL, SWAPDB 0 1, CONFIG SET x y",
             ),
         ] {
-            let user = Granted::upgrade(&Granted::describe("ann", "1", Some(&patterns)));
+            let user = Granted::describe("ann", "1", Some(&patterns));
             allowed.split(", ").for_each(|line| assert!(is_allowed(&user, line), "{line}"));
             denied.split(", ").for_each(|line| assert!(!is_allowed(&user, line), "{line}"));
         }
@@ -230,15 +227,16 @@ mod tests {
             ("a:*:b", "a:1:b*", false),
             ("a:*[b*", "a:b*", false),
         ] {
-            let user = Granted::upgrade(&Granted::describe("ann", "1", Some(&[own.into()])));
+            let user = Granted::describe("ann", "1", Some(&[own.into()]));
             assert_eq!(is_allowed(&user, &format!("PSUBSCRIBE {pattern}")), expected, "{pattern}");
         }
     }
 
     #[test]
-    fn an_upgrade_marks_only_a_scope_and_only_once() {
-        for user in ["default", "ann 1 *", "ann 1 __keys:own a:*"] {
-            assert_eq!(Granted::upgrade(user), user);
+    fn only_a_scope_is_marked() {
+        assert_eq!(Granted::describe("ann", "1", None), "ann 1 *");
+        for (pattern, text) in [("*", "ann 1 *"), ("a:*", "ann 1 __keys:own a:*")] {
+            assert_eq!(Granted::describe("ann", "1", Some(&[pattern.into()])), text);
         }
         assert!(Granted::check_pattern(OWN_KEYS.trim()).is_err());
     }

@@ -10,7 +10,7 @@ fn shared(mut session: Session) -> Session {
         session.caller.db = db;
         session.run("MSET a:1 1 b:1 1 a:2 1 b:2 1 b:3 1");
     }
-    let user = Granted::upgrade(&Granted::describe("ann", "1", Some(&["a:*".into()])));
+    let user = Granted::describe("ann", "1", Some(&["a:*".into()]));
     session.caller.user = user.leak();
     session
 }
@@ -60,7 +60,7 @@ fn a_flush_in_a_script_spares_other_keys_at_every_replica() {
 fn a_flush_spares_what_the_user_may_only_read() {
     let session = &mut shared(Session::new());
     let patterns = Granted::with_readable(vec!["a:*".into()], Some(vec!["b:*".into()]));
-    session.caller.user = Granted::upgrade(&Granted::describe("ann", "1", Some(&patterns))).leak();
+    session.caller.user = Granted::describe("ann", "1", Some(&patterns)).leak();
     session.run("FLUSHALL");
     assert_eq!(sizes(session), [3, 3]);
     assert!(session.run("KEYS *").contains("b:3"));

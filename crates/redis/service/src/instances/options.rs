@@ -4,7 +4,7 @@ use quorate_chain::{
     CHAINS_MAX, Cluster, Durability, Instance, Instances, LENGTH_DEFAULT, LENGTH_MAX, NoRoom,
     SHARDS_MAX, Shard,
 };
-use quorate_contracts::{Feature, NodeId};
+use quorate_contracts::NodeId;
 use quorate_redis::{POLICIES, Slots};
 use quorate_roster::MalformedRecord;
 use quorate_runtime::cluster::users::check_name;
@@ -161,14 +161,6 @@ impl Options {
         let shards = self.shards.unwrap_or(1);
         if instances.live.contains_key(name) {
             return Err(format!("the instance {name} exists; `quorate redis set` changes it"));
-        }
-        let is_old = |node: &NodeId| {
-            let row = cluster.placement.table.nodes.get(node);
-            cluster.reachable.contains(node)
-                && row.is_some_and(|it| !Feature::Instances.is_on(it.registration.level()))
-        };
-        if let Some(old) = cluster.nodes().find(is_old) {
-            return Err(format!("{old} runs a build without instances; upgrade it first"));
         }
         let chains = instances.chains().count();
         if chains + shards > CHAINS_MAX {

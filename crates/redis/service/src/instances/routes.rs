@@ -11,10 +11,9 @@ use bytes::Bytes;
 use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
 use quorate_chain::{Instance, Instances, Recovery};
 use quorate_contracts::admin::ErrorCode;
-use quorate_contracts::{Feature, hex};
+use quorate_contracts::hex;
 use quorate_redis::DEFAULT_INSTANCE;
 use quorate_runtime::chains::InstanceChains;
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
 use quorate_views::Epoch;
@@ -25,7 +24,7 @@ use super::options::missing;
 use super::{Described, Options, Stored, grants};
 use crate::process::secret_bytes;
 
-/// A cluster that has just started needs a moment to learn its level and to divide its memory.
+/// A cluster that has just started needs a moment to divide its memory.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const START_POLL: Duration = Duration::from_millis(50);
 const PASSWORD_BYTES: usize = 20;
@@ -36,7 +35,6 @@ type Admin = State<AdminHandle>;
 /// Manages the instances on the control thread.
 pub(crate) struct Manager {
     pub(crate) chains: InstanceChains,
-    pub(crate) level: ClusterLevel,
     pub(crate) has_users: bool,
     /// Whether the port has a password file or TLS, so that it is not one for development.
     pub(crate) is_secured: bool,
@@ -204,7 +202,7 @@ async fn back_up(
 impl Manager {
     /// Makes the changes on a copy of the instances, so that each one counts those before it.
     async fn dry_run(&self, all: &[Wanted]) -> Result<Option<Refused>, ApiError> {
-        self.wait_for_start().await?;
+        self.wait_for_start().await;
         let tried = self.chains.change(|instances, cluster| {
             let mut copy = instances.clone();
             Ok(all.iter().find_map(|Wanted { name, options }| {
@@ -235,27 +233,18 @@ impl Manager {
         Ok(())
     }
 
-    async fn wait_for_start(&self) -> Result<(), ApiError> {
+    async fn wait_for_start(&self) {
         let has_started = async {
-            self.level.reached(Feature::Instances).await;
             while !self.chains.room().is_final {
                 sleep(START_POLL).await;
             }
         };
         _ = timeout(START_TIMEOUT, has_started).await;
-        if !self.level.has(Feature::Instances) {
-            return Err(ApiError::conflict(format!(
-                "instances need level {}, and the cluster has level {}; finish its upgrade first",
-                Feature::Instances.level(),
-                self.level.get()
-            )));
-        }
-        Ok(())
     }
 
     async fn create(&self, name: &str, mut options: Options) -> Answer<InstanceReply> {
         self.check_new(name, &options).map_err(ApiError::conflict)?;
-        self.wait_for_start().await?;
+        self.wait_for_start().await;
         let random = || secret_bytes(PASSWORD_BYTES).map(|bytes| hex(&bytes));
         options.password = match self.has_users {
             true => None,

@@ -7,8 +7,8 @@
 //! leave all replicas with the same digest.
 //!
 //! Some calls run in scripts that pause with half of their writes done, and some scripts are stopped
-//! by a client or by the time limit. One run in four begins as a cluster with an older member, in
-//! which every replica executes every script.
+//! by a client or by the time limit. One run in four begins at level 14, and takes the
+//! newest dialect later.
 //!
 //! The scenario `redis-gateway` has most clients at two gateways, whose links fail too (CR-11).
 
@@ -84,7 +84,7 @@ struct Clients<const RELAYS: bool> {
     last_connection: u64,
     record: Record,
     requests: Vec<(NodeId, Vec<Request>)>,
-    /// When the last older member is gone, and the running nodes that have not been told yet.
+    /// When the cluster reaches level 15, and the running nodes that have not been told yet.
     upgrade_at: Time,
     not_upgraded: BTreeSet<NodeId>,
     /// The probability that a worker's next pipeline has an endless script.
@@ -234,9 +234,8 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
         roles.push(Role::Operator);
         let mut scripts = random.derive("scripts");
         let (upgrade_ms, endless_ppm) = match scripts.below(4) {
-            // Only an upgraded cluster has gateways.
-            0 if !RELAYS => (scripts.below(8_000), 0),
-            0 | 1 => (0, 0),
+            0 => (scripts.below(8_000), 0),
+            1 => (0, 0),
             _ => (0, scripts.below(2_000) as u32),
         };
         let replicas = (0..profile.nodes).map(|index| NodeId(2 + index)).collect();
@@ -276,7 +275,6 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
     fn act(&mut self, now: Time) -> Vec<(NodeId, Vec<Request>)> {
         if now >= self.upgrade_at {
             for node in std::mem::take(&mut self.not_upgraded) {
-                self.submit(node, Request::Upgrade);
                 self.submit(node, Request::UpgradeDialect(Dialect::NEWEST));
             }
         }
