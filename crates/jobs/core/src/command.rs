@@ -124,14 +124,13 @@ impl Command {
 
 /// Sets a proposal's timestamp. The leader does this, so that a job's timestamps come from a single
 /// clock. It also adds its memory limit to a submission.
-pub(crate) fn stamp(proposal: Proposal, unix_ms: i64, limit: Option<u64>) -> Proposal {
+pub(crate) fn stamp(proposal: Proposal, unix_ms: i64, limit: u64) -> Proposal {
     let Some(([VERSION, ..], json)) = proposal.command().split_at_checked(HEADER_BYTES) else {
         return proposal;
     };
     let spec = json.strip_prefix(b"{\"Submit\":").and_then(|rest| rest.strip_suffix(b"}"));
-    let limited = limit.zip(spec).map(|(limit, spec)| {
-        [format!("{{\"SubmitWithin\":[{limit},").as_bytes(), spec, b"]}"].concat()
-    });
+    let limited =
+        spec.map(|spec| [format!("{{\"SubmitWithin\":[{limit},").as_bytes(), spec, b"]}"].concat());
     encode(proposal.origin(), proposal.id(), unix_ms, limited.as_deref().unwrap_or(json))
 }
 

@@ -19,8 +19,6 @@ pub enum Request {
     Call(u64, Call),
     /// An event from an attempt on this node.
     Event(AttemptId, Event),
-    /// Limit the memory of all jobs to this many bytes. All members must be able to apply such a limit.
-    LimitMemory(u64),
     /// A worker that is silent for this long counts as lost.
     WorkerTimeout(Duration),
     /// Whether the disk of this member's log hangs. Its tasks would wait for its replica of the

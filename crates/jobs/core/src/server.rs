@@ -63,14 +63,15 @@ pub struct Server {
     has_changes: bool,
     /// The earliest time at which a change starts another pass.
     next_pass_at: Time,
-    memory_limit: Option<u64>,
+    memory_limit: u64,
     /// See [`Request::Unparked`].
     distrusted: BTreeSet<AttemptId>,
 }
 
 impl Server {
-    /// Creates the service for a node that has just started.
-    pub fn new(Config { node, session, slots, worker_timeout }: Config) -> Self {
+    /// Creates the service for a node that has just started. As the leader, it limits the memory of
+    /// all jobs to `memory_limit` bytes.
+    pub fn new(Config { node, session, slots, worker_timeout }: Config, memory_limit: u64) -> Self {
         Self {
             node,
             members: Vec::new(),
@@ -89,7 +90,7 @@ impl Server {
             disk_hangs: false,
             has_changes: false,
             next_pass_at: Time::ZERO,
-            memory_limit: None,
+            memory_limit,
             distrusted: BTreeSet::new(),
         }
     }
@@ -133,7 +134,7 @@ impl Server {
     /// Makes a failure end its job if the records of failures have doubled the jobs' memory.
     fn limit_retries(&self, ending: &mut Ending, jobs: &Jobs) {
         if let Ending::Failed(failure) = ending
-            && self.memory_limit.is_some_and(|limit| jobs.active_memory_bytes() / 2 > limit)
+            && jobs.active_memory_bytes() / 2 > self.memory_limit
         {
             let why = "not retried, because failed attempts fill `state_memory_bytes` of `[jobs]`";
             failure.message = format!("{why}: {}", failure.message);
@@ -298,7 +299,6 @@ impl Service for Server {
             ServiceInput::Requested(Request::Unparked) => {
                 self.distrusted = jobs.running().map(|(id, _)| id).collect();
             }
-            ServiceInput::Requested(Request::LimitMemory(bytes)) => self.memory_limit = Some(bytes),
             ServiceInput::Requested(Request::WorkerTimeout(after)) => self.workers.timeout = after,
             ServiceInput::Requested(Request::DiskHangs(hangs)) => self.disk_hangs = hangs,
             ServiceInput::Requested(Request::Nodes(nodes)) => self.topology = Topology::new(nodes),
@@ -334,14 +334,14 @@ impl RaftService for Server {
     /// The worker begins a new session, so this node's attempts and map output count as lost.
     fn restarted(&self, seed: u64) -> Option<Self> {
         let worker_timeout = self.workers.timeout;
+        let config = Config { node: self.node, session: seed, slots: 0, worker_timeout };
         Some(Self {
             worker: self.worker.restarted(seed),
             feeds: self.feeds.restarted(),
             topology: self.topology.clone(),
             disk_hangs: self.disk_hangs,
-            memory_limit: self.memory_limit,
             distrusted: self.distrusted.clone(),
-            ..Self::new(Config { node: self.node, session: seed, slots: 0, worker_timeout })
+            ..Self::new(config, self.memory_limit)
         })
     }
 }
@@ -377,7 +377,7 @@ mod tests {
         }
         let worker_timeout = Duration::from_secs(3);
         let config = Config { node: NodeId(1), session: OWN.session, slots: 1, worker_timeout };
-        (Server::new(config), jobs)
+        (Server::new(config, u64::MAX), jobs)
     }
 
     fn step(
@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn a_restarted_server_stops_and_disowns_the_attempts_of_its_earlier_session() {
         let (mut old, jobs) = running();
-        step(&mut old, &jobs, ServiceInput::Requested(Request::LimitMemory(77)));
+        old.memory_limit = 77;
         assert!(matches!(step(&mut old, &jobs, ServiceInput::Wake).0[..], [Action::Run(_)]));
         let mut new = old.restarted(2 << 40).unwrap().restarted(3 << 40).unwrap();
         let late = Request::Event(map(0), Event::Ended(Ending::Stopped));
@@ -412,7 +412,7 @@ mod tests {
         let (actions, commands) = step(&mut new, &jobs, ServiceInput::Wake);
         assert!(matches!(actions[..], [Action::Stop(id)] if id == map(0)), "{actions:?}");
         assert!(matches!(commands[..], [Command::LoseWorker(OWN)]), "{commands:?}");
-        assert_eq!((new.memory_limit, new.last_request), (Some(77), RequestId((3 << 40) + 1)));
+        assert_eq!((new.memory_limit, new.last_request), (77, RequestId((3 << 40) + 1)));
         let (actions, _) = step(&mut new, &Jobs::default(), ServiceInput::Wake);
         assert!(matches!(actions[..], [Action::Release(1)]), "{actions:?}");
     }

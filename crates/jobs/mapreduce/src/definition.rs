@@ -1,7 +1,7 @@
 //! A job's stored definition: the [`Job`], and the [`Options`] that version 2 adds to it.
 //!
-//! A job without options is stored as version 1, which every worker can run. An older worker
-//! refuses version 2, so it never ignores an option.
+//! A job without options is stored as version 1. A reader refuses a version or an option that it
+//! does not know, so it never ignores one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,7 +143,7 @@ pub enum Subfolders {
 
 impl Options {
     /// Whether tasks need none of these options.
-    pub(crate) fn fit_version_1(&self) -> bool {
+    fn fit_version_1(&self) -> bool {
         let planning = Self {
             subfolders: self.subfolders,
             omits_success_file: self.omits_success_file,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
-use quorate_contracts::{Feature, NodeId};
+use quorate_contracts::NodeId;
 use quorate_jobs::{Answer, Call, Event, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::restore::read_snapshot;
@@ -125,7 +125,8 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     let worker = if node.is_worker() {
         remote::start(node, RemoteWorker::new(settings), setup, slots)
     } else {
-        host(node, Server::new(settings), setup, slots, meters)?
+        let server = Server::new(settings, meters.state.limit());
+        host(node, server, setup, slots, meters)?
     };
     let for_lane = worker.clone();
     node.open_lane(LANE, move |_, channel| for_lane.send(Command::Serve(Box::new(channel))));
@@ -147,13 +148,6 @@ fn host(
 ) -> Result<Arc<WorkerThread>, ServeError> {
     let group_waker = node.groups.group_waker(GROUP);
     let queue = group_waker.queue();
-    let level = node.level.clone();
-    let requests = queue.clone();
-    let limit = meters.state.limit();
-    spawn_essential("jobs memory limit", async move {
-        level.reached(Feature::BoundedWork).await;
-        requests.push(Request::LimitMemory(limit));
-    });
     spawn_essential("jobs topology", links::follow_table(node.placement.clone(), queue.clone()));
     let (link, _) = GroupLink::open(&node.links, GROUP, group_waker, |_| {});
     let for_worker = queue.clone();

@@ -49,7 +49,7 @@ pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
     let (places, request) = resolve(files, request, Plain::Local)?;
     interrupt::catch();
     let threads = run.threads.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
-    let spec = plan::prepare_with(request, run.options(), places.0.user(), places.host(), &|| true)
+    let spec = plan::prepare_with(request, run.options(), places.0.user(), places.host())
         .map_err(failure)?;
     inspect::result(&local::run(&spec, places.host(), threads).map_err(failure)?, json)
 }

@@ -43,9 +43,7 @@ impl<'a> Prepared<'a> {
             request.job.output.path = files::resolve(&format!(".output-{}", plan::token()), user);
         }
         fit_level(&mut options, || coordinator.has(Feature::SixthRelease))?;
-        let spec = plan::prepare_with(request, options, user, places.host(), &|| {
-            coordinator.has(Feature::Workers)
-        })?;
+        let spec = plan::prepare_with(request, options, user, places.host())?;
         Ok(Self { places, spec, output })
     }
 

@@ -171,16 +171,14 @@ fn stderr_and_counters_of_an_attempt_are_truncated_to_their_limits() {
 #[test]
 fn a_job_must_fit_beside_the_running_ones_and_displaces_the_history() {
     let mut jobs = Jobs::default();
-    let submit = |jobs: &mut Jobs, name, maps, limit| {
+    let submit = |jobs: &mut Jobs, name, maps, limit: Option<u64>| {
         let proposal =
             Command::Submit(Box::new(spec(name, maps, 0))).to_proposal(NodeId(1), RequestId(1));
-        let entry = stamp(proposal, 0, limit);
+        let entry = limit.into_iter().fold(proposal, |it, limit| stamp(it, 0, limit));
         jobs.apply(LogIndex(jobs.applied() + 1), entry.command(), &mut Vec::new()).unwrap()
     };
     let stored = Command::Submit(Box::default()).to_proposal(NodeId(1), RequestId(1));
-    assert!(
-        stamp(stored, 0, Some(7)).command()[9..].starts_with(br#"{"SubmitWithin":[7,{"token":"#)
-    );
+    assert!(stamp(stored, 0, 7).command()[9..].starts_with(br#"{"SubmitWithin":[7,{"token":"#));
     let limit = Some(40_000);
     assert_eq!(submit(&mut jobs, "a", 100, limit), Ok(1));
     // This number decides the results of stored entries.

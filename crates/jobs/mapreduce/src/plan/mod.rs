@@ -43,17 +43,15 @@ pub struct Request {
 
 /// Checks the request, uploads local files, and chooses splits and partitions.
 pub fn prepare(request: Request, user: &str, host: Host<'_>) -> Result<JobSpec> {
-    prepare_with(request, Options::default(), user, host, &|| true)
+    prepare_with(request, Options::default(), user, host)
 }
 
-/// Like [`prepare`], for a job with options. `is_upgraded` tells whether all workers can read
-/// definitions of version 2. It is called only if the job needs that version.
+/// Like [`prepare`], for a job with options.
 pub fn prepare_with(
     request: Request,
     options: Options,
     user: &str,
     host: Host<'_>,
-    is_upgraded: &dyn Fn() -> bool,
 ) -> Result<JobSpec> {
     check(&request, &options)?;
     let Request { job, inputs, reduces, splitting, policy } = request;
@@ -63,9 +61,6 @@ pub fn prepare_with(
     let side_files = find_side_files(storage, &job.files)?;
     let mut definition = Definition { job, options };
     features::select(&mut definition, &files)?;
-    if !definition.options.fit_version_1() && !is_upgraded() {
-        features::fall_back(&mut definition, host)?;
-    }
     headers::match_columns(&mut definition.options, storage, &files)?;
     check_plain_lines(&definition, &files)?;
     let job = &mut definition.job;

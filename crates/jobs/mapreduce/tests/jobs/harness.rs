@@ -70,17 +70,13 @@ impl Folder {
     }
 
     pub(crate) fn plan(&self, work: impl Into<Work>) -> Result<JobSpec, Error> {
-        self.plan_for(work.into(), true)
-    }
-
-    pub(crate) fn plan_for(&self, work: Work, is_upgraded: bool) -> Result<JobSpec, Error> {
-        let Work { mut request, options } = work;
+        let Work { mut request, options } = work.into();
         let place =
             |name: &str| format!("file:{}", self.path(name.trim_start_matches("file:")).display());
         request.inputs = vec![place("in")];
         request.job.output.path = place("out");
         request.job.files.iter_mut().for_each(|file| file.path = place(&file.path));
-        plan::prepare_with(request, options, "tester", QUIET, &|| is_upgraded)
+        plan::prepare_with(request, options, "tester", QUIET)
     }
 
     /// Why the planner refuses a job.

@@ -6,37 +6,18 @@ use quorate_mapreduce::{local, standard};
 use crate::harness::{Folder, QUIET, Work, streaming};
 
 #[test]
-fn before_all_nodes_are_upgraded_a_job_is_stored_as_version_1_or_refused() {
-    let mut table = Options::default();
-    table.csv = Some(Csv::default());
-    let cases: [(Work, &str, Option<&str>); 8] = [
-        (standard::wordcount(None).into(), "b.gz", None),
-        (standard::index().into(), "b", None),
-        (standard::grep(r"(?i)\w+").into(), "b", None),
-        (
-            streaming("-D mapreduce.map.memory.mb=4096 -D mapreduce.reduce.memory.mb=4096"),
-            "b",
-            None,
-        ),
-        (standard::wordcount(None).into(), "b.zst", Some("zstd")),
-        (standard::grep("(?i)я").into(), "b", Some("Unicode")),
-        ((standard::sort(), table).into(), "b", Some("CSV")),
-        (streaming("-D textinputformat.record.delimiter=|"), "b", Some("settings")),
+fn a_job_is_stored_as_version_1_unless_it_needs_an_option() {
+    let cases: [(Work, &str, bool); 4] = [
+        (standard::wordcount(None).into(), "b.gz", true),
+        (standard::wordcount(None).into(), "b.zst", false),
+        (standard::grep("(?i)я").into(), "b", false),
+        (streaming("-D textinputformat.record.delimiter=|"), "b", false),
     ];
-    for (work, file, refusal) in cases {
+    for (work, file, is_version_1) in cases {
         let folder = Folder::with_input("");
         folder.write(&format!("in/{file}"), "");
-        match (folder.plan_for(work, false), refusal) {
-            (Ok(spec), None) => assert!(Job::decode(&spec.definition).is_ok()),
-            (Err(error), Some(feature)) => {
-                assert!(
-                    error.to_string().contains(feature) && error.to_string().contains("level 3"),
-                    "{error}"
-                );
-                assert_eq!(folder.names(""), ["in"]);
-            }
-            (other, _) => panic!("{other:?} instead of {refusal:?}"),
-        }
+        let definition = folder.plan(work).unwrap().definition;
+        assert_eq!(Job::decode(&definition).is_ok(), is_version_1, "{definition}");
     }
 }
 
@@ -47,7 +28,12 @@ fn version_1_matches_bytes_and_ends_words_at_marks() {
         (standard::index(), "a\u{301}b", "a\t1 F\nb\t1 F\n"),
     ] {
         let folder = Folder::with_input(input);
-        local::run(&folder.plan_for(request.into(), false).unwrap(), QUIET, 1).unwrap();
+        let mut spec = folder.plan(request).unwrap();
+        let mut stored: serde_json::Value = serde_json::from_str(&spec.definition).unwrap();
+        stored.as_object_mut().unwrap().remove("options");
+        stored["version"] = 1.into();
+        spec.definition = stored.to_string();
+        local::run(&spec, QUIET, 1).unwrap();
         assert_eq!(
             folder.parts().concat().replace(folder.path("in/a").to_str().unwrap(), "F"),
             output

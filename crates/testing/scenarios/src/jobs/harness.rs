@@ -57,7 +57,10 @@ impl Harness {
         let world = World::new(seed, options, move |node, session| {
             let slots = slots[node.0 as usize - 1];
             let worker_timeout = Duration::from_secs(3);
-            (Jobs::default(), Server::new(Config { node, session, slots, worker_timeout }))
+            (
+                Jobs::default(),
+                Server::new(Config { node, session, slots, worker_timeout }, u64::MAX),
+            )
         });
         let (table, holdings, clients, generations) = Default::default();
         Self { world, hosts, workers, nodes, table, holdings, random, clients, generations }

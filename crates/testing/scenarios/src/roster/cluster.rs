@@ -94,7 +94,7 @@ impl Builder {
         self.add(6, |node, session| {
             let worker_timeout = Duration::from_secs(3);
             let config = quorate_jobs::Config { node, session, slots: 0, worker_timeout };
-            (Default::default(), quorate_jobs::Server::new(config))
+            (Default::default(), quorate_jobs::Server::new(config, u64::MAX))
         });
         self.add(7, |node, _| (Default::default(), quorate_guests::Registrar::new(node)));
         vec![ledger]
