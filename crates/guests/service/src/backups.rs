@@ -147,7 +147,7 @@ async fn receive(
     if consent.drops_durability {
         options.durability = Durability::Memory;
     }
-    admit(local_guests, name, &spec, module_bytes + image_bytes).await?;
+    admit(local_guests, name, module_bytes + image_bytes).await?;
     let directory = local_guests.directory_of(name, &spec);
     let stored = async {
         modules::store(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::ApiError;
-use quorate_contracts::{Feature, NodeId, RequestId};
+use quorate_contracts::{NodeId, RequestId};
 use quorate_guests::{Action, Export, Guests, Hash, Rejection, Request, Spec};
 use quorate_raft::Outage;
 use quorate_runtime::catalog::query::{PendingQuery, Query};
@@ -261,7 +261,6 @@ async fn transfer(
             commit(local_guests, shared, name, Action::Remove, None).await
         }
         Transfer::Upgrade(id, hash, module, _taken) => {
-            check_level(local_guests)?;
             let guest = shared.current(local_guests, name).await?;
             if guest.record.borrow().spec.options.is_none() {
                 return Err(rejected(&Rejection::Unsupervised));
@@ -297,7 +296,7 @@ async fn run(
     files: Vec<(Hash, Bytes)>,
     consent: Consent,
 ) -> Reply {
-    admit(local_guests, name, &spec, files.iter().map(|it| it.1.len() as u64).sum()).await?;
+    admit(local_guests, name, files.iter().map(|it| it.1.len() as u64).sum()).await?;
     local_guests
         .config
         .certificate(&spec)
@@ -322,20 +321,12 @@ pub(super) fn cannot_store(error: io::Error) -> ApiError {
     refusal(if is_bad { 400 } else { 507 }, &format!("cannot store the module: {error}"))
 }
 
-/// Older members cannot read format 2 of the registry.
-fn check_level(local_guests: &LocalGuests) -> Result<(), ApiError> {
-    let cause = "this needs the same version of Quorate on every member";
-    (local_guests.level.has(Feature::UsersAndObjects)).then_some(()).ok_or(refusal(503, cause))
-}
-
 /// Checks that this node can take a new guest with files of this size.
 pub(super) async fn admit(
     local_guests: &LocalGuests,
     name: &str,
-    spec: &Spec,
     bytes: u64,
 ) -> Result<(), ApiError> {
-    spec.options.iter().try_for_each(|_| check_level(local_guests))?;
     // A retry must succeed although the guest's own processes have taken the room.
     if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
         drop(local_guests.budget.admit().map_err(|cause| refusal(507, &cause))?);

@@ -11,7 +11,6 @@ use quorate_contracts::{GroupId, NodeId, RequestId};
 use quorate_guests::{
     Action, Command, Durability, Greeting, Hash, Order, Phase, Record, ReplicaStats, Request, Spec,
 };
-use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::{Certified, Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -42,7 +41,6 @@ pub(super) struct LocalGuests {
     pub(super) last_request: Cell<RequestId>,
     pub(super) placement: PlacementWatch,
     pub(super) guests: RefCell<BTreeMap<String, Rc<Guest>>>,
-    pub(super) level: ClusterLevel,
     pub(super) is_owner_only: bool,
     pub(super) stop_deadline: OnceCell<Instant>,
 }

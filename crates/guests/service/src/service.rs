@@ -122,7 +122,6 @@ fn start(
         last_request: Cell::new(first_request()?),
         placement: node.placement.clone(),
         guests: RefCell::default(),
-        level: node.level.clone(),
         is_owner_only: node.config.owner_only,
         stop_deadline: Default::default(),
     });

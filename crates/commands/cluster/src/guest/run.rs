@@ -127,14 +127,10 @@ pub(super) fn read_module(path: &Path) -> Result<(u64, Vec<u8>), Failure> {
 impl Run {
     pub(super) fn run(self) -> Result<Done, Failure> {
         let what = format!("run {}", self.module.display());
-        let (mut spec, files) = self.read()?;
+        let (spec, files) = self.read()?;
         spec.check().map_err(|rule| {
             Failure::new(Kind::Usage, &what, rule, "see `quorate guest run --help`")
         })?;
-        if self.target.is_cluster_old()? {
-            spec.options = None;
-            self.allow_old_format(&what)?;
-        }
         let call = guests_api::RUN.at(&self.target.name).query(super::consent(self.discard_files));
         let call = call.body([spec.encoded(), files].concat());
         let (_, answer) = self.target.call("run", call)?;
@@ -146,10 +142,10 @@ impl Run {
             // Ignore records with a lower epoch, because they describe an earlier guest with the
             // same name.
             let is_current = Some(guest.record.epoch) >= answer.epoch;
-            let is_settled = match guest.record.phase.as_deref() {
-                None => spec.options.is_none(),
-                Some(phase) => phase != "starting" || progress_at.elapsed() > LISTEN_TIMEOUT,
-            };
+            let is_settled =
+                guest.record.phase.as_deref().is_some_and(|phase| {
+                    phase != "starting" || progress_at.elapsed() > LISTEN_TIMEOUT
+                });
             let is_due = is_current && (is_settled || guest.record.ended.is_some());
             let verdict = is_due.then(|| self.judge(guest, is_alone)).flatten();
             verdict.or((progress_at.elapsed() > STALL_TIMEOUT)
@@ -157,22 +153,6 @@ impl Run {
         })?;
         print_result(&verdict.unwrap_or_else(|| Err(self.not_ready(None)))?);
         Ok(Done::Yes)
-    }
-
-    fn allow_old_format(&self, what: &str) -> Result<(), Failure> {
-        let cause = "not every member is known to run this version of Quorate";
-        let wants_disk = self.durability.as_deref() != Some("memory");
-        if wants_disk
-            || self.restart != "no"
-            || self.files.is_some()
-            || self.tls.is_some()
-            || self.proxy_protocol
-        {
-            let help = "upgrade and start all members, or pass `--durability memory` and omit --restart, --files, --tls and --proxy-protocol";
-            return Err(Failure::new(Kind::Refused, what, cause, help));
-        }
-        print_message(&format!("warning: {cause}, so the guest cannot be upgraded"));
-        Ok(())
     }
 
     fn options(&self, image: Option<&[u8]>) -> Options {

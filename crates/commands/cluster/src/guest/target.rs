@@ -8,7 +8,6 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::{ask_nodes, denial, is_led};
 use quorate_cli::request::{self, RequestError};
 use quorate_cli::waiting::{LoginWatch, announce_if_slow};
-use quorate_contracts::Feature;
 use quorate_contracts::admin::{Call, ErrorCode};
 use quorate_server::ServicesStatus;
 use quorate_server::health::GuestSurvey;
@@ -22,7 +21,6 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// group that manages guests.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub(crate) struct Target {
@@ -75,20 +73,6 @@ impl Target {
         call: Call<R>,
     ) -> Result<(Address, R), Failure> {
         self.retry(verb, |node| request::send(node, &call, CALL_TIMEOUT))
-    }
-
-    /// Whether the cluster may still have a member that knows only format 1 of the registry.
-    pub(super) fn is_cluster_old(&self) -> Result<bool, Failure> {
-        let began = Instant::now();
-        while began.elapsed() < LEVEL_TIMEOUT {
-            let rows = ask_nodes::<ServicesStatus>(STATUS_TIMEOUT)?;
-            let level = rows.iter().flat_map(|row| &row.status).map(|it| it.cluster_level).max();
-            if level.is_none_or(|level| Feature::UsersAndObjects.is_on(level)) {
-                return Ok(false);
-            }
-            std::thread::sleep(RETRY_INTERVAL);
-        }
-        Ok(true)
     }
 
     pub(super) fn retry<T>(
