@@ -12,7 +12,7 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "for (l1=l; l1>=step; l1-=step)",
         "if (step > 1 && is_sandbox(L)) h = sandbox_hash(L, str, l); else $0",
     ),
-    // CVE-2025-49844: the collector must see the chunk's name while the parser runs. The legacy
+    // CVE-2025-49844: the collector must see the chunk's name while the parser runs. The deterministic
     // executor stops the collector instead.
     (
         "lparser.c",

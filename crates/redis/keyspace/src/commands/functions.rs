@@ -10,7 +10,7 @@ use crate::command::{Command, control, inspect};
 use crate::context::Context;
 use crate::error::Result;
 use crate::lua::Deadline;
-use crate::lua::legacy::Engine;
+use crate::lua::deterministic::Engine;
 use crate::rdb::payload;
 use crate::scripts::{Invocation, Libraries, Library, NO_FUNCTION};
 use crate::view::View;

@@ -10,8 +10,8 @@ use super::run::STEPS_PER_VALUE;
 use super::tables;
 use crate::{Protocol, Reply};
 
-/// Tables nested deeper than this are replaced by an error in the legacy executor's reply.
-const LEGACY_DEPTH_MAX: usize = 128;
+/// Tables nested deeper than this are replaced by an error in the deterministic executor's reply.
+const DETERMINISTIC_DEPTH_MAX: usize = 128;
 
 /// The field names that mark a table as a reply type other than an array, in order of precedence.
 const TAGS: [&str; 7] = ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"];
@@ -97,7 +97,7 @@ pub(super) fn to_reply(call: &Call, value: &Value, reply: &mut Reply, depth: usi
             reply.boolean(*boolean)
         }
         Value::Boolean(true) => reply.integer(1),
-        Value::Table(_) if depth == call.run.depth_max(LEGACY_DEPTH_MAX) => {
+        Value::Table(_) if depth == call.run.depth_max(DETERMINISTIC_DEPTH_MAX) => {
             reply.error("ERR reached lua stack limit")
         }
         Value::Table(table) => table_to_reply(call, table, reply, depth + 1)?,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use mlua::{Error, Lua, Result, Value};
 
-use super::legacy::limits::SHARED_BYTES_MAX;
+use super::deterministic::limits::SHARED_BYTES_MAX;
 use super::native::Library;
 use super::run::Run;
 

@@ -1,10 +1,10 @@
 //! Lua 5.1 for scripts and functions.
 //!
 //! There are two executors. `sliced/` runs a script once, on one replica, and can pause and stop
-//! it. `legacy/` gives the same result on every replica. It replays the scripts in old logs, and
-//! checks what SCRIPT LOAD and FUNCTION LOAD are given. The other modules are the native libraries,
-//! which both use. **A change to what a library returns, allocates or spends changes how old logs
-//! replay**, unless it depends on `Run::slices`.
+//! it. `deterministic/` gives the same result on every replica. It loads what SCRIPT LOAD and
+//! FUNCTION LOAD are given, and replays the scripts in old logs. The other modules are the native
+//! libraries, which both use. **A change to what a library returns, allocates or spends changes how
+//! old logs replay**, unless it depends on `Run::slices`.
 //!
 //! The interpreter is written in C, and `build/patches.rs` lists our changes to it. Deny
 //! `@scripting` to users that you do not trust.
@@ -12,9 +12,9 @@
 mod api;
 mod bit;
 mod convert;
+pub(crate) mod deterministic;
 mod failure;
 mod json;
-pub(crate) mod legacy;
 mod math;
 mod msgpack;
 mod native;

@@ -9,7 +9,7 @@ use super::tables;
 
 /// Tables nested deeper than this are packed as nil, which also breaks cycles.
 const PACK_DEPTH_MAX: usize = 16;
-const LEGACY_UNPACK_DEPTH_MAX: usize = 256;
+const DETERMINISTIC_UNPACK_DEPTH_MAX: usize = 256;
 
 pub(super) fn install(library: &Library) -> Result<()> {
     library.define("pack", pack)?;
@@ -134,7 +134,7 @@ struct Unpacker<'a> {
 impl<'a> Unpacker<'a> {
     fn value(&mut self, depth: usize) -> Result<Value> {
         self.call.run.spend(STEPS_PER_VALUE)?;
-        if depth > self.call.run.depth_max(LEGACY_UNPACK_DEPTH_MAX) {
+        if depth > self.call.run.depth_max(DETERMINISTIC_UNPACK_DEPTH_MAX) {
             return Err(Error::runtime("Too many nested tables in input."));
         }
         let tag = self.take(1)?[0];

@@ -2,8 +2,8 @@
 //! budget and the settings that the script can change.
 //!
 //! The budget is counted in steps. A step is one Lua instruction, or other work that takes about as long.
-//! When the budget is spent, a script of the legacy executor ends. A sliced script asks whether to
-//! pause, and gets a new budget.
+//! When the budget is spent, a script of the deterministic executor ends. A sliced script asks
+//! whether to pause, and gets a new budget.
 
 use std::cell::Cell;
 
@@ -27,12 +27,12 @@ const DEPTH_MAX: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct Run {
-    /// `None` in the legacy executor.
+    /// `None` in the deterministic executor.
     pub slices: Option<Slices>,
-    /// Whether this is an interpreter of the legacy executor that may have run other scripts.
+    /// Whether this is an interpreter of the deterministic executor that may have run other scripts.
     pub is_shared: bool,
     steps_left: Cell<i64>,
-    /// In a trial run of the legacy executor, when the budget counts as spent.
+    /// In a trial run of the deterministic executor, when the budget counts as spent.
     pub deadline: Cell<Option<Deadline>>,
     pub out_of_memory: Cell<bool>,
     /// The error that the script did not catch.
@@ -102,7 +102,7 @@ impl Run {
         Ok(())
     }
 
-    /// Stops a sliced script if a buffer outside Lua's heap would be too large. In the legacy
+    /// Stops a sliced script if a buffer outside Lua's heap would be too large. In the deterministic
     /// executor, the budget limits such buffers.
     pub(super) fn check_buffer(&self, bytes: usize) -> Result<()> {
         let exceeded = self.slices.as_ref().filter(|it| bytes > it.limits().heap_bytes / 2);
@@ -115,9 +115,9 @@ impl Run {
         exceeded.map_or(Ok(()), |slices| Err(slices.stop(Failure::OutputTooLarge)))
     }
 
-    /// The greatest depth of nested values, which is `legacy` in the legacy executor.
-    pub(super) fn depth_max(&self, legacy: usize) -> usize {
-        if self.slices.is_some() { DEPTH_MAX } else { legacy }
+    /// The greatest depth of nested values, which is `fixed` in the deterministic executor.
+    pub(super) fn depth_max(&self, fixed: usize) -> usize {
+        if self.slices.is_some() { DEPTH_MAX } else { fixed }
     }
 
     /// The reason why the script must end.

@@ -2,11 +2,11 @@
 
 use mlua::{Result, Table, Value};
 
-use super::legacy::order;
+use super::deterministic::order;
 use super::native::Call;
 use super::run::STEPS_PER_VALUE;
 
-/// Visits the entries of `table` in Lua's own order, or in the legacy executor's.
+/// Visits the entries of `table` in Lua's own order, or in the deterministic executor's.
 pub(super) fn for_each(
     call: &Call,
     table: &Table,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Flags, Script, header, not_loaded};
 use crate::error::{Error, Result};
 use crate::lua::Failure;
-use crate::lua::legacy::{Engine, Registration};
+use crate::lua::deterministic::{Engine, Registration};
 use crate::{Bounds, Dialect};
 
 /// How errors name the limit on libraries.

@@ -20,7 +20,7 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 pub use running::{RunningScript, ScriptOutput};
 
 use crate::error::{Error, Result};
-use crate::lua::legacy::{Engine, SCRIPT_BYTES_MAX, load_bytes_max};
+use crate::lua::deterministic::{Engine, SCRIPT_BYTES_MAX, load_bytes_max};
 use crate::lua::{Failure, Source, sha1_hex};
 use crate::{Bounds, Dialect};
 
@@ -38,7 +38,7 @@ pub(crate) struct Scripts {
     /// The estimated memory of the cache.
     cache_bytes: usize,
     pub(crate) libraries: Libraries,
-    /// The legacy executor, which is local to this replica.
+    /// The deterministic executor, which is local to this replica.
     pub(crate) engine: Engine,
 }
 

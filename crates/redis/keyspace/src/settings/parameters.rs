@@ -66,7 +66,7 @@ const PARAMETERS: &[Parameter] = &[
     row("stream-node-max-entries", "100", COUNT),
     row("stream-node-max-bytes", "4096", BYTES),
     row("requirepass", "", Kind::Text),
-    // Only the legacy executor has a step budget.
+    // Only the deterministic executor has a step budget.
     row("script-max-steps", "50000000", Kind::Integer(10_000, INT_MAX)),
     // Parameters that the connection layer uses.
     row("busy-reply-threshold", "5000", COUNT),

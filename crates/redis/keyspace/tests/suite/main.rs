@@ -1,8 +1,8 @@
 //! Tests of the keyspace through its public interface.
 
 mod copies;
+mod deterministic_lua;
 mod formats;
-mod legacy_lua;
 mod lua;
 mod properties;
 mod rdb;

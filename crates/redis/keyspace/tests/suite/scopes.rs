@@ -51,9 +51,9 @@ fn a_flush_in_a_script_spares_other_keys_at_every_replica() {
     head.run(script);
     let tail = &mut shared(Session::new());
     tail.keyspace.apply_effects(&head.effects, head.caller.now_ms, &mut Vec::new()).unwrap();
-    let legacy = &mut shared(Session::legacy());
-    legacy.run(script);
-    assert_eq!([sizes(head), sizes(tail), sizes(legacy)], [[3, 3]; 3]);
+    let deterministic = &mut shared(Session::deterministic());
+    deterministic.run(script);
+    assert_eq!([sizes(head), sizes(tail), sizes(deterministic)], [[3, 3]; 3]);
 }
 
 #[test]

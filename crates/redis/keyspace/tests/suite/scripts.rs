@@ -10,8 +10,8 @@
 //! | `@ resp 3` | switches the protocol |
 //! | `@ events on` | shows events below the replies |
 //!
-//! The files `lua_*` run on both executors of scripts, `legacy_*` on the legacy one only, and all
-//! others on the current one only.
+//! The files `lua_*` run on both executors of scripts, `deterministic_*` on the deterministic one
+//! only, and all others on the current one only.
 //!
 //! - `UPDATE_GOLDENFILES=1` updates the expected replies.
 //! - `SCRIPT=lists` runs only the files with `lists` in their name.
@@ -35,12 +35,16 @@ fn scripts_give_their_recorded_replies() {
         if !name.contains(&filter) {
             continue;
         }
-        let session = if name.starts_with("legacy_") { Session::legacy() } else { Session::new() };
+        let session = if name.starts_with("deterministic_") {
+            Session::deterministic()
+        } else {
+            Session::new()
+        };
         let Run { transcript, mut differences, .. } = Run::of(&script, session);
         if name.starts_with("lua_") {
-            let legacy = Run::of(&script, Session::legacy()).transcript;
-            let difference = first_difference(&transcript.join("\n"), &legacy);
-            differences.extend(difference.map(|text| text + " (legacy executor)"));
+            let deterministic = Run::of(&script, Session::deterministic()).transcript;
+            let difference = first_difference(&transcript.join("\n"), &deterministic);
+            differences.extend(difference.map(|text| text + " (deterministic executor)"));
         }
         if env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(&path, transcript.join("\n") + "\n").unwrap();

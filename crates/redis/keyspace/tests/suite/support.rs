@@ -18,7 +18,7 @@ pub(crate) struct Session {
     /// Whether reads go through the log too, as in a transaction.
     pub(crate) logs_reads: bool,
     /// Whether scripts run as they do in old logs.
-    pub(crate) is_legacy: bool,
+    pub(crate) is_deterministic: bool,
     pub(crate) engine: ScriptEngine,
     pub(crate) limits: ScriptLimits,
     pub(crate) seed: u64,
@@ -36,7 +36,7 @@ impl Session {
             protocol: Protocol::Resp2,
             events: Vec::new(),
             logs_reads: false,
-            is_legacy: false,
+            is_deterministic: false,
             engine: ScriptEngine::default(),
             limits: ScriptLimits::default(),
             seed: 0,
@@ -44,8 +44,8 @@ impl Session {
         }
     }
 
-    pub(crate) fn legacy() -> Self {
-        Self { is_legacy: true, ..Self::new() }
+    pub(crate) fn deterministic() -> Self {
+        Self { is_deterministic: true, ..Self::new() }
     }
 
     pub(crate) fn start_script(&mut self, args: &[&[u8]]) -> Result<RunningScript, String> {
@@ -124,7 +124,7 @@ impl Session {
         let Ok(command) = lookup(args).map_err(|text| reply.error(&text)) else {
             return Outcome::Done;
         };
-        if command.runs_script() && !self.is_legacy {
+        if command.runs_script() && !self.is_deterministic {
             match self.run_script(args) {
                 Ok(bytes) => reply.bytes.extend(bytes),
                 Err(text) => reply.error(&text),

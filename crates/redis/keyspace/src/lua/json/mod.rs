@@ -11,7 +11,7 @@ use mlua::{IntoLuaMulti, Result, Value};
 use super::native::{Call, Library};
 use super::run::Run;
 
-const LEGACY_DEPTH_MAX: usize = 256;
+const DETERMINISTIC_DEPTH_MAX: usize = 256;
 
 const INTEGER_MAX: usize = i32::MAX as usize;
 
@@ -52,7 +52,7 @@ impl Settings {
 
 /// Limits the recursion depth regardless of the settings.
 fn depth_max(run: &Run) -> usize {
-    run.depth_max(LEGACY_DEPTH_MAX)
+    run.depth_max(DETERMINISTIC_DEPTH_MAX)
 }
 
 pub(super) fn install(library: &Library) -> Result<()> {

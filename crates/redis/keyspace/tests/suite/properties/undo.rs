@@ -18,8 +18,8 @@ fn is_undoable(words: &Words) -> bool {
 /// Runs each piece of the workload on two sessions. The first records all pieces, and undoes some
 /// of them. The second records nothing, and skips what the first undoes. Both must stay identical.
 fn check_against_a_twin(sessions: &mut [Session; 2], workload: &[Words], random: &mut Random) {
-    // Only the legacy executor gives the same results twice.
-    sessions.iter_mut().for_each(|session| session.is_legacy = true);
+    // Only the deterministic executor gives the same results twice.
+    sessions.iter_mut().for_each(|session| session.is_deterministic = true);
     let mut rest = workload;
     let mut snapshot = None;
     while !rest.is_empty() {

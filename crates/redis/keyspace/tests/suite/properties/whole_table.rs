@@ -142,7 +142,7 @@ fn take_number(resp: &mut &[u8]) -> i64 {
 fn a_snapshot_taken_during_writes_replays_identically() {
     for_workloads(3, |mut original, workload, random| {
         original.logs_reads = true;
-        original.is_legacy = true;
+        original.is_deterministic = true;
         let (before, after) = workload.split_at(below(random, workload.len()));
         before.iter().for_each(|words| drop(apply(&mut original, words, random)));
         let digest = original.keyspace.digest();
@@ -164,7 +164,7 @@ fn a_snapshot_taken_during_writes_replays_identically() {
             keyspace: restore(&snapshot).unwrap(),
             caller,
             logs_reads: true,
-            ..Session::legacy()
+            ..Session::deterministic()
         };
         assert_eq!(copy.keyspace.digest(), digest);
         for (words, effect) in after.iter().zip(effects) {

@@ -1,4 +1,4 @@
-//! Tests scripts of the legacy executor that hit their limits or run on replicas with different
+//! Tests scripts of the deterministic executor that hit their limits or run on replicas with different
 //! histories.
 
 use crate::support::{Session, quote};
@@ -9,7 +9,7 @@ fn on_two_replicas(steps_max: u32, code: &str) -> (String, String) {
     let warm_up =
         "local function deep(n) return n > 0 and deep(n - 1) .. n or '' end return #deep(300)";
     let [new, used] = [0, 3].map(|rounds| {
-        let mut session = Session::legacy();
+        let mut session = Session::deterministic();
         (0..rounds).for_each(|_| assert_eq!(session.eval(warm_up), "792"));
         session.run(&format!("CONFIG SET script-max-steps {steps_max}"));
         let reply = session.eval(code);
@@ -68,7 +68,7 @@ fn the_default_budget_covers_tables_with_a_hundred_thousand_entries() {
     let code = "local array, map = {}, {} for i = 1, 1e5 do array[i], map[tostring(i)] = i, i end
         local packed = cmsgpack.pack({array, map})
         return #cmsgpack.unpack(packed)[1] + cmsgpack.unpack(packed)[2]['7']";
-    assert_eq!(Session::legacy().eval(code), "100007");
+    assert_eq!(Session::deterministic().eval(code), "100007");
 }
 
 #[test]
@@ -144,5 +144,5 @@ fn the_step_limit_stops_a_script_where_it_did_when_the_log_was_written() {
 fn long_keys_have_the_order_that_they_had_when_the_log_was_written() {
     let code = "local t, order = {}, '' for i = 1, 9 do t[('key'):rep(20) .. i] = i end
         for _, i in pairs(t) do order = order .. i end return order";
-    assert_eq!(Session::legacy().eval(code), quote(b"213497586"));
+    assert_eq!(Session::deterministic().eval(code), quote(b"213497586"));
 }

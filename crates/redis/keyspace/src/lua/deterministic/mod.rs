@@ -1,4 +1,8 @@
-//! A Lua 5.1 sandbox in which a script produces the same result on every replica.
+//! A Lua 5.1 sandbox in which code produces the same result on every replica. It has two jobs:
+//!
+//! - Every replica compiles the script of `SCRIPT LOAD` here, and runs the body of a function library
+//!   here, for `FUNCTION LOAD` and when it loads a snapshot.
+//! - It replays the scripts in log entries of version 1. The head runs new scripts in `../sliced/`.
 //!
 //! **This executor is frozen.** Old logs hold scripts in place of their effects, and must replay
 //! with their old results, down to the instruction at which the step budget stops a script. Even a
