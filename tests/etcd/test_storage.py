@@ -158,10 +158,11 @@ def test_an_import_replays_the_log_of_a_killed_etcd(tmp_path):
 
 
 def archived_bytes(node):
+    """The size of the node's files from `O_TMPFILE`, which Linux shows as `#INODE`."""
     size = 0
     for file in Path(f"/proc/{node.pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):
-            size += file.stat().st_size if file.readlink().name.startswith("scratch-") else 0
+            size += file.stat().st_size if file.readlink().name.startswith("#") else 0
     return size
 
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_etcd::store::{Archive, Page};
-use quorate_runtime::disk::create_unlinked;
 use quorate_runtime::threads::supervision::keep_thread_running;
 use rustix::fs::statvfs;
 
@@ -108,7 +107,7 @@ impl Writer {
                 needed >> 20
             )));
         }
-        let segment = Segment::new(create_unlinked(&self.directory)?);
+        let segment = Segment::new(tempfile::tempfile_in(&self.directory)?);
         self.segments.push(segment.clone());
         Ok(segment)
     }

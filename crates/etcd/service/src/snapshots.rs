@@ -19,7 +19,7 @@ use quorate_etcd::grpc::Status;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::Context;
 use quorate_etcd::{Code, Refusal};
-use quorate_runtime::disk::{create_unlinked, open_pinned};
+use quorate_runtime::disk::open_pinned;
 use quorate_runtime::threads::tasks::spawn_blocking;
 use quorate_storage::{SnapshotContent, finished_name};
 use ring::digest;
@@ -83,9 +83,10 @@ async fn take(api: &Api) -> Result<(File, EntryId), Status> {
 /// file's size.
 fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
     let (_, _, content) = SnapshotContent::open(BufReader::with_capacity(BUFFER_BYTES, taken))?;
-    let mut file = create_unlinked(log)?;
+    let mut file = tempfile::tempfile_in(log)?;
     let out = BufWriter::with_capacity(BUFFER_BYTES, &mut file);
-    let made = db::export(content, origin, create_unlinked(log)?, out).map_err(io::Error::other)?;
+    let made =
+        db::export(content, origin, tempfile::tempfile_in(log)?, out).map_err(io::Error::other)?;
     file.rewind()?;
     Ok((file, made.bytes))
 }

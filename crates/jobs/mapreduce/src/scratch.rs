@@ -1,42 +1,44 @@
 //! Working folders for attempts that run without a worker.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 
 use quorate_jobs::api::JobSpec;
 use quorate_jobs::task::{Assignment, TaskOrder};
 use quorate_jobs::{AttemptId, Kind};
+use tempfile::TempDir;
 
 use crate::error::{IoContext, Result};
 
 /// A private folder in `TMPDIR` for one job. It is deleted when dropped.
 pub struct Scratch<'a> {
     spec: &'a JobSpec,
-    root: PathBuf,
+    root: TempDir,
 }
 
 impl<'a> Scratch<'a> {
     /// Creates the folder.
     pub fn new(spec: &'a JobSpec) -> Result<Self> {
-        let root = std::env::temp_dir().join(format!("quorate-job-{}", spec.token));
-        let root = std::path::absolute(&root).doing("locate", root.display())?;
-        DirBuilder::new().mode(0o700).create(&root).doing("create", root.display())?;
+        let root = tempfile::Builder::new()
+            .prefix("quorate-job-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir()
+            .doing("create a folder in", std::env::temp_dir().display())?;
         Ok(Self { spec, root })
     }
 
     /// Creates the working folder of an attempt, and returns its task order.
     pub fn order(&self, kind: Kind, task: u32, number: u32) -> Result<TaskOrder> {
         let id = AttemptId { job: 0, kind, task, number };
-        let folder = self.root.join(id.to_string());
+        let folder = self.root.path().join(id.to_string());
         fs::create_dir_all(&folder).doing("create", folder.display())?;
         Ok(TaskOrder {
             assignment: self.assignment(id),
             file_system: String::new(),
             token: String::new(),
             folder,
-            shared: self.root.join("shared"),
-            map_output: self.root.join(format!("{id}.out")),
+            shared: self.root.path().join("shared"),
+            map_output: self.root.path().join(format!("{id}.out")),
             segments: Vec::new(),
             memory_bytes: u64::MAX,
         })
@@ -57,11 +59,5 @@ impl<'a> Scratch<'a> {
             tracks_records: false,
             timeout_ms: 0,
         }
-    }
-}
-
-impl Drop for Scratch<'_> {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.root);
     }
 }

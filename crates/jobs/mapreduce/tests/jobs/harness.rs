@@ -43,17 +43,17 @@ pub(crate) fn translate(options: &str) -> Result<Translation, Error> {
     Translation::parse(&shlex::split(&format!("-input in -output out {options}")).unwrap())
 }
 
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct Folder(tempfile::TempDir);
 
 impl Folder {
     pub(crate) fn with_input(text: impl AsRef<[u8]>) -> Self {
-        let folder = Self(std::env::temp_dir().join(format!("quorate-test-{}", plan::token())));
+        let folder = Self(tempfile::tempdir().unwrap());
         folder.write("in/a", text);
         folder
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 
     pub(crate) fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
@@ -106,12 +106,6 @@ impl Folder {
             String::from_utf8_lossy(&fs::read(self.path("out").join(name)).unwrap()).into_owned()
         };
         self.names("out").into_iter().filter(|name| name.starts_with("part-")).map(read).collect()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

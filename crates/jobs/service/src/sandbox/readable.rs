@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn the_path_opens_programs_and_their_libraries_but_not_their_neighbours() {
-        let home = std::env::temp_dir().join(format!("quorate-readable-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let home = folder.path().canonicalize().unwrap();
         let files = [
             ("venv/lib/module.py", 0o644, true),
             ("venv/pyvenv.cfg", 0o644, true),
@@ -93,7 +94,6 @@ mod tests {
             fs::write(&file, "").unwrap();
             fs::set_permissions(file, fs::Permissions::from_mode(mode)).unwrap();
         }
-        let home = home.canonicalize().unwrap();
         fs::create_dir(home.join("venv/bin")).unwrap();
         std::os::unix::fs::symlink("../../python/bin/python3", home.join("venv/bin/python3"))
             .unwrap();
@@ -108,6 +108,5 @@ mod tests {
                 "{name}"
             );
         }
-        fs::remove_dir_all(home).unwrap();
     }
 }

@@ -169,12 +169,11 @@ mod tests {
 
     #[test]
     fn a_file_is_written_and_a_link_is_not_followed() {
-        let folder = std::env::temp_dir().join(format!("quorate-late-{}", std::process::id()));
-        std::fs::create_dir(&folder).unwrap();
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path();
         std::fs::write(folder.join("file"), "output").unwrap();
         std::os::unix::fs::symlink("file", folder.join("link")).unwrap();
         let part = |name| Unwritten { path: folder.join(name), range: 0..6, due: Instant::now() };
         assert_eq!(["file", "link"].map(|name| part(name).write().is_ok()), [true, false]);
-        std::fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -178,11 +178,7 @@ impl Directory {
 
     /// Creates a file without a name on the disk of the data directory.
     pub(super) fn create_unnamed(&self) -> io::Result<File> {
-        let path = self.0.with_extension("fetched");
-        let file =
-            File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
-        fs::remove_file(path)?;
-        Ok(file)
+        tempfile::tempfile_in(self.data_dir())
     }
 
     fn data_dir(&self) -> &Path {
@@ -198,8 +194,8 @@ mod tests {
 
     #[test]
     fn both_formats_of_the_identity_open_and_tell_who_wrote_them() {
-        let root = std::env::temp_dir().join(format!("quorate-chain-{}", std::process::id()));
-        let directory = Directory(root.join("chain"));
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory(root.path().join("chain"));
         let node = Identity { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
         for (text, stored) in [
             (r#"{"cluster":7,"incarnation":9}"#, StoredReplica::Inherited),
@@ -217,6 +213,5 @@ mod tests {
         fs::write(directory.identity_path(), "{").unwrap();
         assert!(directory.open(node).is_err());
         assert_eq!(directory.stored(), Some(StoredReplica::Inherited));
-        fs::remove_dir_all(root).unwrap();
     }
 }

@@ -113,7 +113,6 @@ mod tests {
     use quorate_contracts::Random;
 
     use super::*;
-    use crate::disk::create_unlinked;
 
     /// An append may replace the one before it, as a batch replaces a mark. Reads use the page
     /// cache, and must see every append.
@@ -122,7 +121,7 @@ mod tests {
         const FILE_BYTES: usize = 5_000_000;
         const LENGTHS: [usize; 8] = [1, 64, 64, 4_032, 4_096, 5_000, 40_000, 300_000];
         for (seed, is_recycled) in [(1, false), (2, true), (3, false), (4, true)] {
-            let file = create_unlinked(&std::env::temp_dir()).unwrap();
+            let file = tempfile::tempfile().unwrap();
             file.set_len(FILE_BYTES as u64).unwrap();
             if is_recycled {
                 file.write_all_at(&vec![0xee; FILE_BYTES], 0).unwrap();

@@ -13,7 +13,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -450,17 +450,6 @@ fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
     let there = file.seek(SeekFrom::End(0))?;
     io::copy(&mut io::repeat(0).take(bytes.saturating_sub(there)), &mut file)?;
     Ok(())
-}
-
-/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking
-/// the file, the node recognizes it by its suffix and removes it at the next startup.
-pub fn create_unlinked(log: &Path) -> io::Result<File> {
-    static NUMBER: AtomicU64 = AtomicU64::new(0);
-    let name = format!("scratch-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
-    let path = log.join(name);
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
-    std::fs::remove_file(path)?;
-    Ok(file)
 }
 
 fn ignore_missing(error: io::Error) -> io::Result<()> {
