@@ -123,6 +123,7 @@ impl<S: ChainService> Replica<S> {
         mut events: Vec<<S::Machine as StateMachine>::Event>,
         is_last: bool,
     ) -> Option<Entry> {
+        assert!(!self.is_executing(), "the head executes one proposal at a time");
         let id = EntryId::new(self.executed.index.next(), self.epoch().as_term());
         let turn = ExecutionTurn { proposal: &proposal, at: id.index, is_last };
         match self.service.execute(now, turn, &mut self.machine, &mut events) {

@@ -224,6 +224,8 @@ impl Log {
     }
 
     fn write(&mut self, now: Time, record: Record) -> Writing {
+        let end = self.base.index.0 + self.entries.len() as u64;
+        assert_eq!(end, self.last().index.0, "the entries in memory are the end of the log");
         self.mark = self.mark.next();
         self.writing.push_back(Write { mark: self.mark, last: self.last().index, since: now });
         (self.mark, record)
@@ -233,6 +235,8 @@ impl Log {
         while let Some(write) = self.writing.pop_front_if(|write| write.mark <= mark) {
             self.durable = write.last;
         }
+        let (durable, last) = (self.durable, self.last().index);
+        assert!(durable <= last, "entry {durable} is durable, and the log ends at {last}");
     }
 }
 

@@ -115,6 +115,11 @@ impl<S: ChainService> Replica<S> {
     }
 
     fn truncate(&mut self, now: Time, last: EntryId, out: &mut Vec<Output<Self>>) {
+        let executed = self.executed.index;
+        assert!(
+            executed <= last.index,
+            "a truncation after {last} removes the executed {executed}"
+        );
         if last == self.log.last() {
             return;
         }

@@ -142,6 +142,7 @@ impl<S: ChainService> Process for Replica<S> {
             Input::MemberLost { .. } => {}
         }
         self.finish_step(now, known_commit, out);
+        self.check_positions();
     }
 }
 
@@ -403,6 +404,18 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
+    /// Asserts how the applied, committed and executed entries relate after each step.
+    fn check_positions(&self) {
+        let (applied, executed, commit) = (self.applied.index, self.executed.index, self.commit);
+        assert!(applied <= commit, "entry {applied} is applied, and only {commit} is committed");
+        let held = self.executions.held.len() as u64;
+        assert_eq!(
+            applied.0 + held,
+            executed.0,
+            "each entry that is executed ahead has an outcome"
+        );
+    }
+
     /// Applies the entries that are known to be committed.
     pub(crate) fn apply_committed(&mut self, now: Time) {
         while self.has_entries_to_apply() {
@@ -414,6 +427,7 @@ impl<S: ChainService> Replica<S> {
     }
 
     fn apply(&mut self, now: Time, entry: &Entry) {
+        assert_eq!(entry.id.index, self.applied.index.next(), "entries are applied in order");
         self.applied = entry.id;
         changes::<S>(entry, |object| self.dirty.remove(object));
         self.in_flight_bytes -= entry.data.len();

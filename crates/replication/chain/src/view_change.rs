@@ -158,6 +158,10 @@ impl<S: ChainService> Replica<S> {
             ReplicaState::Restarted { .. } | ReplicaState::Outside { .. }
         );
         self.place = if has_place { Place::of(node, view) } else { Place::default() };
+        if self.is_serving() {
+            assert_eq!(role, Some(Role::Serving), "a replica serves only as a serving member");
+            assert!(self.place.head.is_some(), "a replica that serves has a head");
+        }
         self.predecessor = if self.place.predecessor.is_none() {
             Predecessor::nobody()
         } else {

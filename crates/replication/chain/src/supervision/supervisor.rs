@@ -125,6 +125,8 @@ impl Supervisor {
 
     /// Records an attempt to start a process.
     pub fn started(&mut self, now: Time) {
+        let is_free = matches!(self.phase, Phase::Down | Phase::Pausing { .. });
+        assert!(is_free, "a process starts in the phase {:?}", self.phase);
         self.phase = Phase::Running { since: now, has_served: false };
     }
 
@@ -154,6 +156,7 @@ impl Supervisor {
 
     /// Records the end of a deletion. Files that remain get a process again, which retires again.
     pub fn deleted(&mut self, now: Time, has_succeeded: bool) {
+        assert!(matches!(self.phase, Phase::Deleting(_)), "no deletion runs: {:?}", self.phase);
         let delay = if has_succeeded { Duration::ZERO } else { DELAY_MAX };
         self.phase = Phase::Pausing { since: now, delay };
     }
