@@ -9,7 +9,7 @@ use quorate_contracts::{
     BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered,
     Snapshottable, StateMachine, Term, Time,
 };
-use quorate_raft::{Config, Outage, Replica, ReplicaRequest, Skip};
+use quorate_raft::{Condition, Config, Outage, Replica, ReplicaMessage, ReplicaRequest, Skip};
 
 use crate::support::{Proposer, request};
 
@@ -108,6 +108,18 @@ fn a_single_voter_is_parked_until_the_skip_is_decided() {
     }
     server.skip(Some(Skip::Decided));
     assert_eq!(server.state(), (None, "ab"));
+}
+
+/// The entry may have failed twice by chance, and this replica would prevent the others' skip.
+#[test]
+fn a_stuck_replica_tries_again_once_another_is_stuck_at_a_later_entry() {
+    for (index, tries_again) in [(SECOND.index, false), (SECOND.index.next(), true)] {
+        let mut server = Server::after("a!b", true);
+        let message = ReplicaMessage::Condition(Condition::Stuck(EntryId::new(index, Term(1))));
+        let failures = server.replica.failures().count;
+        server.run(Input::Received { from: NodeId(2), message });
+        assert_eq!(server.replica.failures().count > failures, tries_again, "{index}");
+    }
 }
 
 #[test]

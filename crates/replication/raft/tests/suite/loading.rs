@@ -5,11 +5,11 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered,
-    SnapshotInput, SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine, Term, Time,
-    WireFormat,
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Proposal, Recovered,
+    Refusal, RequestId, SnapshotInput, SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine,
+    Term, Time, WireFormat,
 };
-use quorate_raft::{Config, Limits, Membership, Replica};
+use quorate_raft::{Config, Limits, Membership, Replica, ReplicaMessage};
 
 use crate::support::Proposer;
 
@@ -124,4 +124,48 @@ fn a_newer_snapshot_replaces_the_one_being_loaded() {
     assert_eq!(server.step(Input::Wake), 1, "the disk is asked again");
     server.load(20, "ok");
     assert_eq!(server.state(), (20, "ok"));
+}
+
+/// The service would check the proposal against an empty state.
+#[test]
+fn a_leader_appends_no_proposal_until_it_has_loaded_its_snapshot() {
+    let meta = SnapshotMeta { membership: Membership::of_voters([ME]).to_bytes(), ..snapshot(10) };
+    let (base, last, snapshot) = (meta.last, meta.last, Some((meta.clone(), 2)));
+    let recovered = Recovered { base, last, snapshot, ..Recovered::default() };
+    let config = Config::new(ME, [ME]);
+    let mut replica = Replica::new(config, recovered, Text::default(), Proposer::unlimited(), 1);
+    let mut now = Time::ZERO;
+    // Lets two seconds pass with a disk that syncs at once, and returns the refusals.
+    let mut run = |replica: &mut Replica<Proposer<Text>>, input| {
+        let (mut out, mut refusals) = (Vec::new(), Vec::new());
+        replica.step(now, input, &mut out);
+        for _ in 0..200 {
+            for output in std::mem::take(&mut out) {
+                match output {
+                    Output::Persist { mark, .. } => {
+                        replica.step(now, Input::Persisted { mark }, &mut out);
+                    }
+                    Output::Send { message: ReplicaMessage::NotTaken { reason, .. }, .. } => {
+                        refusals.push(reason);
+                    }
+                    _ => {}
+                }
+            }
+            now += Duration::from_millis(10);
+            replica.step(now, Input::Wake, &mut out);
+        }
+        refusals
+    };
+    let proposal = || {
+        let data = Proposal::encode(NodeId(1), RequestId(1), |out| out.u64(1)).into_data();
+        Input::Received { from: NodeId(1), message: ReplicaMessage::Forward(vec![data]) }
+    };
+    run(&mut replica, Input::Wake);
+    assert!(replica.raft().is_leader());
+    let before = replica.raft().last().index;
+    assert_eq!(run(&mut replica, proposal()), [Refusal::Transferring]);
+    let reader = Box::new("ok".as_bytes());
+    run(&mut replica, Input::Snapshot(SnapshotInput::Loaded { meta, reader }));
+    assert_eq!(run(&mut replica, proposal()), []);
+    assert_eq!(replica.raft().last().index, before.next());
 }

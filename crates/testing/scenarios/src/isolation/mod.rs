@@ -219,10 +219,9 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
-    /// Runs a few seeds. Use `quorate sim isolation` to run thousands. With seed 966, one replica
-    /// fails twice at a sound entry while the others are parked.
+    /// Runs a few seeds. Use `quorate sim isolation` to run thousands.
     #[test]
     fn a_group_panics_stalls_and_parks_alone() {
-        crate::must_pass(run, (1..=12).chain([966]));
+        crate::must_pass(run, 1..=12);
     }
 }

@@ -89,12 +89,6 @@ mod tests {
         crate::must_pass(run, 1..=30);
     }
 
-    /// This seed crashes a server while it begins a segment, and then deletes an older one.
-    #[test]
-    fn a_lost_segment_never_holds_the_only_copy_of_a_vote() {
-        crate::must_pass(run, [480]);
-    }
-
     /// KV-10: each deliberately injected bug is reported as a violation of the expected property.
     #[test]
     fn planted_bugs_are_found() {

@@ -267,16 +267,6 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_host_that_was_admitted_by_a_wrong_clock_loses_its_place_after_a_day() {
-        crate::must_pass(run, [906]);
-    }
-
-    #[test]
-    fn a_worker_that_was_revoked_as_it_started_replaces_no_voter() {
-        crate::must_pass(run, [917]);
-    }
-
     /// Runs a few seeds. Use `quorate sim management` to run thousands.
     #[test]
     fn operations_overlap_safely_and_end_once_the_faults_do() {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorate_contracts::{NodeId, Random};
 use quorate_raft::Limits;
 use quorate_scenarios::ledger::Clerk;
-use quorate_sim::{DiskOptions, PHYSICAL_SECTOR_BYTES, SimDisk, World, WorldOptions};
+use quorate_sim::{DiskFaults, DiskOptions, PHYSICAL_SECTOR_BYTES, SimDisk, World, WorldOptions};
 use quorate_storage::Disk;
 
 use crate::support::{ledgers, run, take_acknowledged, write};
@@ -359,4 +359,20 @@ fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
         assert!(!acknowledged.is_empty() && acknowledged.iter().all(|value| found.contains(value)));
         assert!((2..=3).all(|id| values(&world, NodeId(id)) == found), "seed {seed}");
     }
+}
+
+#[test]
+fn a_disk_that_is_new_after_the_faults_have_stopped_has_none() {
+    let faults = DiskFaults { capacity_bytes: 1 << 30, ..DiskFaults::default() };
+    let disk = Some(DiskOptions { faults, ..DiskOptions::default() });
+    let mut world = ledgers(1, WorldOptions { disk, ..WorldOptions::default() });
+    let node = NodeId(3);
+    let is_limited = |world: &World<Clerk>| {
+        world.disk(node).expect("it has a disk").free_bytes().expect("a size") <= 1 << 30
+    };
+    assert!(is_limited(&world));
+    world.stop_faults();
+    world.crash(node, true);
+    world.replace(node);
+    assert!(!is_limited(&world));
 }

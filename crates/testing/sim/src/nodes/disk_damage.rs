@@ -67,12 +67,10 @@ impl DiskStore {
         true
     }
 
-    /// Deletes a segment that the log needs, or returns false if there is none. The newest segment
-    /// with a batch is never deleted, because it is the only one with the latest term and vote.
-    /// A crash can leave an empty segment after it.
+    /// Deletes a segment that the log needs, or returns false if there is none.
     fn lose_segment(&mut self, pick: u64) -> bool {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return false };
-        let older = found.segments.iter().rposition(|it| it.batches > 0).unwrap_or(0);
+        let older = deletable(found.segments.iter().map(|it| it.batches));
         let chosen = Random::new(pick).below(older as u64) as usize;
         let Some(segment) = found.segments.iter().take(older).nth(chosen) else { return false };
         self.disk.lose_file(&segment.file);
@@ -89,6 +87,13 @@ impl DiskStore {
         }
         self.damages.retain(|damage| matches!(damage, DiskDamage::Lost));
     }
+}
+
+/// How many of the oldest segments may be deleted, given the number of batches in each. The newest
+/// segment with a batch is the only one with the latest term and vote. A crash can leave an empty
+/// segment after it.
+fn deletable(batches: impl Iterator<Item = u64>) -> usize {
+    batches.enumerate().filter(|(_, count)| *count > 0).last().map_or(0, |(newest, _)| newest)
 }
 
 impl Cluster {
@@ -186,6 +191,18 @@ impl Cluster {
         let machines = self.env.machines.values_mut();
         for machine in machines.filter(|machine| machine.refusal.is_some()) {
             machine.disk.as_mut().into_iter().for_each(DiskStore::restore_flipped_bits);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_segment_never_holds_the_only_copy_of_a_vote() {
+        for (batches, count) in [(&[3, 2, 1][..], 2), (&[3, 2, 0], 1), (&[3, 0], 0), (&[], 0)] {
+            assert_eq!(deletable(batches.iter().copied()), count, "{batches:?}");
         }
     }
 }
