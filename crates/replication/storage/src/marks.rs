@@ -25,11 +25,6 @@ use crate::{Disk, Storage, segment};
 const GROUPS_MAX: usize = 30;
 
 impl<D: Disk> Storage<D> {
-    /// Sets [`StorageOptions::sector_bytes`](crate::StorageOptions) for all later writes.
-    pub fn set_sector_bytes(&mut self, bytes: u64) {
-        self.options.sector_bytes = Some(bytes);
-    }
-
     /// The space that a segment must have behind a batch, for the batch's mark.
     pub(crate) fn mark_room(&self) -> u64 {
         let mark_bytes = batch_bytes_at_most(self.groups().len().min(GROUPS_MAX), 0);
