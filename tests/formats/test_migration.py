@@ -10,7 +10,7 @@ import pytest
 
 from tests.files.namespace import page_files, size_of
 from tests.harness import QUORATE, ROOT, Cluster, eventually, expect_error, run, step, tools, wait_until
-from tests.redis.chains import connect, instances, retry, wait_for_chain
+from tests.redis.chains import instances, retry, wait_for_chain
 from tests.redis.dataset import send
 from tests.upgrade.builds import LATEST
 
@@ -52,7 +52,7 @@ def old(request, tmp_path):
 def test_serve_changes_nothing_and_names_the_step(old):
     node = json.loads((old / "identity.json").read_text())["node"]
     config = old.with_name("serve.toml")
-    config.write_text(f'node = {node}\ndata_dir = "{old}"\nmembers = [{{ id = {node}, member = "127.0.0.1:7400", admin = "127.0.0.1:8080" }}]\n')
+    config.write_text(f'node = {node}\ndata_dir = "{old}"\nmembers = [{{ id = {node}, member = "127.0.0.1:7400", zookeeper = "127.0.0.1:2181", admin = "127.0.0.1:8080" }}]\n')
     before = contents(old)
     for flags in ([], ["--check"]):
         assert "run `quorate migrate`" in run(QUORATE, "serve", "--config", config, *flags, code=74).stderr
@@ -76,6 +76,13 @@ def test_a_killed_migration_is_repeated(old):
     assert data() == after
 
 
+def wait_for_nodes(cluster, *started):
+    """The host's administrator has no access key, so it takes that of `app`."""
+    wait_until_thawed(cluster, *started)
+    app = json.loads((cluster.admin.home / "app.json").read_text())
+    cluster.admin = cluster.admin.but(s3_key=(app["access_key"], app["secret_key"]))
+
+
 def check_data(cluster, reads, notes):
     cluster.wait_until_healthy()
     wait_for_chain(cluster)
@@ -95,7 +102,7 @@ def test_three_nodes_with_different_logs_keep_every_acknowledged_write(first):
         with step("a majority starts, and then the third node"):
             for node in (cluster[reads[first]], lagging):
                 node.spawn()
-            wait_until_thawed(cluster, cluster[reads[first]], lagging)
+            wait_for_nodes(cluster, cluster[reads[first]], lagging)
             assert eventually(lambda: cluster.admin.etcd(lagging).get_prefix("uncommitted")) == ({"uncommitted": "x"} if is_kept else {})
             assert "in use by process" in run(QUORATE, "migrate", lagging.dir, code=74).stderr
             cluster.start()
@@ -111,7 +118,7 @@ def test_three_nodes_with_different_logs_keep_every_acknowledged_write(first):
             wait_until("the new level", lambda: all(it["cluster_level"] == it["build_level"] for it in (node.status() for node in cluster)))
         with step("new data lives beside the old, also after a kill"):
             eventually(lambda: cluster.quorate("redis create wide --maxmemory 16M --shards 2"))
-            client = connect(cluster[1], "wide")
+            client = cluster.add_user("wide-app", "redis@wide").redis(cluster[1], "wide")
             assert not retry(client.exists, "old_text") and all(retry(client.set, number, "new") for number in range(20))
             notes.grow(10)
             cluster.kill()
@@ -143,7 +150,7 @@ def test_kills_while_the_namespace_moves_into_page_files_lose_nothing_and_a_new_
         for node in cluster:
             shutil.rmtree(node.dir / "local", ignore_errors=True)
             node.spawn()
-        wait_until_thawed(cluster, *cluster)
+        wait_for_nodes(cluster, *cluster)
         notes.grow(10)
         wait_until("a checkpoint on every node", lambda: all(0 < snapshot_bytes(it) <= CHECKPOINT_BYTES_MAX < size_of(page_files(it)) for it in cluster))
         check_data(cluster, reads, notes)
@@ -164,7 +171,7 @@ def test_nodes_of_an_earlier_release_take_no_part():
             migrate(node)
         for node in cluster:
             node.spawn()
-        wait_until_thawed(cluster, *migrated)
+        wait_for_nodes(cluster, *migrated)
         wait_until("the refusals", lambda: "speaks version" in forgotten.log.read() and all("runs an earlier release" in it.log.read() for it in migrated))
         with step("the others serve without the member"):
             assert eventually(lambda: send(migrated[0], ["SET new x", *REDIS_READS])) == b"+OK\r\n" + reads["redis"].encode("latin-1")
@@ -197,7 +204,6 @@ def test_the_minimums_that_an_old_init_wrote_follow_the_voters():
         first = cluster.new_node()
         first.port_offset = 0
         unpack(RELEASES / "3a7083f/n1", first.dir)
-        shutil.rmtree(first.dir / "local")
         text = first.config_file.read_text()
         assert text.count("min_replicas = 1") == 2
         # `configure` would drop the comment that marks these lines as generated.
