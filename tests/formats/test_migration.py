@@ -166,7 +166,7 @@ def test_nodes_of_an_earlier_release_take_no_part():
     with Cluster(0, hosts=False) as cluster:
         reads = unpack_nodes(cluster, CLUSTERS / "7b20208")
         forgotten = cluster[reads["ahead"]]
-        forgotten.binary = LATEST.path
+        forgotten.binary, forgotten.faults = LATEST.path, ["not migrated"]
         for node in (migrated := cluster.others(forgotten)):
             migrate(node)
         for node in cluster:
@@ -180,7 +180,7 @@ def test_nodes_of_an_earlier_release_take_no_part():
             assert all(forgotten.id not in node.status()["hears"] for node in migrated)
         with step("it catches up once it is migrated"):
             forgotten.kill()
-            forgotten.binary = QUORATE
+            forgotten.binary, forgotten.faults = QUORATE, []
             assert "from level 4" in migrate(forgotten)
             forgotten.start()
             cluster.wait_until_healthy()
