@@ -276,36 +276,7 @@ mod tests {
     /// Runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn a_diverged_replica_of_a_group_is_noticed_and_rebuilt() {
-        crate::must_pass(run, 1..=30);
-    }
-
-    /// Contradicts a replica, and lets the other two differ while it is cut off. Returns whether it is
-    /// still stopped once the group has settled.
-    fn diverge_before_the_rebuild(seed: u64) -> Result<bool, Failure> {
-        let profile = FaultProfile::of_seed(seed).without_ledger().over(Some(3));
-        let mut run = Run::new(Script::draw(NAME.to_string(), seed, profile), Keep::default());
-        run.world.stop_faults();
-        run.changes_left = 0;
-        run.converge()?;
-        let mut followers = run.world.ids();
-        followers.retain(|node| Some(*node) != run.world.leading(GROUP).map(|raft| raft.node()));
-        run.write_ppm = 100_000;
-        run.world.request(followers[0], Request::Corrupt(1))?;
-        let end = run.world.now() + 20 * INTERVAL;
-        while run.stopped.is_empty() && run.world.now() < end {
-            run.run_until(run.world.now() + Duration::from_micros(100))?;
-        }
-        run.world.isolate(followers[0]);
-        run.world.request(followers[1], Request::Corrupt(2))?;
-        run.run_until(run.world.now() + 10 * INTERVAL)?;
-        run.world.heal();
-        run.final_round()?;
-        Ok(!run.is_final_round)
-    }
-
-    /// Searches for a seed in which the leader has not sent its state in time.
-    #[test]
-    fn a_replica_stays_stopped_if_the_majority_diverges_before_its_rebuild() {
-        assert!((1..=10).any(|seed| diverge_before_the_rebuild(seed).unwrap()));
+        // With seed 420, the majority diverges before it has rebuilt a stopped replica.
+        crate::must_pass(run, (1..=30).chain([420]));
     }
 }
