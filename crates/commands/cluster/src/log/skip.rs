@@ -28,7 +28,7 @@ const LOSS: &str = "its requests have no effect";
 pub(crate) struct Skip {
     /// Data directory of a stopped node, for Redis and for the group `system`
     #[arg(id = "data", value_name = "DIR", value_parser = super::data_directory())]
-    #[arg(required_unless_present = "group", conflicts_with_all = ["dir", "admin", "lose_writes_of"])]
+    #[arg(required_unless_present = "group", conflicts_with = "lose_writes_of")]
     data: Option<PathBuf>,
 
     /// The Redis entry, as `quorate log entries` shows it
