@@ -1,6 +1,8 @@
 //! Runs a node. The node opens its data directory, listens on its ports and runs until it is told
 //! to stop.
 
+mod handles;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,48 +12,42 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NoState, Recovered};
-use quorate_controller::RunId;
-use quorate_node::{MembershipTracker, Node};
+use quorate_node::Node;
 use quorate_roster::{Registrar, Roster};
 use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::cluster::membership::{MembershipHandle, Registry};
+use quorate_runtime::cluster::membership::Registry;
 use quorate_runtime::cluster::records::{ClusterRecords, Requests};
 use quorate_runtime::cluster::users::UserWatch;
-use quorate_runtime::cluster::views::ViewService;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::disk::{DataDir, RealDisk, SECTOR_BYTES, StoredLevel};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::idle::{self, Closed, Idle};
-use quorate_runtime::groups::{
-    AllRecovered, GroupBuilder, Host, Inbox, Incoming, Inputs, Peers, Shared, first_request,
-};
-use quorate_runtime::members::{
-    Acceptor, Certified, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret,
-    Traffic,
-};
+use quorate_runtime::groups::{AllRecovered, GroupBuilder, Host, Inputs, Shared, first_request};
+use quorate_runtime::members::{Acceptor, KnownMembers, Lane, MemberAuth, Secret, Traffic};
 use quorate_runtime::net::owner::set_owner_only;
 use quorate_runtime::net::{Limit, Port, TRANSFERS};
-use quorate_runtime::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
+use quorate_runtime::os::{fit_allocator_to_limits, notify_service_manager};
 use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartContext};
 use quorate_runtime::status::ClientPort;
 use quorate_runtime::threads::event_loop::{EventLoop, Mailbox, Queue, local_runtime};
 use quorate_runtime::threads::supervision::{panic_message, restart_node, restart_requested};
-use quorate_runtime::threads::tasks::{LocalFuture, keep_running, spawn_essential, spawn_local};
+use quorate_runtime::threads::tasks::{LocalFuture, keep_running, spawn_essential};
 use quorate_runtime::tls::{CertificateLoader, Certificates};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
 
-use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
+use self::handles::Handles;
+use crate::calls::Reporter;
 use crate::enrolment::Enrolment;
 use crate::lending::Lending;
 use crate::parts;
-use crate::records::{self, RecordsDriver};
+use crate::records;
 use crate::roles::{self, RestartCheck, Restarter, Roles};
 use crate::settings::{self, Settings};
 use crate::timekeeping::{ClusterClock, Timekeeping};
-use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration, with_published};
+use crate::workers::{Switch, registration, with_published};
 
 /// What a node runs. The caller has checked the configuration.
 pub struct Setup<'a> {
@@ -315,117 +311,50 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
 
 /// Opens the log, starts the services and their groups, and accepts members and administrators.
 fn start(
-    &Setup { config, catalog, ref settings, ref cluster_settings, .. }: &Setup<'_>,
+    setup: &Setup<'_>,
     data_dir: &Rc<DataDir>,
     opened: Opened<'_>,
     waker: &Arc<Notify>,
 ) -> Result<(Host, Services, Switch), ServeError> {
+    let &Setup { config, catalog, ref cluster_settings, .. } = setup;
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
-    let inbox = Inbox::new(waker.clone());
-    let events = Queue::new(waker.clone());
     let completions = Mailbox::new(waker.clone());
-    let buffers = opened.budgets.buffers();
     let batches = Mailbox::new(waker.clone());
+    let buffers = opened.budgets.buffers();
     let log = (!config.is_worker())
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
 
-    let own = config.node;
-    let known = opened.known;
-    let incarnation = random_u64()? | 1;
-    known.list(&roster);
-    spawn_local(records::fall_back(known.clone()));
-    let calls = inbox.requests(CALLS);
-    let client = MemberClient {
-        own,
-        catalog,
-        members: known.clone(),
-        inbox: inbox.clone(),
-        certificates: opened.certificates,
-        users: opened.users.clone(),
-        malformed: Rc::default(),
-        calls: calls.clone(),
-        relay: Rc::default(),
-    };
-    let reporter = Reporter::new(client.clone(), incarnation);
-    let level = crate::level::start(data_dir, client.clone())?;
-    if let Some(interval) = config.digest_interval() {
-        inbox.push(Incoming::CompareDigests(interval));
-    }
-    let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker());
-    spawn_essential("data directory record", recording);
+    let handles = Handles::new(setup, data_dir, &opened, roster, waker)?;
+    let Handles { client, reporter, membership, connector, links, records, .. } = &handles;
     spawn_essential("claims of memory", opened.lending.claim());
-    let ask_address = client.clone().into_ask_address();
-    let membership = MembershipHandle::new(inbox.clone(), catalog, opened.own, ask_address);
-    let connector = Connector::new(data_dir, opened.auth.clone());
-    crate::addresses::follow_moves(data_dir.path(), connector.moves().clone(), known.watch())?;
-
-    let links = Links::default();
-    let (records, requests) = opened.records;
-    let timekeeping = Timekeeping::start(data_dir, known.clone(), &inbox, &links)?;
+    let timekeeping = Timekeeping::start(data_dir, opened.known.clone(), &client.inbox, links)?;
     let clock = timekeeping.clock.clone();
-    let keeper = RecordsDriver {
-        client: client.clone(),
-        membership: membership.clone(),
-        links: links.clone(),
-        is_worker: config.is_worker(),
-    };
 
-    let mut context = StartContext {
+    let recovered = recovered.unwrap_or_default();
+    let mut context = handles.start_context(GroupBuilder::new(
         config,
-        settings,
-        catalog,
+        buffers,
         data_dir,
-        roster: &roster,
-        groups: GroupBuilder::new(
-            config,
-            buffers,
-            data_dir,
-            recovered.unwrap_or_default(),
-            batches.clone(),
-        )?,
-        placement: known.watch(),
-        budgets: &opened.budgets,
-        inbox: &inbox,
-        membership: &membership,
-        records: records.clone(),
-        users: opened.users.clone(),
-        level: level.clone(),
-        disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
-        views: ViewService::new(config.node, &inbox, opened.users),
-        exports: Default::default(),
-        published: Default::default(),
-        lanes: Lanes::default(),
-        links: links.clone(),
-        connector: connector.clone(),
-        certified: config.managed.then(|| Certified::start(&known)),
-    };
+        recovered,
+        batches.clone(),
+    )?);
+    context.disk = storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default();
     let skips = roles::OwnSkips::open(data_dir.skips())?;
     context.groups.skips = skips.stored.borrow().groups.clone();
     let services = Services::start(opened.services, &mut context)?;
     reporter.start_sampling(services.clone());
     let StartContext { mut groups, views, mut lanes, published, certified, .. } = context;
-    let parts = roles::Parts {
-        client,
-        membership: membership.clone(),
-        services: services.clone(),
-        links: links.clone(),
-        level,
-        moves: connector.moves().clone(),
-        cluster: data_dir.identity().cluster,
-        run: RunId(incarnation),
-        restarter: opened.restarter,
-        skips,
-    };
-    let roles = Roles::start(config, cluster_settings, parts);
-    let enrolment = Enrolment::start(config, &reporter, &records, &roles);
-    crate::backups::start(config, &roles, &records);
-    let handlers = Handlers {
-        roles: roles.clone().handler(),
-        records: keeper.start(requests),
-        prepare: crate::calls::users::preparer(services.clone()),
-    };
-    let calls = Calls::new(calls, reporter.clone(), handlers, &links, incarnation);
+
+    let roles = handles.start_roles(&services, opened.restarter, skips);
+    let enrolment = Enrolment::start(config, reporter, records, &roles);
+    crate::backups::start(config, &roles, records);
+    let calls = handles.start_calls(&services, &roles, opened.records.1);
+    let refusals = calls.refusals.clone();
+    groups.add(calls);
+    groups.add(timekeeping);
+
+    let known = opened.known;
     let switch = Switch {
         is_worker: config.is_worker(),
         known: known.clone(),
@@ -434,57 +363,20 @@ fn start(
     };
     let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
     let registration = with_published(registration, published.subscribe());
-    let refusals = calls.refusals.clone();
-    groups.add(calls);
-    groups.add(timekeeping);
     if config.is_worker() {
-        views.connect(&mut groups, &links);
-        let connector = connector.on_lane(Lane::LINK);
-        let known = known.clone();
-        let data_dir = data_dir.clone();
-        let uplinks = Uplinks { registration, connector, known, links, data_dir, refusals };
-        spawn_essential("links to voters", uplinks.run());
+        views.connect(&mut groups, links);
+        spawn_essential("links to voters", handles.uplinks(registration, refusals).run());
     } else {
         groups.service = "system";
-        host_own_groups(config, catalog, Registry::new(&membership, known.clone()), &mut groups)?;
-        views.host(&mut groups, &links)?;
-        let admission =
-            Admission::start(known.clone(), links, data_dir.is_migrated(), membership.clone());
-        lanes.open(Lane::LINK, move |worker, channel| {
-            if let Ok(channel) = channel.attach() {
-                spawn_local(admission.clone().serve(worker, channel));
-            }
-        });
-        let rows = groups.rows.clone();
-        let placement = known.watch();
-        spawn_essential(
-            "registration",
-            keep_registered(
-                own,
-                registration,
-                rows,
-                placement,
-                data_dir.has_joined(),
-                membership.clone(),
-            ),
-        );
+        host_own_groups(config, catalog, Registry::new(membership, known.clone()), &mut groups)?;
+        views.host(&mut groups, links)?;
+        handles.admit_workers(&mut lanes);
+        handles.stay_registered(registration, &groups);
     }
 
-    let silence = silence(config);
     let traffic = Traffic::default();
-    let members =
-        Members::new(connector, silence, is_adaptive(config), random_u64()?, traffic.clone())
-            .within(buffers);
-    let peers = Peers::new(
-        opened.own.clone(),
-        catalog,
-        membership.queue.clone(),
-        data_dir.clone(),
-        known.clone(),
-    );
-    // A worker has no groups to adjust to the roster, and no connections to members but its links.
-    let roster = if config.is_worker() { Roster::default() } else { roster.clone() };
-    peers.begin(&roster, &members);
+    let events = Queue::new(waker.clone());
+    let (members, peers, tracker) = handles.dial_members(opened.own, traffic.clone())?;
     let acceptor = Acceptor {
         data_dir: data_dir.clone(),
         certified,
@@ -492,25 +384,26 @@ fn start(
         auth: opened.auth,
         events: events.clone(),
         lanes,
-        silence,
+        silence: silence(config),
         traffic,
     };
     acceptor.start(opened.member_port);
     (opened.admin)(NodeHandle {
-        reporter,
+        reporter: reporter.clone(),
         services: services.clone(),
         roles,
         settings: cluster_settings.clone(),
         log: data_dir.log(),
-        records,
+        records: records.clone(),
         enrolment,
         clock,
     });
 
     let shared = Shared::new(storage, members, known, groups.uptime);
-    let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
-    let inputs = Inputs { inbox, events, completions, batches };
-    Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
+    let node = Node::new(groups.into_hosted(), tracker);
+    let inputs = Inputs { inbox: client.inbox.clone(), events, completions, batches };
+    let host = Host::new(config.node, catalog, opened.budgets, node, shared, peers, inputs);
+    Ok((host, services, switch))
 }
 
 /// Starts the system group, which stores the member list. Also starts any idle groups that a
@@ -535,13 +428,6 @@ fn host_own_groups(
 /// Returns how long a member may be silent before it is considered unreachable.
 fn silence(config: &NodeConfig) -> Duration {
     Duration::from_millis(config.election_timeout_min_ms)
-}
-
-/// Whether adaptive failure detection is on. Setting a custom election timeout turns it off, unless
-/// the operator enables it explicitly.
-fn is_adaptive(config: &NodeConfig) -> bool {
-    let is_default = silence(config) == quorate_raft::Timing::default().election_min;
-    config.adaptive_failure_detection.unwrap_or(is_default)
 }
 
 /// Waits for the uploads and downloads that are in progress. SIGINT makes the node stop at once.
