@@ -12,7 +12,7 @@ const BUSY_BYTES: usize = 64 << 10;
 const PERIOD: Duration = Duration::from_millis(250);
 /// More than a node has groups, unless a benchmark adds some.
 const CONNECTIONS_MAX: usize = 8;
-/// How long no new connection is opened after one has failed. An older build closes each of them.
+/// How long no new connection is opened after one has failed.
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// The connections of groups to one member. `C` is the driver's handle to one.

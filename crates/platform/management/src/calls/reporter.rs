@@ -244,9 +244,7 @@ impl Reporter {
         let answer = self.0.client.ask(member, MemberRequest::Ping, STATUS_TIMEOUT).await;
         let took = began.elapsed().as_micros() as u64;
         let mut trips = self.0.trips_us.borrow_mut();
-        // A member that runs an older build replies with an error, which still gives a valid
-        // round-trip time.
-        if matches!(answer, Ok(Ok(_) | Err(Failure::Failed(_)))) {
+        if matches!(answer, Ok(Ok(_))) {
             // Use a moving average, so that the displayed number is steady enough to read.
             trips.entry(member).and_modify(|us| *us = (3 * *us + took) / 4).or_insert(took);
         } else {

@@ -85,7 +85,7 @@ impl GroupConnection {
     }
 }
 
-/// A member accepts the lane with one byte. An older build closes the connection instead.
+/// A member accepts the lane with one byte.
 async fn connect(connector: &Connector, to: NodeId, address: &str) -> io::Result<Channel> {
     let channel = connector.connect_to_send(to, address).await?;
     let mut answer = [0];
