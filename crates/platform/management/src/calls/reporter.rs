@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::NodeId;
-use quorate_node::rpc::Failure;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::catalog::query::{Clients, ListClients, ListSessions, Sessions, Watched};
 use quorate_runtime::service::{Figure, Services};
@@ -254,13 +253,13 @@ impl Reporter {
 
     /// Each member's clients.
     pub async fn all_clients(&self) -> Answers<Clients> {
-        self.gather(|_| MemberRequest::Clients, self.clients(), async |_| None).await
+        self.gather(|_| MemberRequest::Clients, self.clients()).await
     }
 
     /// The clients that are watching an item on each member.
     pub async fn all_watches(&self, watched: Watched) -> Answers<Value> {
         let request = |_| MemberRequest::Watches(watched.clone());
-        self.gather(request, self.watches(watched.clone()), async |_| None).await
+        self.gather(request, self.watches(watched.clone())).await
     }
 
     /// Each node's status, and the members' data points after `seen`.
@@ -272,7 +271,6 @@ impl Reporter {
         let answers = self.gather(
             |member| MemberRequest::Updates(cursor(member)),
             self.dashboard_update(cursor(*own)),
-            async |member| self.update_from_status(member).await,
         );
         let (mut answers, workers) = tokio::join!(answers, self.recent_workers());
         if workers.contains_key(own) {
@@ -281,13 +279,11 @@ impl Reporter {
         ClusterUpdates { members, answers, workers }
     }
 
-    /// Asks the other members in parallel, and adds this node's answer. `fall_back` gets each member
-    /// that fails the request, as an older build may.
+    /// Asks the other members in parallel, and adds this node's answer.
     async fn gather<T: DeserializeOwned>(
         &self,
         request: impl Fn(NodeId) -> MemberRequest,
         own_answer: impl Future<Output = Option<T>>,
-        fall_back: impl AsyncFn(NodeId) -> Option<T>,
     ) -> Answers<T> {
         let MemberClient { own, members, .. } = &self.0.client;
         let others = members.roster().members.into_keys().filter(|member| member != own);
@@ -297,7 +293,6 @@ impl Reporter {
         for (member, answer) in asked {
             let answer = match answer.await {
                 Ok(Ok(json)) => serde_json::from_slice(&json).ok(),
-                Ok(Err(Failure::Failed(_))) => fall_back(member).await,
                 _ => None,
             };
             answers.insert(member, answer);
@@ -318,12 +313,6 @@ impl Reporter {
         let until = Instant::now() + INTERVAL_PER_WORKER * workers.len() as u32;
         self.0.workers.replace(Some((workers.clone(), until)));
         workers
-    }
-
-    async fn update_from_status(&self, member: NodeId) -> Option<Update> {
-        let answer = self.0.client.ask(member, MemberRequest::Status, STATUS_TIMEOUT).await.ok()?;
-        let status: Value = serde_json::from_slice(&answer.ok()?).ok()?;
-        Some(Update { status: used(status, self.0.client.catalog), ..Update::default() })
     }
 }
 
