@@ -36,9 +36,13 @@ const RESIGN_MAX: Duration = Duration::from_secs(3);
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    script::run(draw(seed), options, Run::new)
+}
+
+fn draw(seed: u64) -> Script {
     let profile = FaultProfile::of_seed(seed).without_ledger();
     let profile = if seed.is_multiple_of(2) { profile.on_real_storage() } else { profile };
-    script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
+    Script::draw(NAME.to_string(), seed, profile)
 }
 
 struct Run {
@@ -276,7 +280,17 @@ mod tests {
     /// Runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn a_diverged_replica_of_a_group_is_noticed_and_rebuilt() {
-        // With seed 420, the majority diverges before it has rebuilt a stopped replica.
-        crate::must_pass(run, (1..=30).chain([420]));
+        crate::must_pass(run, 1..=30);
+    }
+
+    /// The case is rare, so the search begins at a seed that has reached it before.
+    #[test]
+    fn a_replica_stays_stopped_if_the_majority_diverges_before_its_rebuild() {
+        let reaches_case = |seed| {
+            let mut run = Run::new(draw(seed), Keep::default());
+            run.run().unwrap_or_else(|failure| panic!("seed {seed}: {failure:?}"));
+            !run.is_final_round
+        };
+        assert!((420..2_420).any(reaches_case), "no seed reaches this case");
     }
 }
