@@ -20,6 +20,7 @@ pub use config::ServeConfig;
 pub use keys::{Key, cluster_key, cluster_keys, declared_keys};
 pub use managed::{NewNode, OFFSET_MAX};
 pub use quorate_admin::{all_routes, find_route, serve_router};
+pub use quorate_contracts::BUILD_LEVEL;
 pub use quorate_etcd_service::{
     ADVERTISE as ETCD_ADVERTISE, EtcdJwt, PORT as ETCD_PORT, hash_password,
 };
@@ -54,8 +55,8 @@ pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::status::{
-    BUILD_LEVEL, ClockStatus, DiskState, Expiry, GroupStatus, RaftRole, SettingsStatus, Stats,
-    TimeSource, ViewStatus, WritesStatus, seconds_between,
+    ClockStatus, DiskState, Expiry, GroupStatus, RaftRole, SettingsStatus, Stats, TimeSource,
+    ViewStatus, WritesStatus, seconds_between,
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;

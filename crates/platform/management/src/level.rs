@@ -6,11 +6,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_contracts::BUILD_LEVEL;
 use quorate_controller::levels::Level;
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::disk::{DataDir, DataDirError, StoredLevel};
 use quorate_runtime::groups::Incoming;
-use quorate_runtime::status::BUILD_LEVEL;
 use quorate_runtime::threads::tasks::{keep_running, spawn_blocking};
 use tokio::sync::watch;
 

@@ -4,6 +4,9 @@
 /// of all levels.
 pub const LOWEST_LEVEL: u32 = 14;
 
+/// The newest level of messages and log entries that this build understands.
+pub const BUILD_LEVEL: u32 = 15;
+
 /// What a cluster may do once all its members have a level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {

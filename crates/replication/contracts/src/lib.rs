@@ -39,7 +39,7 @@ mod wire;
 
 pub use checkpoint::{Checkpoint, DiskState, Export};
 pub use codec::{Encoding, Fixed, WireFormat};
-pub use feature::{Feature, LOWEST_LEVEL};
+pub use feature::{BUILD_LEVEL, Feature, LOWEST_LEVEL};
 pub use fencing::token_after_loss;
 pub use gate::Gate;
 pub use hex::{from_hex, hex};

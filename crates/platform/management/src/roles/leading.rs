@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, WireFormat};
+use quorate_contracts::{BUILD_LEVEL, NodeId, WireFormat};
 use quorate_controller::levels::{self, Level};
 use quorate_controller::{Controller, Decision, Policy, RosterReport, RunId, Step, View, restarts};
 use quorate_roster::{Edit, Promotion, RoleChange};
 use quorate_runtime::config::ReplaceDeadVoters;
 use quorate_runtime::groups::Progress;
 use quorate_runtime::members::Move;
-use quorate_runtime::status::BUILD_LEVEL;
 use quorate_runtime::threads::tasks::{spawn_blocking, spawn_local};
 use serde::Deserialize;
 

@@ -20,13 +20,12 @@ mod registering;
 mod switch;
 mod uplinks;
 
-use quorate_contracts::{Incarnation, LogIndex, wire_format};
+use quorate_contracts::{BUILD_LEVEL, Incarnation, LogIndex, wire_format};
 use quorate_roster::{RecordsUpdate, Registration, Roster, TableUpdate};
 use quorate_runtime::budget::Plan;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::{MemberAddress, NodeConfig};
 use quorate_runtime::disk::DataDir;
-use quorate_runtime::status::BUILD_LEVEL;
 
 pub(crate) use admission::Admission;
 pub(crate) use registering::{keep_registered, with_published};

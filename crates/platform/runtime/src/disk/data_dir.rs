@@ -23,7 +23,7 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, Incarnation, LOWEST_LEVEL, NodeId};
+use quorate_contracts::{BUILD_LEVEL, ClusterId, Incarnation, LOWEST_LEVEL, NodeId};
 use quorate_roster::{Member, Roster, RosterVersion};
 use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,6 @@ use thiserror::Error;
 
 use super::{MemberState, StoredLevel, make_private_directory};
 use crate::os::random_u64;
-use crate::status::BUILD_LEVEL;
 
 const FORMAT: u32 = 1;
 /// How many times to try to acquire a lock that another process holds, and how long to pause

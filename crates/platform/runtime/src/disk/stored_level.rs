@@ -5,10 +5,9 @@
 use std::io;
 use std::path::Path;
 
-use quorate_contracts::LOWEST_LEVEL;
+use quorate_contracts::{BUILD_LEVEL, LOWEST_LEVEL};
 
 use super::{DataDir, DataDirError, absolute, write_atomically};
-use crate::status::BUILD_LEVEL;
 
 const FILE: &str = "level";
 const MIGRATED: &str = " migrated";

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
+use quorate_contracts::{BUILD_LEVEL, DiskSpace, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::{Event, Node};
 use quorate_roster::Roster;
 use quorate_storage::{Completion, Storage, StorageEvent};
@@ -381,7 +381,7 @@ impl Host {
             pid: std::process::id(),
             cluster: format!("{:x}", self.shared.members.cluster().0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            build_level: crate::status::BUILD_LEVEL,
+            build_level: BUILD_LEVEL,
             cluster_level: self.cluster_level,
             ports: self.ports.clone(),
             settings: self.settings.borrow().clone(),

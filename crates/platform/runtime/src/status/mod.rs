@@ -46,9 +46,6 @@ pub use stats::{Stats, seconds_between};
 pub(crate) use text::numbers;
 pub use text::{bytes, duration, names};
 
-/// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 15;
-
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "S: Default + Deserialize<'de>"))]
