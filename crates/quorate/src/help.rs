@@ -17,7 +17,7 @@ Usage: quorate COMMAND [--cluster HOST[:PORT]|DIR], or quorate --version
 Cluster      up                            try one on this machine
              init, invite, join            create one for production; add hosts
              status, top, dashboard, view  see how it is doing
-             node, address                 change or remove nodes
+             node, address, member         change or remove nodes
              config, upgrade, migrate      change its settings or its version
              user, apply, authority        grant access, also by file; new CA
              serve, format, certs, token   set one up by hand

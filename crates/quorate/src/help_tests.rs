@@ -99,7 +99,7 @@ fn the_cluster_flag_is_shown_where_it_is_accepted_and_has_no_visible_rival() {
         let is_accepted = calls.any(|call| !call.verb.is_local());
         assert_eq!(shows_flag(command, "--cluster"), is_accepted, "{path}");
         let reaches_other_systems =
-            matches!(path.split(' ').nth(1), Some("zk" | "kv" | "bench" | "verify"));
+            matches!(path.split(' ').nth(1), Some("zk" | "kv" | "member" | "bench" | "verify"));
         assert!(reaches_other_systems || !shows_flag(command, "--servers"), "{path}");
     }
 }
@@ -136,7 +136,6 @@ fn a_typo_leads_only_to_visible_names() {
         ("quorate status --clustr x", "'--cluster'", true),
         ("quorate mr-tsk", "mr-task", false),
         ("quorate redis-replic", "redis-replica", false),
-        ("quorate membr", "member", false),
         ("quorate backup schedule stepp", "'step'", false),
         ("quorate serve --die-wit 1", "--die-with", false),
     ] {

@@ -90,8 +90,7 @@ enum Verb {
     #[command(subcommand)]
     Node(cluster::Node),
     /// Change the members through etcd's ports
-    // Accepted for clusters that are set up by hand, whose admin ports may be out of reach.
-    #[command(hide = true)]
+    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 remove 3")]
     Member(cluster::Member),
     /// Show and change the settings that all nodes share
     Config(cluster::Config),

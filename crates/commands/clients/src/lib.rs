@@ -10,7 +10,7 @@ mod zk;
 pub use crawl::Crawl;
 pub use fs::Fs;
 pub use hadoop::{Hadoop, command_line};
-pub use kv::{Kv, Reach};
+pub use kv::{Kv, Reach, RequestOptions};
 pub use mr::Mr;
 pub use mr::task::run_task;
 pub use zk::Zk;

@@ -8,7 +8,7 @@ use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::admin_addresses;
 use quorate_cli::operate::Subject;
 use quorate_cli::target::{Api, Survey};
-use quorate_cli_clients::Reach;
+use quorate_cli_clients::{Reach, RequestOptions};
 use quorate_client::kv::{Kv as Client, KvError};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -28,14 +28,21 @@ pub struct Member {
 #[derive(Subcommand)]
 pub(crate) enum Action {
     /// Same as `quorate node list`
+    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 list")]
     List,
     /// Same as `quorate node add`
+    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 add 10.0.0.4:7400")]
     Add(NewNode),
     /// Same as `quorate node remove`, but not for workers
+    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 remove 3")]
     Remove(Id),
     /// Same as `quorate node promote`
+    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 promote 4")]
     Promote(Id),
     /// Same as `quorate node move`
+    #[command(
+        after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 move 3 10.0.0.5:7400"
+    )]
     Move(NewAddress),
 }
 
@@ -66,27 +73,29 @@ pub(crate) struct NewAddress {
     address: String,
 }
 
-/// The options of `quorate kv`, of which those for other systems' servers are hidden.
+/// The options of `quorate node` for these actions.
 #[derive(Args)]
-#[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
-#[command(mut_arg("plain", |it| it.hide(true)))]
 pub(crate) struct Connection {
     #[command(flatten)]
-    reach: Reach,
+    request: RequestOptions,
 }
 
 impl Connection {
     pub(crate) fn run(&self, action: Action) -> Result<Done, Failure> {
-        let json = self.reach.json;
-        self.reach.with_client(async move |client| action.run(&client, json).await)
+        run(&Reach::of_cluster(self.request.clone()), action)
     }
 }
 
 impl Member {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        Connection { reach: self.reach }.run(self.act)
+        run(&self.reach, self.act)
     }
+}
+
+fn run(reach: &Reach, action: Action) -> Result<Done, Failure> {
+    let json = reach.json();
+    reach.with_client(async move |client| action.run(&client, json).await)
 }
 
 /// Removes a voter or a learner, and prints nothing.

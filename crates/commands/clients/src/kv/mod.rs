@@ -56,6 +56,18 @@ pub struct Reach {
     #[arg(long, global = true)]
     tls: bool,
 
+    /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the
+    /// write may or may not have been applied
+    #[arg(long, global = true)]
+    plain: bool,
+
+    #[command(flatten)]
+    request: RequestOptions,
+}
+
+/// The options that do not concern other systems' servers.
+#[derive(Args, Clone)]
+pub struct RequestOptions {
     /// Authenticate as this user. Set QUORATE_KV_USER instead to hide the password from `ps`
     #[arg(long, global = true, value_name = "NAME:PASSWORD")]
     user: Option<String>,
@@ -65,14 +77,9 @@ pub struct Reach {
     #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     timeout: u64,
 
-    /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the
-    /// write may or may not have been applied
-    #[arg(long, global = true)]
-    plain: bool,
-
     /// Print JSON
     #[arg(long, global = true)]
-    pub json: bool,
+    json: bool,
 }
 
 #[derive(Subcommand)]
@@ -267,7 +274,7 @@ impl Kv {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let (servers, options) = self.reach.find()?;
-        let json = self.reach.json;
+        let json = self.reach.json();
         Reach::connect(servers.clone(), options.clone(), async move |client| {
             self.act.run(&client, &servers, &options, json).await
         })
@@ -277,14 +284,18 @@ impl Kv {
 impl Reach {
     /// The default options for these servers.
     pub fn of(Endpoints { addresses, tls }: Endpoints) -> Self {
-        Self {
-            servers: addresses,
-            tls: tls.is_some(),
-            user: None,
-            timeout: 10,
-            plain: false,
-            json: false,
-        }
+        let request = RequestOptions { user: None, timeout: 10, json: false };
+        Self { servers: addresses, tls: tls.is_some(), plain: false, request }
+    }
+
+    /// The servers of the selected cluster.
+    pub fn of_cluster(request: RequestOptions) -> Self {
+        Self { servers: Vec::new(), tls: false, plain: false, request }
+    }
+
+    /// Whether to print JSON.
+    pub fn json(&self) -> bool {
+        self.request.json
     }
 
     /// Runs `act` with a client. If `act` fails, queries the servers to diagnose the failure.
@@ -315,8 +326,9 @@ impl Reach {
 
     /// The servers, and how to talk to them.
     fn find(&self) -> Result<(Vec<String>, Options), Failure> {
-        let user = quorate_cli::servers::credentials(self.user.as_deref(), "QUORATE_KV_USER")?;
-        let patience = Duration::from_secs(self.timeout);
+        let user =
+            quorate_cli::servers::credentials(self.request.user.as_deref(), "QUORATE_KV_USER")?;
+        let patience = Duration::from_secs(self.request.timeout);
         let Endpoints { addresses, tls } = Endpoints::find(Api::Etcd, &self.servers, self.tls)?;
         Ok((addresses, Options { user, patience, exactly_once: !self.plain, tls }))
     }
