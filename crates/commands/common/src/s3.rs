@@ -67,6 +67,9 @@ impl Reply {
     }
 }
 
+/// The handle that sends requests, and the future that moves their bytes.
+type Link = (SendRequest<Body>, http1::Connection<TokioIo<Stream>, Body>);
+
 /// A connection that opens when it is needed, and closes after any failure.
 pub struct Connection {
     servers: Endpoints,
@@ -74,7 +77,7 @@ pub struct Connection {
     pub at: usize,
     credentials: Credentials,
     signing_keys: quorate_s3::SigningKeys,
-    link: Option<(SendRequest<Body>, http1::Connection<TokioIo<Stream>, Body>)>,
+    link: Option<Link>,
 }
 
 impl Connection {

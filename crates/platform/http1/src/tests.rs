@@ -31,8 +31,11 @@ fn serve(scripts: &[&[&str]]) -> (Client, Receiver<usize>) {
     let (closed, requests) = channel();
     spawn(move || {
         for (script, socket) in scripts.iter().zip(listener.incoming().flatten()) {
-            let asked = script.iter().take_while(|_| read_head(&socket));
-            let count = asked.map(|reply| (&socket).write_all(reply.as_bytes())).count();
+            let mut count = 0;
+            for reply in script.iter().take_while(|_| read_head(&socket)) {
+                _ = (&socket).write_all(reply.as_bytes());
+                count += 1;
+            }
             drop(socket);
             _ = closed.send(count);
         }

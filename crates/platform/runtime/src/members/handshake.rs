@@ -469,7 +469,7 @@ mod tests {
             lane: Lane::CONTROL,
         };
         for migrated in [false, true] {
-            let (heard, _) = both(&hear, async |stream| {
+            let (heard, _) = both(hear, async |stream| {
                 send_hello(&Channel::plain(stream), other(migrated), NodeId(1), None).await
             });
             assert_eq!(heard.unwrap().0, NodeId(2));
@@ -477,7 +477,7 @@ mod tests {
         let keepalive = with_frame(KEEPALIVE_GROUP, |_| {}, <[u8]>::to_vec);
         let earlier = [&hello(other(false), NodeId(1), false)[..], &keepalive, &keepalive].concat();
         let (heard, _) =
-            both(&hear, async |stream| Channel::plain(stream).write_all(&earlier).await);
+            both(hear, async |stream| Channel::plain(stream).write_all(&earlier).await);
         assert!(matches!(heard, Err(Refused::EarlierRelease(NodeId(2)))), "{heard:?}");
     }
 
