@@ -271,7 +271,7 @@ fn a_long_pattern_cannot_multiply_the_work_without_end() {
 fn no_reply_to_a_write_passes_its_predicted_size() {
     let long = vec![b'v'; 20_000];
     let mut long_replies = 0;
-    for_workloads(1, |mut session, workload, _| {
+    for_workloads(2, |mut session, workload, _| {
         for words in workload {
             let Some(command) = command_of(words).filter(|it| it.is_write()) else { continue };
             let stores = ["set", "rpush", "lpush", "sadd", "zadd", "hset", "xadd"];

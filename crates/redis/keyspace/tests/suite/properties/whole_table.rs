@@ -81,12 +81,11 @@ fn commands_change_only_the_keys_that_their_route_allows() {
         for words in workload {
             call(&mut session, words, random);
             let before = std::mem::replace(&mut after, contents(&session.keyspace));
+            let is_past = |at_ms: &i64| (0..session.caller.now_ms).contains(at_ms);
             for id @ (_, key) in
                 before.keys().chain(after.keys()).filter(|id| before.get(id) != after.get(id))
             {
-                let expired = before
-                    .get(id)
-                    .is_some_and(|(_, at_ms)| (0..session.caller.now_ms).contains(at_ms));
+                let expired = before.get(id).is_some_and(|it| it.deadlines.iter().any(is_past));
                 assert!(may_change(words, key, expired), "{} changed {}", join(words), quote(key));
             }
         }
@@ -108,21 +107,40 @@ fn may_change(words: &Words, key: &[u8], expired: bool) -> bool {
     }
 }
 
-/// The digest and deadline of each key, by database and name.
-fn contents(keyspace: &Keyspace) -> BTreeMap<(usize, Vec<u8>), (Vec<u8>, i64)> {
+#[derive(PartialEq)]
+struct Content {
+    digest: Vec<u8>,
+    /// The deadlines of the key and of a hash's fields. A negative one is none.
+    deadlines: Vec<i64>,
+}
+
+/// The content of each key, by database and name.
+fn contents(keyspace: &Keyspace) -> BTreeMap<(usize, Vec<u8>), Content> {
     let mut contents = BTreeMap::new();
     for (db, ..) in keyspace.stats().databases {
-        let listing = peek(keyspace, db, &[b"KEYS", b"*"]);
-        let mut rest = &listing[..];
-        for _ in 0..take_number(&mut rest) {
-            let length = take_number(&mut rest) as usize;
-            let key = &rest.split_off(..length + 2).unwrap()[..length];
-            let digest = peek(keyspace, db, &[b"DEBUG", b"DIGEST-VALUE", key]);
-            let deadline = take_number(&mut &peek(keyspace, db, &[b"PEXPIRETIME", key])[..]);
-            contents.insert((db, key.to_vec()), (digest, deadline));
+        let peek = |args: &[&[u8]]| peek(keyspace, db, args);
+        for key in strings(&peek(&[b"KEYS", b"*"])) {
+            let digest = peek(&[b"DEBUG", b"DIGEST-VALUE", key]);
+            let mut deadlines = vec![take_number(&mut &peek(&[b"PEXPIRETIME", key])[..])];
+            if peek(&[b"TYPE", key]) == b"+hash\r\n" {
+                for field in strings(&peek(&[b"HKEYS", key])) {
+                    let list = peek(&[b"HPEXPIRETIME", key, b"FIELDS", b"1", field]);
+                    deadlines.push(take_number(&mut list.strip_prefix(b"*1\r\n").unwrap()));
+                }
+            }
+            contents.insert((db, key.to_vec()), Content { digest, deadlines });
         }
     }
     contents
+}
+
+/// The items of an array of bulk strings.
+fn strings(mut resp: &[u8]) -> Vec<&[u8]> {
+    let items = (0..take_number(&mut resp)).map(|_| {
+        let length = take_number(&mut resp) as usize;
+        &resp.split_off(..length + 2).unwrap()[..length]
+    });
+    items.collect()
 }
 
 /// Runs a read command at time zero, when no key has expired.
