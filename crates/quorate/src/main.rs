@@ -90,7 +90,7 @@ enum Verb {
     #[command(subcommand)]
     Node(cluster::Node),
     /// Change the members through etcd's ports
-    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 remove 3")]
+    #[command(after_help = "Example:\n  quorate member remove 3 --servers 10.0.0.1:2379")]
     Member(cluster::Member),
     /// Show and change the settings that all nodes share
     Config(cluster::Config),

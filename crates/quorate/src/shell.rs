@@ -116,7 +116,7 @@ fn write_page(directory: &Path, command: &Command, name: &str) -> io::Result<usi
 mod tests {
     use super::*;
 
-    const HIDDEN: [&str; 4] = ["mr-task", "redis-replica", "members through etcd", "die-with"];
+    const HIDDEN: [&str; 3] = ["mr-task", "redis-replica", "die-with"];
 
     fn paths(command: &Command, name: &str) -> Vec<String> {
         let verbs = command.get_subcommands().filter(|verb| !verb.is_hide_set());

@@ -28,20 +28,20 @@ pub struct Member {
 #[derive(Subcommand)]
 pub(crate) enum Action {
     /// Same as `quorate node list`
-    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 list")]
+    #[command(after_help = "Example:\n  quorate member list --servers 10.0.0.1:2379")]
     List,
     /// Same as `quorate node add`
-    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 add 10.0.0.4:7400")]
+    #[command(after_help = "Example:\n  quorate member add 10.0.0.4:7400 --servers 10.0.0.1:2379")]
     Add(NewNode),
     /// Same as `quorate node remove`, but not for workers
-    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 remove 3")]
+    #[command(after_help = "Example:\n  quorate member remove 3 --servers 10.0.0.1:2379")]
     Remove(Id),
     /// Same as `quorate node promote`
-    #[command(after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 promote 4")]
+    #[command(after_help = "Example:\n  quorate member promote 4 --servers 10.0.0.1:2379")]
     Promote(Id),
     /// Same as `quorate node move`
     #[command(
-        after_help = "Example:\n  quorate member --servers 10.0.0.1:2379 move 3 10.0.0.5:7400"
+        after_help = "Example:\n  quorate member move 3 10.0.0.5:7400 --servers 10.0.0.1:2379"
     )]
     Move(NewAddress),
 }
