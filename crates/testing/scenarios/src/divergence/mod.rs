@@ -36,13 +36,9 @@ const RESIGN_MAX: Duration = Duration::from_secs(3);
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    script::run(draw(seed), options, Run::new)
-}
-
-fn draw(seed: u64) -> Script {
     let profile = FaultProfile::of_seed(seed).without_ledger();
     let profile = if seed.is_multiple_of(2) { profile.on_real_storage() } else { profile };
-    Script::draw(NAME.to_string(), seed, profile)
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
 }
 
 struct Run {
@@ -283,14 +279,35 @@ mod tests {
         crate::must_pass(run, 1..=30);
     }
 
-    /// The case is rare, so the search begins at a seed that has reached it before.
+    /// No state is then fit to be copied.
     #[test]
-    fn a_replica_stays_stopped_if_the_majority_diverges_before_its_rebuild() {
-        let reaches_case = |seed| {
-            let mut run = Run::new(draw(seed), Keep::default());
-            run.run().unwrap_or_else(|failure| panic!("seed {seed}: {failure:?}"));
-            !run.is_final_round
-        };
-        assert!((420..2_420).any(reaches_case), "no seed reaches this case");
+    fn a_replica_stays_stopped_if_the_others_differ_before_its_rebuild() -> Result<(), Failure> {
+        let profile = FaultProfile::of_seed(1).without_ledger().over(Some(3));
+        let mut run = Run::new(Script::draw(NAME.to_string(), 1, profile), Keep::default());
+        run.world.stop_faults();
+        run.changes_left = 0;
+        run.converge()?;
+        let mut others = run.world.ids();
+        let leader = run.world.leading(GROUP).map(|raft| raft.node());
+        let stopped = others.remove(others.iter().position(|it| Some(*it) != leader).unwrap());
+
+        run.write_ppm = 100_000;
+        run.world.request(stopped, Request::Corrupt(1))?;
+        let end = run.world.now() + 20 * INTERVAL;
+        while run.stopped.is_empty() && run.world.now() < end {
+            run.run_until(run.world.now() + Duration::from_micros(100))?;
+        }
+        run.world.isolate(stopped);
+
+        // After a restart, the others have forgotten that they agreed.
+        others.iter().for_each(|node| run.world.crash(*node, true));
+        run.world.restart_all();
+        run.world.run_for(Duration::from_secs(5))?;
+        run.world.request(others[0], Request::Corrupt(2))?;
+        run.world.heal();
+        run.run_until(run.world.now() + Duration::from_secs(10))?;
+        run.converge()?;
+        assert_eq!(Vec::from_iter(run.stopped.into_keys()), [stopped]);
+        Ok(())
     }
 }
