@@ -111,7 +111,7 @@ def test_a_terminal_shows_progress(shared, ann):
         with contextlib.suppress(OSError):
             while more := shown.read(4096):
                 text += more
-    assert b"of 5.0 M, 0/1 files" in text and put.wait() == 2
+    assert b"of 5.00 MiB, 0/1 files" in text and put.wait() == 2
 
 
 def test_concurrent_appends_keep_their_lines(shared, ann):
