@@ -135,11 +135,9 @@ def test_an_export_of_a_part_names_the_older_build():
 
 def test_large_values_reach_the_members_of_the_other_build():
     """They make the group busy, so that it gets a connection of its own."""
-
-    def mix(node):
-        node.binary = QUORATE if node.id == 3 else LATEST.path
-
-    with Cluster(binary=LATEST.path, prepare=mix) as cluster:
+    with Cluster(binary=LATEST.path) as cluster:
+        cluster[3].binary = QUORATE
+        cluster[3].restart()
         for leader in 3, 1:
             eventually(lambda leader=leader: cluster.quorate(f"node lead {leader}"))
             report = cluster.admin.json("bench kv --clients 3 --size 256K --keys 1 --rate 10 --warmup 0 --duration 5s")
