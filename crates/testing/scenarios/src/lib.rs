@@ -58,6 +58,8 @@ pub mod roster;
 mod script;
 mod shrink;
 mod shrinking;
+#[expect(dead_code, reason = "the scenarios move to it one at a time")]
+mod simulation;
 pub mod views;
 pub mod zk;
 

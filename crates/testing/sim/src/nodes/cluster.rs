@@ -7,20 +7,22 @@ use std::time::Duration;
 use quorate_contracts::{GroupId, Incarnation, NodeId, Random, Recovered, Time};
 use quorate_node::Node;
 use quorate_raft::{Config, Lease, Limits, Members, Raft, Timing};
+use quorate_roster::Placement;
 
 use crate::nodes::bandwidth::Bandwidth;
 use crate::nodes::drive::{Checked, Event};
 use crate::nodes::environment::SimEnvironment;
 use crate::nodes::group::{AnyGroup, Groups, Start};
 use crate::nodes::invariants::Watched;
+use crate::nodes::links::Links;
 use crate::nodes::machine::Machine;
 use crate::nodes::members::Listed;
 use crate::nodes::queue::Queue;
 use crate::nodes::servers::Servers;
 use crate::nodes::store::CrashCounts;
 use crate::{
-    Clock, Coverage, CoveragePoint, DiskFaults, DiskOptions, MemoryStore, Network, NetworkOptions,
-    Safety, StoreOptions, TraceEvent, TraceEventKind, TraceHash, Traffic,
+    Clock, Coverage, CoveragePoint, DiskFaults, DiskOptions, HostEvent, Mailbox, MemoryStore,
+    Network, NetworkOptions, Safety, StoreOptions, TraceEvent, TraceEventKind, TraceHash, Traffic,
 };
 
 /// Simulation settings.
@@ -28,7 +30,11 @@ use crate::{
 pub struct WorldOptions {
     /// The number of servers. Ids start at 1.
     pub nodes: u64,
-    /// The number of servers that are founding members. By default, all of them are. Any other
+    /// How many of the servers begin as workers, which host no Raft group. They have the highest ids.
+    pub workers: u64,
+    /// The longest time until a host notices that a link between a worker and a voter has broken.
+    pub link_silence: Duration,
+    /// The number of servers that are founding members. By default, all but the workers are. Any other
     /// server has an empty member list until it is added to the cluster.
     pub founders: Option<u64>,
     /// Network delays and fault rates.
@@ -68,12 +74,18 @@ impl WorldOptions {
     pub fn production() -> Self {
         Self { limits: Limits::default(), ..Self::default() }
     }
+
+    pub(crate) fn founder_count(&self) -> u64 {
+        self.founders.unwrap_or(self.nodes - self.workers)
+    }
 }
 
 impl Default for WorldOptions {
     fn default() -> Self {
         Self {
             nodes: 3,
+            workers: 0,
+            link_silence: Duration::from_secs(4),
             founders: None,
             network: NetworkOptions::default(),
             bandwidth: None,
@@ -101,6 +113,8 @@ pub struct Cluster {
     pub(crate) groups: Groups,
     /// The state of the cluster-wide member list, if the cluster has one.
     pub(crate) listed: Option<Listed>,
+    pub(crate) links: Links,
+    pub(crate) host_watchers: Vec<Mailbox<HostEvent>>,
     seeds: Random,
     pub(crate) events_at_now: u64,
 }
@@ -137,6 +151,8 @@ impl Cluster {
             env,
             listed: groups.listed.take(),
             groups,
+            links: Links::new(random.derive("links")),
+            host_watchers: Vec::new(),
             seeds: random.derive("servers"),
             events_at_now: 0,
         };
@@ -151,6 +167,10 @@ impl Cluster {
 
     /// Starts a stopped server from the state on its disk.
     fn start(&mut self, id: NodeId) {
+        if self.is_worker(id) {
+            self.keep_dialling(id, Duration::ZERO);
+            return self.mark_up(id);
+        }
         if self.env.options.disk.is_some() {
             return self.start_from_disk(id);
         }
@@ -178,9 +198,8 @@ impl Cluster {
         }
         let node = Node::new(groups, self.start_tracker(id));
         self.nodes.put(id, Some(node));
-        let Some(machine) = self.env.machines.get_mut(id) else { return };
-        machine.is_up = true;
-        let generation = machine.generation;
+        self.mark_up(id);
+        let generation = self.generation(id);
         if self.env.options.wall_clock {
             self.env.queue.push(self.env.now, Event::Clock { node: id, generation });
         }
@@ -189,9 +208,18 @@ impl Cluster {
         self.schedule_wake(id);
     }
 
+    fn mark_up(&mut self, id: NodeId) {
+        let placement = Placement { roster: self.roster(id), ..Placement::default() };
+        let Some(machine) = self.env.machines.get_mut(id) else { return };
+        machine.is_up = true;
+        machine.placement = placement;
+        machine.records = Default::default();
+        self.report_host(id, HostEvent::Started);
+    }
+
     fn config(&self, id: NodeId) -> Config {
         let options = &self.env.options;
-        let founders = options.founders.unwrap_or(options.nodes);
+        let founders = options.founder_count();
         let machine = self.env.machines.get(id);
         let incarnation = machine.map_or(Incarnation::FOUNDER, |machine| machine.incarnation);
         let known = (1..=founders).map(NodeId).filter(|_| incarnation == Incarnation::FOUNDER);
@@ -260,6 +288,39 @@ impl Cluster {
     /// Returns the ids of all servers, including those that are down.
     pub fn ids(&self) -> Vec<NodeId> {
         self.env.machines.iter().map(|(id, _)| id).collect()
+    }
+
+    /// The ids of the servers that host the Raft groups.
+    pub fn member_ids(&self) -> Vec<NodeId> {
+        self.env.machines.iter().filter(|(_, it)| !it.is_worker).map(|(id, _)| id).collect()
+    }
+
+    /// Whether a server runs without Raft groups.
+    pub fn is_worker(&self, id: NodeId) -> bool {
+        self.env.machines.get(id).is_some_and(|machine| machine.is_worker)
+    }
+
+    /// Chooses the role in which a stopped server starts.
+    pub fn set_worker(&mut self, id: NodeId, is_worker: bool) {
+        assert!(!self.is_up(id), "{id} changes its role while it runs");
+        self.env.machines.get_mut(id).into_iter().for_each(|it| it.is_worker = is_worker);
+    }
+
+    /// Stops a server silently. It ignores restarts until it is [switched on](Self::switch_on).
+    pub fn switch_off(&mut self, id: NodeId) {
+        self.crash(id, false);
+        self.env.machines.get_mut(id).into_iter().for_each(|machine| machine.is_off = true);
+    }
+
+    /// Starts a server, even if it was switched off.
+    pub fn switch_on(&mut self, id: NodeId) {
+        self.env.machines.get_mut(id).into_iter().for_each(|machine| machine.is_off = false);
+        self.restart(id);
+    }
+
+    /// Whether a server is switched off.
+    pub fn is_off(&self, id: NodeId) -> bool {
+        self.env.machines.get(id).is_some_and(|machine| machine.is_off)
     }
 
     /// A server's store for the first group.
@@ -348,7 +409,9 @@ impl Cluster {
     pub fn crash(&mut self, id: NodeId, noticed: bool) {
         if self.is_up(id) {
             self.env.note(|| TraceEventKind::Crashed { node: id, noticed });
+            self.report_host(id, HostEvent::Stopped);
         }
+        self.drop_links(id, noticed);
         let others = self.ids();
         self.nodes.put(id, None);
         let Some(machine) = self.env.machines.get_mut(id) else { return };
@@ -392,7 +455,7 @@ impl Cluster {
 
     /// If a server is down, restarts it from the state on its disk.
     pub fn restart(&mut self, id: NodeId) {
-        if self.env.machines.get(id).is_some_and(|machine| !machine.is_up) {
+        if self.env.machines.get(id).is_some_and(|machine| !machine.is_up && !machine.is_off) {
             self.env.note(|| TraceEventKind::Restarted { node: id });
             self.start(id);
         }
@@ -442,6 +505,9 @@ impl Cluster {
         if let Some(machine) = self.env.machines.get_mut(id) {
             machine.paused_until = until;
         }
+        if duration > self.env.options.link_silence {
+            self.link_peers(id).into_iter().for_each(|peer| self.break_link(id, peer));
+        }
     }
 
     /// Sets a server's disk latency.
@@ -470,6 +536,7 @@ impl Cluster {
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         self.env.note(|| TraceEventKind::Link { from, to, cut: true });
         self.env.network.cut_one_way(from, to);
+        self.break_link(from, to);
     }
 
     /// Cuts the link between two servers in both directions.

@@ -42,6 +42,8 @@ pub(crate) enum Event {
     Disk { node: NodeId, generation: u64, lane: Option<Lane> },
     /// A group's store completes a read or snapshot operation.
     FromDisk { node: NodeId, generation: u64, group: usize, disk_event: DiskEvent },
+    /// An event of something else than a Raft group.
+    Other { node: NodeId, generation: Option<u64>, work: Box<dyn FnOnce(&mut Cluster)> },
 }
 
 pub(crate) enum DiskEvent {
@@ -53,6 +55,7 @@ impl Event {
     fn target(&self) -> (NodeId, Option<u64>) {
         match self {
             Self::Deliver { to, .. } | Self::Lost { to, .. } => (*to, None),
+            Self::Other { node, generation, .. } => (*node, *generation),
             Self::Wake { node, generation }
             | Self::Synced { node, generation, .. }
             | Self::Clock { node, generation }
@@ -192,6 +195,10 @@ impl Cluster {
                 if target.dies_in_write == Some(now) {
                     self.crash(node, false);
                 }
+                Ok(())
+            }
+            Event::Other { work, .. } => {
+                work(self);
                 Ok(())
             }
             Event::Disk { lane, .. } => self.disk_event(node, lane),

@@ -2,7 +2,7 @@
 //! group's clients.
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 use std::rc::Rc;
 
@@ -27,6 +27,11 @@ pub struct Handle<S: RaftService> {
 }
 
 impl<S: RaftService> Handle<S> {
+    /// The group's id.
+    pub fn id(&self) -> GroupId {
+        self.id
+    }
+
     /// Takes the replies sent since the last call.
     pub fn take_replies(&self) -> Vec<(NodeId, S::Reply)> {
         self.replies.take()
@@ -48,6 +53,7 @@ impl<S: RaftService> Clone for Handle<S> {
 pub(crate) struct Clients<S: RaftService> {
     node: NodeId,
     replies: Replies<S::Reply>,
+    has_mail: Rc<Cell<bool>>,
 }
 
 /// This front end never produces requests, because the scenario submits them directly.
@@ -56,6 +62,7 @@ impl<S: RaftService> ClientAdapter<S> for Clients<S> {
 
     fn reply(&mut self, reply: S::Reply) {
         self.replies.borrow_mut().push((self.node, reply));
+        self.has_mail.set(true);
     }
 }
 
@@ -102,6 +109,8 @@ type Factory = Box<dyn FnMut(Start, &mut SimEnvironment) -> Box<dyn AnyGroup>>;
 pub struct Groups {
     pub(crate) made: Vec<(GroupId, Factory)>,
     pub(crate) listed: Option<Listed>,
+    /// Whether a reply or a mailbox's event has arrived since the scenario was last told.
+    pub(crate) has_mail: Rc<Cell<bool>>,
 }
 
 impl Groups {
@@ -128,6 +137,7 @@ impl Groups {
         let nth = self.made.len();
         let replies = Replies::default();
         let handle = Handle { id, replies: replies.clone(), service: PhantomData };
+        let has_mail = self.has_mail.clone();
         let start = move |Start { config, recovered, seed }: Start, env: &mut SimEnvironment| {
             let config = config.of_group(id);
             let durable = recovered.mark;
@@ -137,7 +147,7 @@ impl Groups {
             let replica =
                 replica.with_skips(env.machine().skips.get(&id).cloned().unwrap_or_default());
             env.started(nth, &replica);
-            let clients = Clients { node, replies: replies.clone() };
+            let clients = Clients { node, replies: replies.clone(), has_mail: has_mail.clone() };
             let group: Simulated<S> = Group::new(id, replica, durable, clients, Checks { nth });
             match env.options.threads && id != GroupId::SYSTEM {
                 true => Box::new(Threaded::new(group)) as Box<dyn AnyGroup>,

@@ -1,11 +1,12 @@
 //! The parts of a simulated server that survive a process crash: its disks, clock and incarnation.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_contracts::{EntryId, GroupId, Incarnation, NodeId, Random, Time};
 use quorate_node::Detector;
 use quorate_raft::Skips;
-use quorate_roster::Roster;
+use quorate_roster::{Placement, Records, Roster};
 
 use crate::nodes::cluster::WorldOptions;
 use crate::nodes::disk_store::DiskStore;
@@ -28,6 +29,14 @@ pub(crate) struct Machine {
     before: BTreeMap<Incarnation, Vec<MemoryStore>>,
     /// The latest member list that the server received.
     pub(crate) roster: Option<Roster>,
+    /// The member list and the placement table, as the running process knows them.
+    pub(crate) placement: Placement,
+    /// The records that the running process knows.
+    pub(crate) records: Arc<Records>,
+    /// Whether the server runs without Raft groups.
+    pub(crate) is_worker: bool,
+    /// Whether the server is switched off, so that it ignores restarts.
+    pub(crate) is_off: bool,
     /// The skips that the server has stored.
     pub(crate) skips: BTreeMap<GroupId, Skips>,
     /// Whether the server has been upgraded to a build that can host newly introduced groups.
@@ -71,9 +80,13 @@ impl Machine {
             disk: options.disk.map(real),
             refusal: None,
             clock,
-            incarnation: Incarnation(u64::from(options.founders.is_some_and(|most| id.0 > most))),
+            incarnation: Incarnation(u64::from(id.0 > options.founder_count())),
             before: BTreeMap::new(),
             roster: None,
+            placement: Placement::default(),
+            records: Arc::default(),
+            is_worker: id.0 > options.nodes - options.workers,
+            is_off: false,
             skips: BTreeMap::new(),
             is_upgraded: false,
             is_up: false,

@@ -2,18 +2,23 @@
 //! `quorate_node::MembershipTracker`. The simulator does not reject connections from non-members, so
 //! removed servers can still communicate.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use quorate_contracts::{GroupId, NodeId};
 use quorate_node::{MembershipTracker, RosterComparison};
-use quorate_roster::{Convergence, Roster, RosterVersion, Ticket};
+use quorate_roster::{Change, Convergence, Placement, Records, Roster, RosterVersion, Ticket};
 use quorate_roster::{List, NotChanged, Registrar, RegistrarReply, RegistrarRequest};
 
-use crate::Violation;
 use crate::nodes::cluster::Cluster;
 use crate::nodes::drive::Checked;
 use crate::nodes::group::Handle;
+use crate::{HostEvent, Violation};
 
 /// The ticket for membership changes that the servers initiate themselves.
 const UNASKED: Ticket = Ticket(u64::MAX);
+
+type OnOutcome = Box<dyn FnOnce(&mut Cluster, Result<Roster, NotChanged>)>;
 
 /// The system group and the simulator's own membership records.
 pub(crate) struct Listed {
@@ -21,11 +26,14 @@ pub(crate) struct Listed {
     founders: List,
     /// The results of membership changes, each with the server that reported it.
     outcomes: Vec<(NodeId, Result<Roster, NotChanged>)>,
+    /// The proposals that wait for their outcome.
+    waiting: BTreeMap<Ticket, OnOutcome>,
+    tickets: u64,
 }
 
 impl Listed {
     pub(crate) fn new(group: Handle<Registrar>, founders: List) -> Self {
-        Self { group, founders, outcomes: Vec::new() }
+        Self { group, founders, outcomes: Vec::new(), waiting: BTreeMap::new(), tickets: 0 }
     }
 }
 
@@ -46,6 +54,45 @@ impl Cluster {
             Some(node) => node.tracker().roster().clone(),
             None => self.start_tracker(id).roster().clone(),
         }
+    }
+
+    /// The member list and the placement table, as a server knows them. The table is empty after a start.
+    pub fn placement(&self, id: NodeId) -> &Placement {
+        &self.env.machines.get(id).expect("the server exists").placement
+    }
+
+    /// The records that a server knows. They are empty after a start.
+    pub fn records(&self, id: NodeId) -> &Arc<Records> {
+        &self.env.machines.get(id).expect("the server exists").records
+    }
+
+    /// Replaces a server's placement. A member's comes from the system group.
+    pub fn set_placement(&mut self, id: NodeId, placement: Placement) {
+        self.env.machines.get_mut(id).expect("the server exists").placement = placement;
+        self.report_host(id, HostEvent::Learned);
+        self.share_state(id);
+    }
+
+    /// Replaces a server's records. A member's come from the system group.
+    pub fn set_records(&mut self, id: NodeId, records: Arc<Records>) {
+        self.env.machines.get_mut(id).expect("the server exists").records = records;
+        self.report_host(id, HostEvent::Learned);
+        self.share_state(id);
+    }
+
+    /// Proposes a change to the system group on a member that is awake. `on_outcome` is not called if that crashes first.
+    pub fn propose(
+        &mut self,
+        id: NodeId,
+        change: Change,
+        on_outcome: impl FnOnce(&mut Self, Result<Roster, NotChanged>) + 'static,
+    ) -> Checked {
+        let listed = self.listed.as_mut().expect("the cluster has the system group");
+        listed.tickets += 1;
+        let ticket = Ticket(listed.tickets);
+        listed.waiting.insert(ticket, Box::new(on_outcome));
+        let group = listed.group.clone();
+        self.request(&group, id, RegistrarRequest::Change { ticket, change }).map(drop)
     }
 
     /// Returns the progress of a running server's groups in adopting the member list.
@@ -76,9 +123,11 @@ impl Cluster {
                     self.take_roster(id, roster.clone())?;
                     self.act(id, |node, now, env| node.take_step(now, &roster, env))?;
                 }
-                RegistrarReply::Confirmed(None)
-                | RegistrarReply::Table(_)
-                | RegistrarReply::Records(_) => {}
+                RegistrarReply::Confirmed(None) => {}
+                RegistrarReply::Table(table) => {
+                    self.set_placement(id, Placement { roster: self.roster(id), table });
+                }
+                RegistrarReply::Records(records) => self.set_records(id, records),
                 RegistrarReply::AddedGroups(_) if !self.is_upgraded(id) => {
                     let what = format!("{id} cannot read how they begin");
                     let property = "Groups begin once all members know them";
@@ -88,10 +137,12 @@ impl Cluster {
                     self.act(id, |node, now, env| node.begin(now, &initial_members, env))?;
                 }
                 RegistrarReply::Changed { ticket: UNASKED, .. } => {}
-                RegistrarReply::Changed { outcome, .. } => {
-                    self.listed.as_mut().into_iter().for_each(|listed| {
-                        listed.outcomes.push((id, outcome.clone()));
-                    });
+                RegistrarReply::Changed { ticket, outcome } => {
+                    let listed = self.listed.as_mut().expect("the system group has replied");
+                    match listed.waiting.remove(&ticket) {
+                        Some(on_outcome) => on_outcome(self, outcome),
+                        None => listed.outcomes.push((id, outcome)),
+                    }
                 }
             }
         }
@@ -104,7 +155,17 @@ impl Cluster {
             if node.take_roster(now, roster) != RosterComparison::Known {
                 env.machine().roster = Some(node.tracker().roster().clone());
             }
-        })
+        })?;
+        let placement = Placement { roster: self.roster(id), ..self.placement(id).clone() };
+        if placement.roster != self.placement(id).roster {
+            self.set_placement(id, placement);
+        }
+        Ok(())
+    }
+
+    /// Writes the member list with which a server starts, as a worker does.
+    pub fn store_roster(&mut self, id: NodeId, roster: Roster) {
+        self.env.machines.get_mut(id).expect("the server exists").roster = Some(roster);
     }
 
     /// Lets a server announce which of its groups have not started yet.

@@ -1,0 +1,217 @@
+//! Runs a scenario: one cluster, one plan of faults, one recovery. A scenario only chooses its [`Workload`]s.
+
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Time};
+use quorate_roster::Departure;
+use quorate_sim::Cluster;
+
+use crate::Failure;
+use crate::raft::plan::{Action, Planned};
+use crate::script::{Script, Scripted};
+
+pub(crate) type Checked = Result<(), Failure>;
+
+/// What a scenario runs on the cluster's hosts, together with its clients and its checks.
+pub(crate) trait Workload {
+    /// Empties its mailboxes, and takes its groups' replies. It is called whenever any workload has got something.
+    fn poll(&mut self, _: &mut Cluster) -> Checked {
+        Ok(())
+    }
+
+    /// Lets its clients act, and checks what must always hold.
+    fn tick(&mut self, _: &mut Cluster) -> Checked {
+        Ok(())
+    }
+
+    /// Performs an action of the plan if that is its own. The faults of hosts and links are not.
+    fn perform(&mut self, _: &mut Cluster, _: &Action) -> Checked {
+        Ok(())
+    }
+
+    /// Ends its own faults, such as those of its disks.
+    fn stop_faults(&mut self, _: &mut Cluster) {}
+
+    /// Takes the next step of its recovery, such as a last write. Returns what it still waits for, as the failure to
+    /// report if the time runs out.
+    fn recover(&mut self, cluster: &mut Cluster) -> Result<Option<Failure>, Failure>;
+
+    /// Checks the history and the final state, after all workloads have recovered.
+    fn check(&mut self, cluster: &mut Cluster) -> Checked;
+
+    /// The clients' history, if it records one.
+    fn history(&self) -> Option<String> {
+        None
+    }
+
+    /// Adds its own settings to the description of the fault profile.
+    fn setting(&self, profile: String) -> String {
+        profile
+    }
+
+    /// What has yet to move off a node, as a voter knows it: a plural noun, and the count if that is known.
+    fn holdings(
+        &self,
+        _: &Cluster,
+        _voter: NodeId,
+        _node: NodeId,
+    ) -> Vec<(&'static str, Option<u64>)> {
+        Vec::new()
+    }
+
+    /// The data that may lose its last replica if these nodes leave, as a voter knows it.
+    fn loss_by(&self, _: &Cluster, _voter: NodeId, _: &Departure) -> Option<String> {
+        None
+    }
+
+    /// The data that lacks replicas, as a node knows it.
+    fn shortfall(&self, _: &Cluster, _node: NodeId) -> Option<String> {
+        None
+    }
+}
+
+/// Several workloads on the same hosts.
+impl Workload for Vec<Box<dyn Workload>> {
+    fn poll(&mut self, cluster: &mut Cluster) -> Checked {
+        self.iter_mut().try_for_each(|it| it.poll(cluster))
+    }
+
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        self.iter_mut().try_for_each(|it| it.tick(cluster))
+    }
+
+    fn perform(&mut self, cluster: &mut Cluster, action: &Action) -> Checked {
+        self.iter_mut().try_for_each(|it| it.perform(cluster, action))
+    }
+
+    fn stop_faults(&mut self, cluster: &mut Cluster) {
+        self.iter_mut().for_each(|it| it.stop_faults(cluster));
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster) -> Result<Option<Failure>, Failure> {
+        let mut first = None;
+        for workload in self {
+            first = first.or(workload.recover(cluster)?);
+        }
+        Ok(first)
+    }
+
+    /// A violation comes before a history that the checker could not decide.
+    fn check(&mut self, cluster: &mut Cluster) -> Checked {
+        let failures = self.iter_mut().filter_map(|it| it.check(cluster).err());
+        failures.min_by_key(Failure::is_undecided).map_or(Ok(()), Err)
+    }
+
+    fn setting(&self, profile: String) -> String {
+        self.iter().fold(profile, |text, it| it.setting(text))
+    }
+
+    fn holdings(
+        &self,
+        cluster: &Cluster,
+        voter: NodeId,
+        node: NodeId,
+    ) -> Vec<(&'static str, Option<u64>)> {
+        self.iter().flat_map(|it| it.holdings(cluster, voter, node)).collect()
+    }
+
+    fn loss_by(&self, cluster: &Cluster, voter: NodeId, departure: &Departure) -> Option<String> {
+        self.iter().find_map(|it| it.loss_by(cluster, voter, departure))
+    }
+
+    fn shortfall(&self, cluster: &Cluster, node: NodeId) -> Option<String> {
+        self.iter().find_map(|it| it.shortfall(cluster, node))
+    }
+}
+
+/// The times of a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Phases {
+    /// How often the clients act.
+    pub(crate) tick: Duration,
+    /// How long the faults last.
+    pub(crate) storm: Duration,
+    /// How long the recovery may take.
+    pub(crate) recovery: Duration,
+}
+
+/// One run of a script.
+pub(crate) struct Simulation<W> {
+    pub(crate) script: Script,
+    pub(crate) cluster: Cluster,
+    pub(crate) workload: W,
+    phases: Phases,
+    tick_at: Time,
+}
+
+impl<W: Workload> Simulation<W> {
+    pub(crate) fn new(script: Script, phases: Phases, cluster: Cluster, workload: W) -> Self {
+        Self { script, cluster, workload, phases, tick_at: Time::ZERO }
+    }
+
+    /// Lets time pass, without the plan.
+    pub(crate) fn run_until(&mut self, until: Time) -> Checked {
+        loop {
+            while self.cluster.run_until_mail(until.min(self.tick_at))? {
+                self.workload.poll(&mut self.cluster)?;
+            }
+            if self.tick_at > until {
+                return Ok(());
+            }
+            self.tick_at += self.phases.tick;
+            self.workload.tick(&mut self.cluster)?;
+        }
+    }
+
+    pub(crate) fn run_for(&mut self, duration: Duration) -> Checked {
+        self.run_until(self.cluster.now() + duration)
+    }
+
+    /// Performs an action now.
+    pub(crate) fn perform(&mut self, action: &Action) -> Checked {
+        action.inject_fault(&mut self.cluster, &self.script.profile)?;
+        self.run_for(Duration::ZERO)?;
+        self.workload.perform(&mut self.cluster, action)
+    }
+
+    /// Ends all faults, and waits until the workload has recovered. Hosts that stop meanwhile are started again.
+    pub(crate) fn heal_and_recover(&mut self) -> Checked {
+        self.cluster.annotate(None, || "the faults stop".to_string());
+        self.cluster.stop_faults();
+        self.workload.stop_faults(&mut self.cluster);
+        let deadline = self.cluster.now() + self.phases.recovery;
+        loop {
+            self.cluster.restart_all();
+            self.run_for(self.phases.tick)?;
+            match self.workload.recover(&mut self.cluster)? {
+                None => return Ok(()),
+                Some(failure) if self.cluster.now() >= deadline => return Err(failure),
+                Some(_) => {}
+            }
+        }
+    }
+}
+
+impl<W: Workload> Scripted for Simulation<W> {
+    fn run(&mut self) -> Checked {
+        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
+            self.run_until(at)?;
+            self.perform(&action)?;
+        }
+        self.run_until(Time::ZERO + self.phases.storm)?;
+        self.heal_and_recover()?;
+        self.workload.check(&mut self.cluster)
+    }
+
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    fn history(&self) -> Option<String> {
+        self.workload.history()
+    }
+
+    fn setting(&self, profile: String) -> String {
+        self.workload.setting(profile)
+    }
+}
