@@ -11,9 +11,9 @@ use quorate_contracts::{GroupId, NodeId, Time};
 use quorate_roster::{List, Member};
 use quorate_sim::{Cluster, Groups, World, WorldOptions};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::Planned;
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary, check_history, kv, zk};
 

@@ -41,6 +41,7 @@ pub mod chain;
 mod check_history;
 pub mod clocks;
 pub mod divergence;
+mod faults;
 pub mod files;
 pub mod isolation;
 pub mod jobs;

@@ -19,9 +19,9 @@ use quorate_zk::import::ImportedZnode;
 use quorate_zk::server as zk;
 use quorate_zk::tree::{anyone, encode_item, perms};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::Planned;
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use quorate_contracts::{Random, Time};
 use quorate_sim::{Cluster, MessageFault};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{self, Planned};
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{self, Planned};
 use crate::shrinking::shrink;
 use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary, guarded};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_sim::MessageFault;
 
-use crate::raft::plan::Planned;
+use crate::faults::plan::Planned;
 use crate::script::{Keep, Script, Scripted};
 use crate::shrink::ddmin;
 use crate::{Failure, Report, Shrunk, guarded};

@@ -7,7 +7,7 @@ use quorate_roster::Departure;
 use quorate_sim::Cluster;
 
 use crate::Failure;
-use crate::raft::plan::{Action, Planned};
+use crate::faults::plan::{Action, Planned};
 use crate::script::{Script, Scripted};
 
 pub(crate) type Checked = Result<(), Failure>;

@@ -16,9 +16,9 @@ use quorate_raft::Replica;
 use quorate_sim::{Cluster, World, WorldOptions};
 use quorate_storage::{Disk, diverged_name};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::Planned;
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use tally::{INTERVAL, Request, Tally, TallyServer, Witness};

@@ -45,7 +45,7 @@ mod worker_cases;
 
 pub use case::Case;
 
-use crate::raft::fault_profile::FaultProfile;
+use crate::faults::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 

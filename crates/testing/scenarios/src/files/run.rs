@@ -14,9 +14,9 @@ use super::deployment::{Deployment, quick_config};
 use super::faults::Faults;
 use super::host::Host;
 use super::objects::Objects;
+use crate::faults::plan::{Action, Planned, TICK};
 use crate::namespace::disks::Disks;
 use crate::raft::STORM;
-use crate::raft::plan::{Action, Planned, TICK};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, check_history};
 

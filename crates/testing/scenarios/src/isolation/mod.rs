@@ -17,10 +17,10 @@ use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_roster::Registrar;
 use quorate_sim::{Cluster, Groups, Handle, MessageFault, WorldOptions};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{Planned, TICK};
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Planned, TICK};
 use crate::roster::member;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};

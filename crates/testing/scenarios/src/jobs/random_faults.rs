@@ -10,9 +10,9 @@ use quorate_sim::Cluster;
 use super::harness::Harness;
 use super::program::{Program, RECORDS};
 use super::worker_faults::WorkerFaults;
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::Planned;
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 

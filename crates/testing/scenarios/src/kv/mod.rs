@@ -37,7 +37,7 @@ mod watchers;
 mod work;
 mod writers;
 
-use crate::raft::fault_profile::FaultProfile;
+use crate::faults::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
 use run::Run;

@@ -22,8 +22,8 @@ use super::stock::StockClients;
 use super::watchers::Watchers;
 use super::work::{Work, log_key};
 use super::writers::Writers;
+use crate::faults::plan::{self, Action, Planned};
 use crate::raft::STORM;
-use crate::raft::plan::{self, Action, Planned};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, check_history};
 

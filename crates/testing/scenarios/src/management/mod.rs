@@ -26,8 +26,8 @@ use std::time::Duration;
 use quorate_contracts::{LOWEST_LEVEL, NodeId, Random, Time};
 use quorate_controller::joining::Replaces;
 
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{self, Action, TICK};
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{self, Action, TICK};
 use crate::roster::FOUNDERS;
 use crate::roster::cluster::Cluster;
 use crate::script::{self, Keep, Script, Scripted};

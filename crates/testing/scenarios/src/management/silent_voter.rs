@@ -12,8 +12,8 @@ use quorate_roster::{Change, Convergence, Edit, List};
 
 use super::site::Site;
 use crate::Failure;
+use crate::faults::plan::TICK;
 use crate::ledger::{LedgerReply, LedgerRequest};
-use crate::raft::plan::TICK;
 use crate::report::ensure;
 
 /// Long enough to notice a failure and to elect leaders, or to change the members.

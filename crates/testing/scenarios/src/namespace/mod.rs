@@ -27,11 +27,11 @@ use quorate_files::{Config, Master, Request, State};
 use quorate_raft::Replica;
 use quorate_sim::{Cluster, Damage, World, WorldOptions};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{Planned, TICK};
 use crate::pages::require;
 use crate::pages::volume::Faults;
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Planned, TICK};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use clients::{Clients, Counts};

@@ -1,21 +1,19 @@
 //! Tests Raft on its own under all simulated fault types (RAFT-25).
 //!
-//! Each seed determines the fault types and rates (`profile`) and a schedule of actions (`plan`).
+//! Each seed determines the fault types and rates (`faults::fault_profile`) and a schedule of
+//! actions (`faults::plan`).
 //! Safety is checked after every step. Once the faults stop, the cluster must elect a leader and
 //! accept new values within a time limit (`run`). All servers must end up with the same log and
-//! state, and no acknowledged value may be lost. The client history must be linearizable (`seen`).
+//! state, and no acknowledged value may be lost. The client history must be linearizable (`recorder`).
 
-pub(crate) mod fault_profile;
-pub(crate) mod plan;
 mod recorder;
 mod run;
-mod targeted_faults;
 
 use std::time::Duration;
 
+use crate::faults::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
-use fault_profile::FaultProfile;
 use run::Run;
 
 /// The scenario's name.

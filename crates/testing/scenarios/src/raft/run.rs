@@ -7,9 +7,9 @@ use quorate_contracts::{NodeId, StateMachine, Time};
 use quorate_sim::{Cluster, World};
 
 use super::STORM;
-use super::plan::{self, Action, Planned, TICK};
 use super::recorder::Recorder;
 use crate::Failure;
+use crate::faults::plan::{self, Action, Planned, TICK};
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::script::{Keep, Script, Scripted};
 

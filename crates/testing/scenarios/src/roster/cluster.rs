@@ -17,9 +17,9 @@ use quorate_views::{LeaseTerms, ViewServer, Views};
 
 use super::{FOUNDERS, member};
 use crate::Failure;
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::Action;
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::Action;
 
 type Checked = Result<(), Violation>;
 

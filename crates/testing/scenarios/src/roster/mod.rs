@@ -23,10 +23,10 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_roster::{Change, Convergence, Edit, List, Member, Roster, RosterVersion};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::TICK;
 use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::TICK;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use cluster::Cluster;

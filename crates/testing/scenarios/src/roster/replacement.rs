@@ -16,9 +16,9 @@ use quorate_contracts::{NodeId, Random, Time};
 
 use super::cluster::Cluster;
 use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
+use crate::faults::plan::{Action, TICK};
 use crate::management::Site;
 use crate::raft::STORM;
-use crate::raft::plan::{Action, TICK};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 

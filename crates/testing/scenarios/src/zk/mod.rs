@@ -21,9 +21,9 @@ use quorate_sim::{Cluster, World, WorldOptions};
 use quorate_zk::server::{Server, ServerConfig};
 use quorate_zk::tree::Tree;
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{self, Action, Planned};
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{self, Action, Planned};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 pub(crate) use client::Workload;

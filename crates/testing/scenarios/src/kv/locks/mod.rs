@@ -27,9 +27,9 @@ use quorate_etcd::messages::{etcdserverpb as pb, v3electionpb as election};
 use quorate_etcd::server::{Context, Request, Server};
 use quorate_sim::{Cluster, World};
 
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{self, Planned};
 use crate::raft::STORM;
-use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{self, Planned};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use calls::{Calls, Event, Ticket};

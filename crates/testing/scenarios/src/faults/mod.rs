@@ -1,0 +1,11 @@
+//! The faults that the scenarios share. A seed determines them before the run starts.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `fault_profile.rs` | which kinds of faults a run has, and their rates |
+//! | `plan.rs` | the schedule of actions, and how each is injected |
+//! | `targeted_faults.rs` | faults that aim at the leader and at membership changes |
+
+pub(crate) mod fault_profile;
+pub(crate) mod plan;
+mod targeted_faults;
