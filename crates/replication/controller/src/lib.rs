@@ -57,4 +57,6 @@ mod survey;
 pub use controller::{Controller, Decision, Step};
 pub use replacer::Policy;
 pub use silence::Silences;
-pub use survey::{Impairment, Refusal, ReplicaReport, Report, RosterReport, RunId, Survey, View};
+pub use survey::{
+    Impairment, Refusal, ReplicaReport, Report, RosterReport, RunId, Survey, View, names,
+};

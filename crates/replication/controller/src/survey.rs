@@ -186,7 +186,7 @@ impl From<MalformedRecord> for Refusal {
 }
 
 /// Lists nodes for a message, as in `n2, n3`.
-pub(crate) fn names(nodes: &[NodeId]) -> String {
+pub fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 

@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::list::{List, Roster, RosterVersion};
 use crate::placement::{Table, TableEdit};
+use crate::plan::Convergence;
 use crate::records::{RecordEdit, Records};
 use crate::roles::RoleChange;
 
@@ -29,6 +30,28 @@ pub struct Change {
     pub from: Option<RosterVersion>,
     /// What to change.
     pub edit: Edit,
+}
+
+impl Change {
+    /// Checks that a node may propose a change of its roster, which its groups have taken up this far. `heard` has
+    /// the node itself, and the members that it hears.
+    pub fn may_begin(
+        &self,
+        roster: &Roster,
+        convergence: Convergence,
+        heard: &BTreeSet<NodeId>,
+    ) -> Result<(), NotChanged> {
+        // A pending change may wait for a member that never returns.
+        let removes_silent = matches!(&self.edit,
+            Edit::Merge { joining, leaving } if joining.is_empty() && leaving.is_disjoint(heard));
+        if convergence == Convergence::Unsettled && !removes_silent {
+            return Err(NotChanged::InProgress);
+        }
+        if self.from.is_some_and(|from| from != roster.version) {
+            return Err(NotChanged::OtherVersion);
+        }
+        Ok(())
+    }
 }
 
 /// A modification of the roster.

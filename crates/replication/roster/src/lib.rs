@@ -20,6 +20,7 @@
 //! | `change` | roster changes and the state machine |
 //! | `placement/` | the table of all nodes, including workers, and of all groups |
 //! | `records` | users, settings and other small values, with compare-and-set transactions |
+//! | `requests` | requests about records, and their answers |
 //! | `roles` | the entries that promote workers and demote members |
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
@@ -36,11 +37,12 @@ mod placement;
 mod plan;
 mod records;
 mod registrar;
+pub mod requests;
 mod roles;
 pub mod users;
 
 pub use change::{Change, Departure, Edit, InitialMembers, NotChanged, Registry, replacement};
-pub use list::{List, Member, Roster, RosterVersion};
+pub use list::{List, Member, Roster, RosterVersion, host_of};
 pub use placement::{
     GroupRow, NODES_MAX, NodeRow, Placement, REMOVED, Registration, Replicas, Role, Table,
     TableEdit, TableUpdate,

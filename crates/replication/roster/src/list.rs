@@ -48,6 +48,11 @@ impl Roster {
     }
 }
 
+/// The host of a `host:port`, without the brackets of an IPv6 address.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
 wire_format!(struct RosterVersion { 0 });
 wire_format!(struct Member { votes, address, published });
 wire_format!(struct Roster { version, members });

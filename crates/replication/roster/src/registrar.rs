@@ -29,6 +29,12 @@ pub enum RegistrarRequest {
         /// What to change.
         change: Change,
     },
+    /// Catch up with every change that was acknowledged before this request. The reply is that of a change that does
+    /// nothing, and follows the new table and records.
+    CatchUp {
+        /// Echoed in the reply.
+        ticket: Ticket,
+    },
     /// Perform a linearizable read of the roster. Leaders need this because acting on a stale
     /// roster could undo a change.
     Confirm,
@@ -65,11 +71,11 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// later.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A change that was proposed.
+/// A change that was proposed, or a read barrier.
 #[derive(Debug)]
 struct Pending {
     ticket: Ticket,
-    change: Change,
+    change: Option<Change>,
     again_at: Time,
     until: Time,
 }
@@ -127,18 +133,18 @@ impl Registrar {
 
     fn handle_request(&mut self, now: Time, request: RegistrarRequest, out: &mut Outputs) {
         let id = self.next_id();
-        match request {
-            RegistrarRequest::Confirm => out.push(ServiceOutput::ReadBarrier { id }),
-            RegistrarRequest::Change { ticket, change } => {
-                let pending =
-                    Pending { ticket, change, again_at: now + AGAIN, until: now + TIMEOUT };
-                out.push(self.proposal(id, &pending.change));
-                self.pending.insert(id, pending);
-            }
-        }
+        let (ticket, change) = match request {
+            RegistrarRequest::Confirm => return out.push(ServiceOutput::ReadBarrier { id }),
+            RegistrarRequest::CatchUp { ticket } => (ticket, None),
+            RegistrarRequest::Change { ticket, change } => (ticket, Some(change)),
+        };
+        let pending = Pending { ticket, change, again_at: now + AGAIN, until: now + TIMEOUT };
+        out.push(self.attempt(id, &pending));
+        self.pending.insert(id, pending);
     }
 
-    fn proposal(&self, id: RequestId, change: &Change) -> ServiceOutput<Self> {
+    fn attempt(&self, id: RequestId, pending: &Pending) -> ServiceOutput<Self> {
+        let Some(change) = &pending.change else { return ServiceOutput::ReadBarrier { id } };
         let by = self.node;
         let base = self.base.clone();
         let command = Command { by, nonce: id, base, change: change.clone() };
@@ -168,7 +174,7 @@ impl Registrar {
             pending.again_at = now + AGAIN;
         }
         let due = self.pending.iter().filter(|(_, pending)| pending.again_at == now + AGAIN);
-        out.extend(due.map(|(id, pending)| self.proposal(*id, &pending.change)));
+        out.extend(due.map(|(id, pending)| self.attempt(*id, pending)));
     }
 
     fn answer_change(
@@ -248,6 +254,13 @@ impl Service for Registrar {
             ServiceInput::ReadReady { id } if self.catch_up.barrier == Some(id) => {
                 self.finish_catching_up();
                 self.announce_changes(now, registry, out);
+            }
+            ServiceInput::ReadReady { id } if self.pending.contains_key(&id) => {
+                self.finish_catching_up();
+                self.announce_changes(now, registry, out);
+                let configured = || Roster { members: self.base.clone(), ..Roster::default() };
+                let roster = registry.roster().cloned().unwrap_or_else(configured);
+                self.answer_change(Some(id), Ok(roster), out);
             }
             ServiceInput::ReadReady { .. } => {
                 let confirmed = RegistrarReply::Confirmed(registry.roster().cloned());
@@ -401,6 +414,19 @@ mod tests {
         use RegistrarReply::{Changed, Records};
         assert!(matches!(replies[..], [Records(_), Changed { .. }]), "{replies:?}");
         assert_eq!(fixture.registrar.deadline(), None);
+    }
+
+    #[test]
+    fn a_request_to_catch_up_is_answered_after_a_barrier_and_the_records() {
+        let mut fixture = replaying();
+        let request = RegistrarRequest::CatchUp { ticket: Ticket(9) };
+        assert_eq!(fixture.step(ServiceInput::Requested(request)), (vec![], vec![]));
+        let id = *fixture.barriers.last().unwrap();
+        let replies = fixture.step(ServiceInput::ReadReady { id }).1;
+        use RegistrarReply::{Changed, Records};
+        let is_answered =
+            matches!(replies[..], [Records(_), Changed { ticket: Ticket(9), outcome: Ok(_) }]);
+        assert!(is_answered, "{replies:?}");
     }
 
     /// If a change gets no response, it times out and its outcome is reported as unknown.

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_roster::users::lease::{ACCESS_MAX, Verdict};
 use quorate_runtime::cluster::records::{Reply, Section};
 use quorate_runtime::cluster::users::User;
-use quorate_runtime::cluster::users_lease::{ACCESS_MAX, Verdict};
 use quorate_runtime::os::boot_clock;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

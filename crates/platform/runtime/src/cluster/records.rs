@@ -3,86 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::wire_format;
-use quorate_roster::NotChanged;
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
+use quorate_roster::requests;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use quorate_roster::requests::{Issued, RecordError, Reply, Request};
 pub use quorate_roster::{MalformedRecord, Record, RecordEdit, Records, Section};
 
-/// How often [`ClusterRecords::update`] tries.
-const ATTEMPTS: usize = 16;
 /// The number of requests that may wait for the control thread.
 pub const QUEUE_MAX: usize = 256;
-
-/// Why records were not changed.
-#[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
-pub enum RecordError {
-    /// A record does not have the expected version. Nothing was changed.
-    #[error("another change came first; try again")]
-    Conflict,
-    /// Nothing was changed.
-    #[error("{0}")]
-    Refused(String),
-    /// The change may have taken effect.
-    #[error("{0}")]
-    Unknown(String),
-}
-
-impl From<NotChanged> for RecordError {
-    fn from(reason: NotChanged) -> Self {
-        match reason {
-            NotChanged::OtherVersion => Self::Conflict,
-            NotChanged::Unknown => Self::Unknown(reason.to_string()),
-            _ => Self::Refused(reason.to_string()),
-        }
-    }
-}
-
-impl From<MalformedRecord> for RecordError {
-    fn from(record: MalformedRecord) -> Self {
-        Self::Refused(record.to_string())
-    }
-}
-
-/// A user's certificate.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Issued {
-    /// The certificate and its intermediates (PEM).
-    pub certificate: String,
-    /// Its private key (PKCS #8 in PEM).
-    pub key: String,
-    /// The CAs with which a client verifies the nodes (PEM).
-    pub ca: String,
-    /// The certificate's SHA-256, in hexadecimal.
-    pub fingerprint: String,
-    /// The fingerprint of the CA that has signed it. Older builds leave it empty.
-    #[serde(default)]
-    pub issuer: String,
-    /// When it expires.
-    pub expires_unix_s: u64,
-}
-
-impl std::fmt::Debug for Issued {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "certificate {}", self.fingerprint)
-    }
-}
-
-/// What a handle asks of the control thread.
-#[derive(Debug)]
-pub enum Request {
-    /// Edits to apply together.
-    Commit(Vec<RecordEdit>),
-    /// A name, and a lifetime in seconds.
-    IssueUser(String, u64),
-}
-
-wire_format!(enum Request { 1 => Commit(edits), 2 => IssueUser(name, lifetime_s) });
-
-/// The answer to a [`Request`].
-pub type Reply = Result<Option<Issued>, RecordError>;
 
 /// The requests that wait for the control thread.
 pub type Requests = mpsc::Receiver<(Request, oneshot::Sender<Reply>)>;
@@ -125,19 +53,9 @@ impl ClusterRecords {
     /// Commits the edits that `plan` derives from the records, and plans again after a conflict.
     pub async fn update<T>(
         &self,
-        mut plan: impl FnMut(&Records) -> Result<(Vec<RecordEdit>, T), RecordError>,
+        plan: impl FnMut(&Records) -> Result<(Vec<RecordEdit>, T), RecordError>,
     ) -> Result<T, RecordError> {
-        for _ in 0..ATTEMPTS {
-            let (edits, result) = plan(&self.current())?;
-            if edits.is_empty() {
-                return Ok(result);
-            }
-            match self.commit(edits).await {
-                Err(RecordError::Conflict) => {}
-                outcome => return outcome.map(|()| result),
-            }
-        }
-        Err(RecordError::Conflict)
+        requests::update(|| self.current(), |edits| self.commit(edits), plan).await
     }
 
     /// Issues a client certificate. No member port accepts it.

@@ -13,16 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use quorate_contracts::Time;
+pub use quorate_roster::users::lease::ACCESS_MAX;
+use quorate_roster::users::lease::{LEASE, Verdict};
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::os::boot_clock;
 
-/// How long a confirmation lasts, from the moment at which the node has asked for it.
-const LEASE: Duration = Duration::from_secs(2);
-/// How long a node may serve a user after it has last confirmed that user, with a chain's lease.
-pub const ACCESS_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -33,17 +31,6 @@ pub enum Reach {
     Local,
     /// It would wait for a majority, and so could outlast the users that it was judged by.
     Majority,
-}
-
-/// What the voters say about this node's users.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    /// They are the newest.
-    Current,
-    /// Too few voters have answered, and none has newer ones.
-    Isolated,
-    /// A voter has newer ones.
-    Behind,
 }
 
 /// Why a request cannot be judged. It has not been executed.

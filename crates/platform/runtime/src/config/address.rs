@@ -1,5 +1,7 @@
 //! Validates `HOST:PORT` addresses in the configuration and on the command line.
 
+pub use quorate_roster::host_of;
+
 /// Checks that `text` is a single host name or IP address followed by a port. The name is not
 /// resolved.
 pub fn check_address(text: &str) -> Result<(), &'static str> {
@@ -24,11 +26,6 @@ pub fn reachable(listens: &str, member: &str) -> String {
         (Some(at), Some((host, _))) => format!("{host}:{}", at.port()),
         _ => listens.to_string(),
     }
-}
-
-/// The host of a `host:port`, without the brackets of an IPv6 address.
-pub fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 #[cfg(test)]

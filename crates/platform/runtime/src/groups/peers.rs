@@ -31,6 +31,8 @@ pub enum MembershipRequest {
         /// Takes the outcome, if anybody waits for it.
         answer: Option<oneshot::Sender<Result<Roster, NotChanged>>>,
     },
+    /// Catch up with the changes that were acknowledged so far.
+    CatchUp(oneshot::Sender<Result<Roster, NotChanged>>),
     /// Confirm which member list is the newest.
     Confirm,
 }

@@ -7,6 +7,7 @@
 //! | `user` | a user's record, and the changes to it |
 //! | `instances` | the instance that a login reaches if it names none |
 //! | `declared` | the grants and keys that a file declares |
+//! | `lease` | for how long a node may trust its copy of the users |
 //! | `removed` | the names of removed users |
 //! | `table` | all users, indexed by their credentials |
 //!
@@ -16,6 +17,7 @@
 mod declared;
 mod grant;
 mod instances;
+pub mod lease;
 mod removed;
 mod table;
 #[cfg(test)]

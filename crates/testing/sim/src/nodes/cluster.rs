@@ -214,6 +214,7 @@ impl Cluster {
         machine.is_up = true;
         machine.placement = placement;
         machine.records = Default::default();
+        machine.are_records_usable = false;
         self.report_host(id, HostEvent::Started);
     }
 

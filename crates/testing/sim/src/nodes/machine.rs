@@ -33,6 +33,7 @@ pub(crate) struct Machine {
     pub(crate) placement: Placement,
     /// The records that the running process knows.
     pub(crate) records: Arc<Records>,
+    pub(crate) are_records_usable: bool,
     /// Whether the server runs without Raft groups.
     pub(crate) is_worker: bool,
     /// Whether the server is switched off, so that it ignores restarts.
@@ -85,6 +86,7 @@ impl Machine {
             roster: None,
             placement: Placement::default(),
             records: Arc::default(),
+            are_records_usable: false,
             is_worker: id.0 > options.nodes - options.workers,
             is_off: false,
             skips: BTreeMap::new(),

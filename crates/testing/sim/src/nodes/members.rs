@@ -73,11 +73,26 @@ impl Cluster {
         self.share_state(id);
     }
 
-    /// Replaces a server's records. A member's come from the system group.
+    /// Replaces a server's records, unless they are newer. A member's come from the system group.
     pub fn set_records(&mut self, id: NodeId, records: Arc<Records>) {
-        self.env.machines.get_mut(id).expect("the server exists").records = records;
-        self.report_host(id, HostEvent::Learned);
-        self.share_state(id);
+        if records.version() >= self.records(id).version() {
+            self.env.machines.get_mut(id).expect("the server exists").records = records;
+            self.report_host(id, HostEvent::Learned);
+            self.share_state(id);
+        }
+    }
+
+    /// Whether a server may judge clients by its records. A member may once the system group has sent some.
+    pub fn are_records_usable(&self, id: NodeId) -> bool {
+        self.env.machines.get(id).is_some_and(|machine| machine.are_records_usable)
+    }
+
+    /// Lets a server judge clients by its records, until it restarts.
+    pub fn use_records(&mut self, id: NodeId) {
+        let machine = self.env.machines.get_mut(id).expect("the server exists");
+        if !std::mem::replace(&mut machine.are_records_usable, true) {
+            self.report_host(id, HostEvent::Learned);
+        }
     }
 
     /// Proposes a change to the system group on a member that is awake. `on_outcome` is not called if that crashes first.
@@ -87,12 +102,30 @@ impl Cluster {
         change: Change,
         on_outcome: impl FnOnce(&mut Self, Result<Roster, NotChanged>) + 'static,
     ) -> Checked {
+        self.ask_registrar(id, |ticket| RegistrarRequest::Change { ticket, change }, on_outcome)
+    }
+
+    /// Like [`Self::propose`], for a read barrier.
+    pub fn catch_up(
+        &mut self,
+        id: NodeId,
+        on_outcome: impl FnOnce(&mut Self, Result<Roster, NotChanged>) + 'static,
+    ) -> Checked {
+        self.ask_registrar(id, |ticket| RegistrarRequest::CatchUp { ticket }, on_outcome)
+    }
+
+    fn ask_registrar(
+        &mut self,
+        id: NodeId,
+        request: impl FnOnce(Ticket) -> RegistrarRequest,
+        on_outcome: impl FnOnce(&mut Self, Result<Roster, NotChanged>) + 'static,
+    ) -> Checked {
         let listed = self.listed.as_mut().expect("the cluster has the system group");
         listed.tickets += 1;
         let ticket = Ticket(listed.tickets);
         listed.waiting.insert(ticket, Box::new(on_outcome));
         let group = listed.group.clone();
-        self.request(&group, id, RegistrarRequest::Change { ticket, change }).map(drop)
+        self.request(&group, id, request(ticket)).map(drop)
     }
 
     /// Returns the progress of a running server's groups in adopting the member list.
@@ -127,7 +160,10 @@ impl Cluster {
                 RegistrarReply::Table(table) => {
                     self.set_placement(id, Placement { roster: self.roster(id), table });
                 }
-                RegistrarReply::Records(records) => self.set_records(id, records),
+                RegistrarReply::Records(records) => {
+                    self.set_records(id, records);
+                    self.use_records(id);
+                }
                 RegistrarReply::AddedGroups(_) if !self.is_upgraded(id) => {
                     let what = format!("{id} cannot read how they begin");
                     let property = "Groups begin once all members know them";

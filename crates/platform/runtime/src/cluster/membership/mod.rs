@@ -129,15 +129,7 @@ impl MembershipHandle {
     async fn validate(&self, change: &Change) -> Result<(Roster, List), NotChanged> {
         let Progress { roster, convergence, mut heard, .. } = self.now().await?;
         heard.insert(self.own.configured.id);
-        // A pending change may wait for a member that never returns.
-        let removes_silent = matches!(&change.edit,
-            Edit::Merge { joining, leaving } if joining.is_empty() && leaving.is_disjoint(&heard));
-        if convergence == Convergence::Unsettled && !removes_silent {
-            return Err(NotChanged::InProgress);
-        }
-        if change.from.is_some_and(|from| from != roster.version) {
-            return Err(NotChanged::OtherVersion);
-        }
+        change.may_begin(&roster, convergence, &heard)?;
         if names_everywhere(&change.edit, &roster.members) {
             return Err(NotChanged::NoAddress);
         }
@@ -159,6 +151,13 @@ impl MembershipHandle {
     /// Changes the placement table. Call this only on a member.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
         self.commit(Change { from: None, edit: Edit::Table(edit) }).await
+    }
+
+    /// Waits until this member has every change that was acknowledged before the call.
+    pub async fn catch_up(&self) -> Result<(), NotChanged> {
+        let (answer, caught_up) = oneshot::channel();
+        self.queue.push(MembershipRequest::CatchUp(answer));
+        caught_up.await.unwrap_or(Err(NotChanged::Unknown)).map(drop)
     }
 
     /// Makes a change that leaves the member list as it is.
@@ -240,11 +239,15 @@ impl Registry {
     }
 
     fn arrived(&mut self, arrival: MembershipRequest) -> RegistrarRequest {
+        let ticket = Ticket(self.next);
+        self.next += 1;
         match arrival {
             MembershipRequest::Confirm => RegistrarRequest::Confirm,
+            MembershipRequest::CatchUp(answer) => {
+                self.asked.insert(ticket, answer);
+                RegistrarRequest::CatchUp { ticket }
+            }
             MembershipRequest::Change { change, answer } => {
-                let ticket = Ticket(self.next);
-                self.next += 1;
                 self.asked.extend(answer.map(|answer| (ticket, answer)));
                 RegistrarRequest::Change { ticket, change }
             }
@@ -286,7 +289,8 @@ impl ClientAdapter<Registrar> for Registry {
     }
 
     fn turn_away(&mut self, request: RegistrarRequest, _: Outage) -> Option<RegistrarRequest> {
-        if let RegistrarRequest::Change { ticket, .. } = request
+        if let RegistrarRequest::Change { ticket, .. } | RegistrarRequest::CatchUp { ticket } =
+            request
             && let Some(answer) = self.asked.remove(&ticket)
         {
             _ = answer.send(Err(NotChanged::Refused(OUT_OF_SERVICE)));
