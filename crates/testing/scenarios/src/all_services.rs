@@ -7,15 +7,16 @@
 //! Every server uses the real storage, and the simulator injects torn writes, I/O errors, bit rot
 //! and file loss.
 
-use quorate_contracts::{GroupId, NodeId, Time};
-use quorate_roster::{List, Member};
-use quorate_sim::{Cluster, Groups, World, WorldOptions};
+use quorate_contracts::NodeId;
+use quorate_sim::{Groups, WorldOptions};
 
 use crate::faults::fault_profile::FaultProfile;
-use crate::faults::plan::Planned;
-use crate::raft::STORM;
-use crate::script::{self, Keep, Script, Scripted};
-use crate::{Failure, Report, RunOptions, Summary, check_history, kv, zk};
+use crate::kv::run::KvWorkload;
+use crate::roster::member;
+use crate::script::{self, Keep, Script};
+use crate::simulation::{Simulation, Workload};
+use crate::zk::ZkWorkload;
+use crate::{Report, RunOptions, Summary, kv, zk};
 
 /// The scenario's name.
 pub const NAME: &str = "together";
@@ -24,77 +25,25 @@ pub const NAME: &str = "together";
 /// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::of_seed(seed).without_ledger().with_room().on_real_storage();
-    script::run(Script::draw(NAME.to_string(), seed, profile), options, Run::new)
+    script::run(Script::draw(NAME.to_string(), seed, profile), options, simulation)
 }
 
-/// Two workloads that take turns using one cluster. The coordination workload owns the cluster
-/// between turns.
-struct Run {
-    script: Script,
-    coordination: zk::Run,
-    keys: kv::run::Run,
-}
-
-impl Run {
-    fn new(script: Script, keep: Keep) -> Self {
-        let founders = (1..=script.profile.nodes).map(NodeId).map(|id| (id, founder(id)));
-        let mut groups = Groups::default();
-        let coordination = groups.add(GroupId::COORDINATION, zk::service);
-        let keys = groups.add(GroupId::KEY_VALUE, kv::run::service(script.seed));
-        groups.add_registry(founders.collect::<List>());
-        let options = WorldOptions { wall_clock: true, ..script.profile.world(keep.trace) };
-        let mut cluster = Cluster::new(script.seed, options, groups);
-        script.prepare(keep, &mut cluster);
-        let coordination = World::of(cluster, coordination);
-        let keys = World::of(Cluster::empty(), keys);
-        Self {
-            coordination: zk::Run::over(script.clone(), zk::Workload::All, coordination),
-            keys: kv::run::Run::over(script.clone(), keys),
-            script,
-        }
-    }
-
-    /// Lends the cluster to the key/value workload for one turn.
-    fn keys<T>(&mut self, turn: impl FnOnce(&mut kv::run::Run) -> T) -> T {
-        self.coordination.world.lend(&mut self.keys.world);
-        let outcome = turn(&mut self.keys);
-        self.coordination.world.lend(&mut self.keys.world);
-        outcome
-    }
-
-    fn live_until(&mut self, until: Time) -> Result<(), Failure> {
-        while self.now() < until {
-            self.keys(|keys| keys.tick_clients(true))?;
-            let next = (self.now() + kv::run::CLIENT_TICK).min(until);
-            self.coordination.live_until(next)?;
-        }
-        Ok(())
-    }
-}
-
-impl Scripted for Run {
-    fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
-            self.live_until(at)?;
-            self.coordination.perform(&action)?;
-        }
-        self.live_until(Time::ZERO + STORM)?;
-        self.coordination.heal_and_recover()?;
-        check_history::both(self.coordination.judge(), || {
-            self.keys(|keys| {
-                keys.heal_and_recover()?;
-                keys.check()
-            })
-        })
-    }
-
-    fn cluster(&self) -> &Cluster {
-        &self.coordination.world
-    }
-}
-
-fn founder(id: NodeId) -> Member {
-    Member { votes: true, address: format!("h{}:7400", id.0), ..Member::default() }
+fn simulation(script: Script, keep: Keep) -> Simulation<Vec<Box<dyn Workload>>> {
+    let Script { seed, checker_steps, profile, .. } = script;
+    let mut groups = Groups::default();
+    let coordination = zk::for_cluster::add_groups(&mut groups, seed);
+    let keys = kv::for_cluster::add_groups(&mut groups, seed);
+    groups.add_registry((1..=profile.nodes).map(NodeId).map(|id| (id, member(id, true))).collect());
+    let options = WorldOptions { wall_clock: true, ..profile.world(keep.trace) };
+    let mut cluster = script.cluster(keep, options, groups);
+    let workloads: Vec<Box<dyn Workload>> = vec![
+        Box::new(ZkWorkload::new(coordination, &mut cluster, zk::Load::BUSY, seed, checker_steps)),
+        Box::new(KvWorkload::new(keys, &cluster, kv::run::Load::BUSY, seed, checker_steps)),
+    ];
+    let mut simulation = Simulation::new(script, kv::run::PHASES, cluster, workloads);
+    // This also shows that the system group, which has no clients, gets a leader.
+    simulation.restores_voters = true;
+    simulation
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@
 //!
 //! Out of scope: code that serves clients.
 
+mod agreement;
 pub mod all_services;
 pub mod chain;
 mod check_history;
@@ -59,7 +60,6 @@ pub mod roster;
 mod script;
 mod shrink;
 mod shrinking;
-#[expect(dead_code, reason = "the scenarios move to it one at a time")]
 mod simulation;
 pub mod views;
 pub mod zk;

@@ -10,39 +10,38 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::load::{Action, Import, Next, Reply, Step};
-use quorate_contracts::{NodeId, RaftService, Random, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, Random, Time};
 use quorate_etcd::messages::mvccpb::KeyValue;
 use quorate_etcd::server as etcd;
-use quorate_sim::{Cluster, World, WorldOptions};
+use quorate_sim::{Cluster, Groups, Handle, WorldOptions};
 use quorate_zk::command::{AclEntry, AclList};
 use quorate_zk::import::ImportedZnode;
 use quorate_zk::server as zk;
 use quorate_zk::tree::{anyone, encode_item, perms};
 
 use crate::faults::fault_profile::FaultProfile;
-use crate::faults::plan::Planned;
-use crate::raft::STORM;
-use crate::script::{self, Keep, Script, Scripted};
+use crate::faults::plan;
+use crate::script::{self, Keep, Script};
+use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
 use crate::{Failure, Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "loads";
 
-const TICK: Duration = Duration::from_millis(20);
 const REPEAT_AFTER: Duration = Duration::from_millis(300);
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// The number of items of each command.
 const SIZES: [usize; 2] = [7, 12];
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::of_seed(seed).without_ledger();
-    let script = Script::draw(NAME.to_string(), seed, profile);
+    let script =
+        Script::draw(NAME.to_string(), seed, profile).without(plan::Action::changes_members);
     if seed.is_multiple_of(2) {
-        script::run(script, options, |script, keep| Run::new(script, keep, crate::zk::service))
+        script::run(script, options, |script, keep| simulation(script, keep, crate::zk::service))
     } else {
         script::run(script, options, |script, keep| {
-            Run::new(script, keep, crate::kv::run::service(seed))
+            simulation(script, keep, crate::kv::run::service(seed))
         })
     }
 }
@@ -128,9 +127,8 @@ struct Command {
     send_at: Time,
 }
 
-struct Run<S: Loads> {
-    script: Script,
-    world: World<S>,
+struct Importers<S: Loads> {
+    group: Handle<S>,
     random: Random,
     /// Each round has a destination of its own, and ends when an import is complete.
     round: u64,
@@ -151,30 +149,37 @@ fn above(round: u64) -> u64 {
     (3 * round) << 32
 }
 
-impl<S: Loads> Run<S> {
-    fn new(
-        script: Script,
-        keep: Keep,
-        service: impl FnMut(NodeId, u64) -> (S::Machine, S) + 'static,
-    ) -> Self {
-        let options = WorldOptions { wall_clock: true, ..script.profile.world(keep.trace) };
-        let mut world = World::new(script.seed, options, service);
-        script.prepare(keep, &mut world);
-        let random = Random::new(script.seed).derive("loads");
-        let (commands, calls, old_steps, positions) = Default::default();
-        Self {
-            script,
-            world,
-            random,
-            round: 1,
-            commands,
-            calls,
-            old_steps,
-            positions,
-            is_stormy: true,
-        }
-    }
+fn simulation<S: Loads>(
+    script: Script,
+    keep: Keep,
+    service: impl FnMut(NodeId, u64) -> (S::Machine, S) + 'static,
+) -> Simulation<Importers<S>> {
+    let options = WorldOptions { wall_clock: true, ..script.profile.world(keep.trace) };
+    let mut groups = Groups::default();
+    let importers = Importers {
+        group: groups.add(GroupId(1), service),
+        random: Random::new(script.seed).derive("loads"),
+        round: 1,
+        commands: Default::default(),
+        calls: 0,
+        old_steps: Vec::new(),
+        positions: BTreeMap::new(),
+        is_stormy: true,
+    };
+    let cluster = script.cluster(keep, options, groups);
+    Simulation::new(script, Phases::USUAL, cluster, importers).with_epilogue(import_after_abort)
+}
 
+fn import_after_abort<S: Loads>(run: &mut Simulation<Importers<S>>) -> Checked {
+    run.workload.round += 1;
+    let round = run.workload.round;
+    run.workload.start(0, false);
+    run.wait(Phases::USUAL.recovery, REPEAT_AFTER, |it| it.workload.recover(&mut it.cluster))?;
+    let failed = || Failure::liveness("an import after an abort completes", top(round));
+    (run.workload.round > round).then_some(()).ok_or_else(failed)
+}
+
+impl<S: Loads> Importers<S> {
     fn start(&mut self, which: usize, aborts: bool) {
         let round = self.round;
         let import = match aborts {
@@ -185,41 +190,40 @@ impl<S: Loads> Run<S> {
         self.commands[which] = Some(Command { import, round, step, call: 0, send_at: Time::ZERO });
     }
 
-    fn send(&mut self, mut step: Step) -> Result<u64, Failure> {
+    fn send(&mut self, cluster: &mut Cluster, mut step: Step) -> Result<u64, Failure> {
         // Short batches give an import many steps.
         if let Action::Add(items) = &mut step.action {
             items.truncate(self.random.between(1, 4) as usize);
         }
-        let ids = self.world.ids();
-        let node = ids[self.random.below(ids.len() as u64) as usize];
+        let node = cluster.any_member(&mut self.random);
         self.calls += 1;
         self.old_steps.push(step.clone());
-        self.world.request(node, S::request(self.calls, step))?;
+        cluster.request(&self.group, node, S::request(self.calls, step))?;
         Ok(self.calls)
     }
 
-    fn act(&mut self) -> Result<(), Failure> {
-        let now = self.world.now();
+    fn act(&mut self, cluster: &mut Cluster) -> Checked {
+        let now = cluster.now();
         for which in 0..SIZES.len() {
             if self.is_stormy && self.random.chance_ppm(15_000) {
                 let aborts = self.random.chance_ppm(200_000);
                 self.start(which, aborts);
             }
             if let Some(command) = self.commands[which].take_if(|it| it.send_at <= now) {
-                let call = self.send(command.step.clone())?;
+                let call = self.send(cluster, command.step.clone())?;
                 self.commands[which] =
                     Some(Command { call, send_at: now + REPEAT_AFTER, ..command });
             }
         }
         if self.is_stormy && !self.old_steps.is_empty() && self.random.chance_ppm(50_000) {
             let age = self.random.below(self.old_steps.len().min(8) as u64) as usize;
-            self.send(self.old_steps[self.old_steps.len() - 1 - age].clone())?;
+            self.send(cluster, self.old_steps[self.old_steps.len() - 1 - age].clone())?;
         }
         Ok(())
     }
 
-    fn receive(&mut self) -> Result<(), Failure> {
-        for (node, reply) in self.world.take_replies() {
+    fn receive(&mut self, cluster: &Cluster) -> Checked {
+        for (node, reply) in self.group.take_replies() {
             let Some((call, reply)) = S::answer(reply) else { continue };
             let is_asker = |it: &Option<Command>| it.as_ref().is_some_and(|it| it.call == call);
             let Some(which) = self.commands.iter().position(is_asker) else { continue };
@@ -228,17 +232,17 @@ impl<S: Loads> Run<S> {
                 Next::Send(step) => {
                     self.commands[which] = Some(Command { step, send_at: Time::ZERO, ..command });
                 }
-                Next::Complete => self.complete(node, command.round, SIZES[which])?,
+                Next::Complete => self.complete(cluster, node, command.round, SIZES[which])?,
                 Next::Failed(_) => {}
             }
         }
         Ok(())
     }
 
-    fn complete(&mut self, node: NodeId, round: u64, size: usize) -> Result<(), Failure> {
+    fn complete(&mut self, cluster: &Cluster, node: NodeId, round: u64, size: usize) -> Checked {
         self.round = self.round.max(round + 1);
         // The node may have restarted since its reply.
-        let replica = self.world.replica(node).map(|replica| replica.machine());
+        let replica = cluster.replica(&self.group, node).map(|replica| replica.machine());
         let Some(machine) = replica.filter(|it| S::position(it) > above(round)) else {
             return Ok(());
         };
@@ -251,11 +255,13 @@ impl<S: Loads> Run<S> {
         }
     }
 
-    fn check(&mut self) -> Result<(), Failure> {
-        for node in self.world.ids() {
-            let Some(machine) = self.world.replica(node).map(|it| it.machine()) else { continue };
+    fn check_replicas(&mut self, cluster: &Cluster) -> Checked {
+        for node in cluster.ids() {
+            let Some(machine) = cluster.replica(&self.group, node).map(|it| it.machine()) else {
+                continue;
+            };
             let position = S::position(machine);
-            let highest = self.positions.entry((node, self.world.generation(node))).or_default();
+            let highest = self.positions.entry((node, cluster.generation(node))).or_default();
             if position < std::mem::replace(highest, position) {
                 return Err(Failure::safety(
                     "positions only rise",
@@ -275,56 +281,25 @@ impl<S: Loads> Run<S> {
         }
         Ok(())
     }
-
-    fn run_until(&mut self, end: Time) -> Result<(), Failure> {
-        while self.world.now() < end {
-            self.act()?;
-            let next = (self.world.now() + TICK).min(end);
-            self.world.run_until(next)?;
-            self.receive()?;
-            self.check()?;
-        }
-        Ok(())
-    }
-
-    /// Runs one command without faults, until it ends.
-    fn finish(&mut self, aborts: bool) -> Result<(), Failure> {
-        self.start(0, aborts);
-        let end = self.world.now() + RECOVERY_TIMEOUT;
-        while self.commands[0].is_some() {
-            if self.world.now() >= end {
-                return Err(Failure::liveness("a command ends", format!("in {}", top(self.round))));
-            }
-            self.world.restore_refused();
-            self.world.restart_all();
-            self.run_until(self.world.now() + REPEAT_AFTER)?;
-        }
-        Ok(())
-    }
 }
 
-impl<S: Loads> Scripted for Run<S> {
-    fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
-            self.run_until(at)?;
-            if !action.changes_members() {
-                action.inject_fault(&mut self.world, &self.script.profile)?;
-            }
-        }
-        self.run_until(Time::ZERO + STORM)?;
-        self.world.stop_faults();
-        self.is_stormy = false;
-        self.commands = Default::default();
-        self.finish(true)?;
-        self.round += 1;
-        let round = self.round;
-        self.finish(false)?;
-        let failed = || Failure::liveness("an import after an abort completes", top(round));
-        (self.round > round).then_some(()).ok_or_else(failed)
+impl<S: Loads> Workload for Importers<S> {
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        self.receive(cluster)?;
+        self.check_replicas(cluster)?;
+        self.act(cluster)
     }
 
-    fn cluster(&self) -> &Cluster {
-        &self.world
+    /// Kills both commands, and aborts what they have left.
+    fn stop_faults(&mut self, _: &mut Cluster) {
+        self.is_stormy = false;
+        self.commands = Default::default();
+        self.start(0, true);
+    }
+
+    fn recover(&mut self, _: &mut Cluster) -> Awaited {
+        let failure = || Failure::liveness("a command ends", format!("in {}", top(self.round)));
+        Ok(self.commands[0].is_some().then(failure))
     }
 }
 

@@ -55,7 +55,8 @@ pub struct Summary {
     pub elections: u64,
     /// The number of entries committed.
     pub committed: u64,
-    /// Situations that were reached.
+    /// The situations that were reached, and the operations and faults that the scenario counts with
+    /// [`Cluster::count`] and requires with [`Cluster::require_counts`].
     pub situations: Coverage,
     /// The trace, if it was recorded.
     pub trace: Vec<TraceEvent>,
@@ -93,7 +94,8 @@ impl Summary {
         Err(Box::new(self.into_report(scenario.into(), setting, failure)))
     }
 
-    fn into_report(self, scenario: String, setting: String, failure: Failure) -> Report {
+    /// Turns the summary of a failed run into its report.
+    pub(crate) fn into_report(self, scenario: String, setting: String, failure: Failure) -> Report {
         Report {
             scenario,
             seed: self.seed,
@@ -308,12 +310,12 @@ impl fmt::Display for Report {
         let seconds = self.at_ms / 1_000;
         let millis = self.at_ms % 1_000;
         writeln!(f, "at     {seconds}.{millis:03} s, {} events", self.events)?;
-        writeln!(f, "world  {}", self.setting)?;
+        writeln!(f, "faults {}", self.setting)?;
         if let Some(shrunk) = &self.shrunk {
             let before = shrunk.before;
             let after = shrunk.actions.len();
             let runs = shrunk.runs;
-            writeln!(f, "shrunk {before} → {after} deeds and mishaps, in {runs} runs:")?;
+            writeln!(f, "shrunk {before} → {after} actions and message faults, in {runs} runs:")?;
             for action in shrunk.actions.iter().take(LINES_MAX) {
                 writeln!(f, "  {action}")?;
             }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_contracts::{Random, Time};
-use quorate_sim::{Cluster, MessageFault};
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_sim::{Cluster, Groups, MessageFault, WorldOptions};
 
 use crate::faults::fault_profile::FaultProfile;
-use crate::faults::plan::{self, Planned};
+use crate::faults::plan::{self, Action, Planned};
 use crate::raft::STORM;
 use crate::shrinking::shrink;
 use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary, guarded};
@@ -40,6 +40,49 @@ impl Script {
     pub(crate) fn draw(name: String, seed: u64, profile: FaultProfile) -> Self {
         let plan = plan::draw(&profile, &Random::new(seed), Time::ZERO + STORM);
         Self { name, seed, profile, plan, message_faults: None, checker_steps: CHECKER_STEPS }
+    }
+
+    /// Removes the actions that a scenario does not want.
+    pub(crate) fn without(mut self, is_unwanted: impl Fn(&Action) -> bool) -> Self {
+        self.plan.retain(|planned| !is_unwanted(&planned.action));
+        self
+    }
+
+    /// Adds actions at random ticks, with a probability per tick in parts per million. `draw` gets a random server.
+    /// `stream` names the random numbers, so that one kind of action does not shift another.
+    pub(crate) fn with_actions(
+        mut self,
+        stream: &str,
+        ppm: u32,
+        mut draw: impl FnMut(NodeId, &mut Random) -> Action,
+    ) -> Self {
+        let mut random = Random::new(self.seed).derive(stream);
+        let mut at = Time::ZERO;
+        while at < Time::ZERO + STORM {
+            if random.chance_ppm(ppm) {
+                let node = NodeId(1 + random.below(self.profile.nodes));
+                self.plan.push(Planned { at, action: draw(node, &mut random) });
+            }
+            at += plan::TICK;
+        }
+        self.plan.sort_by_key(|planned| planned.at);
+        self
+    }
+
+    /// Adds [custom actions](Action::Custom) at random ticks.
+    pub(crate) fn with_custom(self, name: &'static str, ppm: u32) -> Self {
+        self.with_actions(name, ppm, |node, random| Action::Custom {
+            name,
+            node,
+            pick: random.next_u64(),
+        })
+    }
+
+    /// Creates the cluster for a run of this script.
+    pub(crate) fn cluster(&self, keep: Keep, options: WorldOptions, groups: Groups) -> Cluster {
+        let mut cluster = Cluster::new(self.seed, options, groups);
+        self.prepare(keep, &mut cluster);
+        cluster
     }
 
     /// Builds the report for a failed run of this script.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_sim::MessageFault;
+use quorate_sim::{MessageFault, MessageFaultKind};
 
 use crate::faults::plan::Planned;
 use crate::script::{Keep, Script, Scripted};
@@ -123,7 +123,12 @@ impl std::fmt::Display for Decision {
         match self {
             Self::Action(planned) => write!(f, "{planned}"),
             Self::Network(MessageFault { from, to, nth, fault_kind }) => {
-                write!(f, "{:>12} message {nth} of {from} to {to}", format!("{fault_kind:?}"))
+                let verb = match fault_kind {
+                    MessageFaultKind::Lost => "drop",
+                    MessageFaultKind::Late => "delay",
+                    MessageFaultKind::Doubled => "duplicate",
+                };
+                write!(f, "{:12} {verb} message {nth} from {from} to {to}", "")
             }
         }
     }

@@ -7,12 +7,23 @@ use quorate_roster::Departure;
 use quorate_sim::Cluster;
 
 use crate::Failure;
-use crate::faults::plan::{Action, Planned};
+use crate::faults::plan::{self, Action, Planned};
+use crate::raft::STORM;
 use crate::script::{Script, Scripted};
 
 pub(crate) type Checked = Result<(), Failure>;
 
+/// What is still awaited, as the failure to report if the time runs out.
+pub(crate) type Awaited = Result<Option<Failure>, Failure>;
+
+/// All pauses of the plan end within this time after the faults.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// How often the recovery is checked, unless the tick is longer.
+const RECOVERY_STEP: Duration = Duration::from_millis(100);
+
 /// What a scenario runs on the cluster's hosts, together with its clients and its checks.
+#[allow(dead_code, reason = "no scenario asks for holdings, losses or shortfalls yet")]
 pub(crate) trait Workload {
     /// Empties its mailboxes, and takes its groups' replies. It is called whenever any workload has got something.
     fn poll(&mut self, _: &mut Cluster) -> Checked {
@@ -34,10 +45,12 @@ pub(crate) trait Workload {
 
     /// Takes the next step of its recovery, such as a last write. Returns what it still waits for, as the failure to
     /// report if the time runs out.
-    fn recover(&mut self, cluster: &mut Cluster) -> Result<Option<Failure>, Failure>;
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited;
 
     /// Checks the history and the final state, after all workloads have recovered.
-    fn check(&mut self, cluster: &mut Cluster) -> Checked;
+    fn check(&mut self, _: &mut Cluster) -> Checked {
+        Ok(())
+    }
 
     /// The clients' history, if it records one.
     fn history(&self) -> Option<String> {
@@ -88,7 +101,7 @@ impl Workload for Vec<Box<dyn Workload>> {
         self.iter_mut().for_each(|it| it.stop_faults(cluster));
     }
 
-    fn recover(&mut self, cluster: &mut Cluster) -> Result<Option<Failure>, Failure> {
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
         let mut first = None;
         for workload in self {
             first = first.or(workload.recover(cluster)?);
@@ -135,18 +148,39 @@ pub(crate) struct Phases {
     pub(crate) recovery: Duration,
 }
 
+impl Phases {
+    pub(crate) const USUAL: Self =
+        Self { tick: plan::TICK, storm: STORM, recovery: Duration::from_secs(150) };
+}
+
 /// One run of a script.
 pub(crate) struct Simulation<W> {
     pub(crate) script: Script,
     pub(crate) cluster: Cluster,
     pub(crate) workload: W,
+    /// Whether the recovery makes every member a voter again. A membership change of the plan sets it.
+    pub(crate) restores_voters: bool,
     phases: Phases,
+    epilogue: fn(&mut Self) -> Checked,
     tick_at: Time,
 }
 
 impl<W: Workload> Simulation<W> {
     pub(crate) fn new(script: Script, phases: Phases, cluster: Cluster, workload: W) -> Self {
-        Self { script, cluster, workload, phases, tick_at: Time::ZERO }
+        Self {
+            script,
+            cluster,
+            workload,
+            restores_voters: false,
+            phases,
+            epilogue: |_| Ok(()),
+            tick_at: Time::ZERO,
+        }
+    }
+
+    /// Adds scripted steps, which run on the recovered cluster before the final checks.
+    pub(crate) fn with_epilogue(self, epilogue: fn(&mut Self) -> Checked) -> Self {
+        Self { epilogue, ..self }
     }
 
     /// Lets time pass, without the plan.
@@ -158,7 +192,8 @@ impl<W: Workload> Simulation<W> {
             if self.tick_at > until {
                 return Ok(());
             }
-            self.tick_at += self.phases.tick;
+            // A scripted step may have run the cluster by itself. The ticks that it skipped are not made up for.
+            self.tick_at = self.cluster.now() + self.phases.tick;
             self.workload.tick(&mut self.cluster)?;
         }
     }
@@ -169,21 +204,41 @@ impl<W: Workload> Simulation<W> {
 
     /// Performs an action now.
     pub(crate) fn perform(&mut self, action: &Action) -> Checked {
+        self.restores_voters |= action.changes_members();
         action.inject_fault(&mut self.cluster, &self.script.profile)?;
         self.run_for(Duration::ZERO)?;
         self.workload.perform(&mut self.cluster, action)
     }
 
-    /// Ends all faults, and waits until the workload has recovered. Hosts that stop meanwhile are started again.
+    /// Ends all faults, and waits until the workload has recovered.
     pub(crate) fn heal_and_recover(&mut self) -> Checked {
         self.cluster.annotate(None, || "the faults stop".to_string());
         self.cluster.stop_faults();
         self.workload.stop_faults(&mut self.cluster);
-        let deadline = self.cluster.now() + self.phases.recovery;
+        self.wait(self.phases.recovery, self.phases.tick.max(RECOVERY_STEP), |it| {
+            let all_vote = !it.restores_voters || plan::everybody_votes(&mut it.cluster)?;
+            let awaited = it.workload.recover(&mut it.cluster)?;
+            if awaited.is_some() || all_vote {
+                return Ok(awaited);
+            }
+            let what = "the members are not what was asked for".to_string();
+            Ok(Some(Failure::liveness("changes of members come about", what)))
+        })
+    }
+
+    /// Runs in steps until nothing is awaited, for at most `limit`. Hosts that stop meanwhile are started again.
+    pub(crate) fn wait(
+        &mut self,
+        limit: Duration,
+        step: Duration,
+        mut awaited: impl FnMut(&mut Self) -> Awaited,
+    ) -> Checked {
+        let deadline = self.cluster.now() + limit;
         loop {
+            self.cluster.restore_refused();
             self.cluster.restart_all();
-            self.run_for(self.phases.tick)?;
-            match self.workload.recover(&mut self.cluster)? {
+            self.run_for(step)?;
+            match awaited(self)? {
                 None => return Ok(()),
                 Some(failure) if self.cluster.now() >= deadline => return Err(failure),
                 Some(_) => {}
@@ -200,6 +255,7 @@ impl<W: Workload> Scripted for Simulation<W> {
         }
         self.run_until(Time::ZERO + self.phases.storm)?;
         self.heal_and_recover()?;
+        (self.epilogue)(self)?;
         self.workload.check(&mut self.cluster)
     }
 

@@ -261,15 +261,16 @@ const SHORT: Timing = Timing {
     hibernate_after: None,
 };
 
-/// Formats the settings as in `5 nodes, loss 12 %, ...`.
+/// Formats the settings as in `5 nodes; messages lost 12.0 %, ...`.
 impl fmt::Display for FaultProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = |ppm: u32| f64::from(ppm) / 10_000.0;
         write!(
             f,
-            "{} nodes; loss {:.1} %, doubled {:.1} %, late {:.1} % up to {} ms; per tick: crash {:.1} %, \
-             stop {:.1} %, partition {:.1} %, slow disk {:.1} %, transfer {:.1} %, members {:.1} %, \
-             aimed {:.1} %; {}{}{}{}{}drift {} ppm; snapshot every {} B of log",
+            "{} nodes; messages lost {:.1} %, duplicated {:.1} %, late {:.1} % by up to {} ms; \
+             per tick: crash {:.1} %, pause {:.1} %, partition {:.1} %, slow disk {:.1} %, \
+             leadership transfer {:.1} %, membership change {:.1} %, fault of the leader {:.1} %; \
+             {}{}{}{}{}drift {} ppm; snapshot every {} B of log",
             self.nodes,
             percent(self.loss_ppm),
             percent(self.duplicate_ppm),
@@ -285,7 +286,7 @@ impl fmt::Display for FaultProfile {
             if self.leases { "leases; " } else { "" },
             if self.slow_disks { "slow disks; " } else { "" },
             if self.short_timers { "short timers; " } else { "" },
-            if self.hibernate_ms.is_some() { "sleep; " } else { "" },
+            if self.hibernate_ms.is_some() { "hibernation; " } else { "" },
             if self.real_storage { "real storage; " } else { "" },
             self.drift_ppm_max,
             self.snapshot_log_bytes,

@@ -66,6 +66,14 @@ pub(crate) enum Action {
     /// The leader is asked to keep only itself and the next `with` servers as voters. The others become learners or are
     /// removed.
     Shrink { with: u64, learners: bool },
+    /// The thread of one group stalls on a server.
+    Stall { node: NodeId, group: GroupId, duration: Duration },
+    /// A server restarts with the new build, unless it has that already.
+    Upgrade { node: NodeId },
+    /// A server restarts with an empty disk, if it has left all groups.
+    ReplaceDisk { node: NodeId },
+    /// An operation or a fault that only a workload can perform. `pick` seeds its random choices.
+    Custom { name: &'static str, node: NodeId, pick: u64 },
 }
 
 impl Action {
@@ -78,14 +86,37 @@ impl Action {
         matches!(self, Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. })
     }
 
-    /// Injects a fault. The scenario must perform client reads and writes itself.
+    /// The name under which the run counts this fault. A fault that has no target now is not counted. The
+    /// simulator counts damaged disks, transfers and membership changes as coverage points.
+    fn counter(&self, world: &Cluster) -> Option<&'static str> {
+        let has_leader = || world.leader().is_some();
+        let is_split_by = |side: &[NodeId]| !side.is_empty() && side.len() < world.ids().len();
+        Some(match self {
+            Self::Crash { node, noticed: true } if world.is_up(*node) => "crash",
+            Self::Crash { node, noticed: false } if world.is_up(*node) => "silent crash",
+            Self::CrashInWrite { node } if world.is_up(*node) => "crash during a write",
+            Self::CrashLeader { .. } if has_leader() => "crash of the leader",
+            Self::Stop { node, .. } | Self::Stall { node, .. } if world.is_up(*node) => "pause",
+            Self::Split { side } | Self::Bridge { side, .. } if is_split_by(side) => "partition",
+            Self::CutOneWay { from, to } if from != to => "one-way partition",
+            Self::Deafen { .. } | Self::Mute { .. } => "one-way partition",
+            Self::CutOff { .. } if has_leader() => "isolation of the leader",
+            Self::Disk { slow: true, .. } => "slow disk",
+            _ => return None,
+        })
+    }
+
+    /// Injects a fault, and counts it. A workload performs the reads, the writes and the custom actions.
     pub(crate) fn inject_fault(
         &self,
         world: &mut Cluster,
         profile: &FaultProfile,
     ) -> Result<(), Violation> {
+        if let Some(name) = self.counter(world) {
+            world.count(name);
+        }
         match self {
-            Self::Write { .. } | Self::Read { .. } => {}
+            Self::Write { .. } | Self::Read { .. } | Self::Custom { .. } => {}
             Self::Transfer { to } => {
                 if let Some(leader) = world.leader() {
                     world.transfer(leader, *to)?;
@@ -148,8 +179,30 @@ impl Action {
             }
             Self::CutOff { with, noticed } => cut_off(world, *with, *noticed),
             Self::Shrink { with, learners } => shrink(world, *with, *learners)?,
+            Self::Stall { node, group, duration } => world.stall(*group, *node, *duration),
+            Self::Upgrade { node } => restart_upgraded(world, *node),
+            Self::ReplaceDisk { node } => replace_disk(world, *node),
         }
         Ok(())
+    }
+}
+
+/// Restarts a server with the new build, unless it is already upgraded.
+pub(crate) fn restart_upgraded(world: &mut Cluster, node: NodeId) {
+    if !world.is_upgraded(node) {
+        world.count("upgrade");
+        world.crash(node, true);
+        world.upgrade(node);
+        world.restart(node);
+    }
+}
+
+fn replace_disk(world: &mut Cluster, node: NodeId) {
+    if world.has_left(node) {
+        world.count("replaced disk");
+        world.crash(node, false);
+        world.replace(node);
+        world.restart(node);
     }
 }
 
@@ -164,7 +217,7 @@ pub(crate) fn everybody_votes(world: &mut Cluster) -> Result<bool, Violation> {
 }
 
 fn everybody_votes_in(group: GroupId, world: &mut Cluster) -> Result<bool, Violation> {
-    let all: BTreeSet<NodeId> = world.ids().into_iter().collect();
+    let all: BTreeSet<NodeId> = world.member_ids().into_iter().collect();
     let Some(leading) = world.leading(group) else { return Ok(false) };
     let leader = leading.node();
     let current = leading.membership().clone();
@@ -386,7 +439,7 @@ struct Nodes<'a>(&'a [NodeId]);
 impl fmt::Display for Nodes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<String> = self.0.iter().map(ToString::to_string).collect();
-        f.write_str(if names.is_empty() { "nobody" } else { "" })?;
+        f.write_str(if names.is_empty() { "none" } else { "" })?;
         f.write_str(&names.join(" "))
     }
 }
@@ -396,24 +449,24 @@ impl fmt::Display for Action {
         match self {
             Self::Write { node, value } => write!(f, "write {value} at {node}"),
             Self::Read { node, read } => write!(f, "read {read} at {node}"),
-            Self::Transfer { to: Some(to) } => write!(f, "transfer to {to}"),
+            Self::Transfer { to: Some(to) } => write!(f, "transfer leadership to {to}"),
             Self::Members { voters, learners } => {
-                write!(f, "members {}, learners {}", Nodes(voters), Nodes(learners))
+                write!(f, "change to voters {}, learners {}", Nodes(voters), Nodes(learners))
             }
-            Self::Transfer { to: None } => f.write_str("transfer to the best"),
+            Self::Transfer { to: None } => f.write_str("transfer leadership"),
             Self::Crash { node, noticed: true } => write!(f, "crash {node}, noticed"),
             Self::Crash { node, noticed: false } => write!(f, "crash {node}, silently"),
             Self::CrashInWrite { node } => write!(f, "crash {node} in its next write"),
             Self::Restart { node } => write!(f, "restart {node}"),
-            Self::Stop { node, duration } => write!(f, "stop {node} for {duration:?}"),
-            Self::Split { side } => write!(f, "split {} from the others", Nodes(side)),
+            Self::Stop { node, duration } => write!(f, "pause {node} for {duration:?}"),
+            Self::Split { side } => write!(f, "partition {} from the others", Nodes(side)),
             Self::Bridge { side, bridge } => {
-                write!(f, "split {} from the others, {bridge} hears both", Nodes(side))
+                write!(f, "partition {} from the others, but {bridge} reaches both", Nodes(side))
             }
-            Self::CutOneWay { from, to } => write!(f, "cut {from} to {to}"),
-            Self::Deafen { node } => write!(f, "{node} hears nobody"),
-            Self::Mute { node } => write!(f, "nobody hears {node}"),
-            Self::Heal => f.write_str("heal"),
+            Self::CutOneWay { from, to } => write!(f, "cut the link from {from} to {to}"),
+            Self::Deafen { node } => write!(f, "cut all links to {node}"),
+            Self::Mute { node } => write!(f, "cut all links from {node}"),
+            Self::Heal => f.write_str("restore all links"),
             Self::Disk { node, slow } => {
                 write!(f, "disk of {node} {}", if *slow { "slow" } else { "fast" })
             }
@@ -433,9 +486,15 @@ impl fmt::Display for Action {
                 write!(f, "cut off the leader and the next {with}{how}")
             }
             Self::Shrink { with, learners } => {
-                let rest = if *learners { ", the others learn" } else { "" };
-                write!(f, "members: the leader and the next {with}{rest}")
+                let rest = if *learners { ", and the others to learners" } else { "" };
+                write!(f, "reduce the voters to the leader and the next {with}{rest}")
             }
+            Self::Stall { node, group, duration } => {
+                write!(f, "stall group {group} at {node} for {duration:?}")
+            }
+            Self::Upgrade { node } => write!(f, "upgrade {node}"),
+            Self::ReplaceDisk { node } => write!(f, "replace the disk of {node}, if it has left"),
+            Self::Custom { name, node, .. } => write!(f, "{name} at {node}"),
         }
     }
 }

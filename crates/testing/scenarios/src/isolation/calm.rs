@@ -3,210 +3,174 @@
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, Term};
-use quorate_raft::{Outage, Replica};
+use quorate_sim::Cluster;
 use quorate_storage::Disk;
 
-use super::fragile::{FragileClerk, Place};
-use super::{FRAGILE, NEIGHBOUR, Run};
+use super::fragile::Place;
+use super::{FRAGILE, Isolation, NEIGHBOUR, PHASES, QUIET, REBUILT};
 use crate::Failure;
 use crate::ledger::LedgerRequest;
+use crate::report::ensure;
+use crate::simulation::{Checked, Simulation};
 
-/// A replica that has failed many times pauses for 30 s before each rebuild.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(400);
-/// Stalls, pauses and late messages end within this time.
-const QUIET: Duration = Duration::from_secs(12);
 const STALL: Duration = Duration::from_secs(10);
 /// A second until the node has something for the group, half a second to notice, and an election.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 /// The neighbour writes until the log has begun this many new segments.
 const SEGMENTS_WRITTEN: u64 = 16;
 
+type Run = Simulation<Isolation>;
 type Missing = Result<Option<String>, Failure>;
 
-impl Run {
-    pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
-        self.cluster.stop_faults();
-        self.bugs.values().for_each(|bugs| bugs.next_panic.set(None));
-        self.pass(QUIET)?;
-        self.until("a failed replica is rebuilt, or its group is parked", |run| {
-            let is_parked = run.replicas().all(|it| matches!(it.outage(), Some(Outage::Parked(_))));
-            Ok(run.unsettled().filter(|_| !is_parked))
-        })?;
-        if self.unsettled().is_some() {
-            self.check_parked()?;
-            self.deploy_fix()?;
+pub(super) fn epilogue(run: &mut Run) -> Checked {
+    if run.workload.unsettled(&run.cluster).is_some() {
+        check_parked(run)?;
+        deploy_fix(run)?;
+    }
+    check_writes(run)?;
+    check_lone_failure(run)?;
+    check_stall(run)?;
+    check_writes(run)
+}
+
+/// Lets time pass, and restarts the servers that stop.
+fn pass(run: &mut Run, duration: Duration) -> Checked {
+    let end = run.cluster.now() + duration;
+    until(run, "time passes", |_, cluster| Ok((cluster.now() < end).then(String::new)))
+}
+
+fn until(
+    run: &mut Run,
+    property: &'static str,
+    missing: impl FnMut(&mut Isolation, &mut Cluster) -> Missing,
+) -> Checked {
+    within(run, PHASES.recovery, property, missing)
+}
+
+fn within(
+    run: &mut Run,
+    limit: Duration,
+    property: &'static str,
+    mut missing: impl FnMut(&mut Isolation, &mut Cluster) -> Missing,
+) -> Checked {
+    run.wait(limit, PHASES.tick, |it| {
+        let missing = missing(&mut it.workload, &mut it.cluster)?;
+        Ok(missing.map(|what| Failure::liveness(property, what)))
+    })
+}
+
+/// The neighbour continues, and the log shrinks, also across a restart of all servers.
+fn check_parked(run: &mut Run) -> Checked {
+    let first = segments(&run.cluster, NodeId(1)).last().copied();
+    let from = run.workload.last_value;
+    let last = run.cluster.leading(FRAGILE).map(|it| it.last());
+    until(run, "a parked group pins no log", |workload, cluster| {
+        for _ in 0..5 {
+            let node = workload.any_node();
+            let value = workload.new_value();
+            cluster.request(&workload.neighbour, node, LedgerRequest::Write(value))?;
         }
-        self.check_writes()?;
-        self.check_lone_failure()?;
-        self.check_stall()?;
-        self.check_writes()
+        let Some(first) = first else { return Ok(None) };
+        let all = cluster.ids().into_iter().map(|node| (node, segments(cluster, node)));
+        let has_grown = segments(cluster, NodeId(1)).last() >= Some(&(first + SEGMENTS_WRITTEN));
+        let mut pinned =
+            all.filter(|(_, it)| !has_grown || it.len() as u64 >= SEGMENTS_WRITTEN / 2);
+        Ok(pinned.next().map(|it| format!("{it:?}")))
+    })?;
+    until(run, "the neighbour continues", |workload, _| {
+        Ok((workload.written[&NEIGHBOUR].last() <= Some(&from)).then(|| "no write is done".into()))
+    })?;
+    let raft = run.cluster.leading(FRAGILE);
+    if last.zip(raft).is_some_and(|(last, it)| it.term() == last.term && it.last() != last) {
+        return Err(Failure::safety("a parked group takes no writes", format!("after {last:?}")));
     }
-
-    fn replicas(&self) -> impl Iterator<Item = &Replica<FragileClerk>> {
-        self.cluster.ids().into_iter().filter_map(|id| self.cluster.replica(&self.fragile, id))
+    if run.workload.random.chance_ppm(500_000) {
+        run.cluster.ids().into_iter().for_each(|id| run.cluster.crash(id, true));
     }
+    Ok(())
+}
 
-    fn pass(&mut self, duration: Duration) -> Result<(), Failure> {
-        let end = self.cluster.now() + duration;
-        self.until("time passes", |run| Ok((run.cluster.now() < end).then(String::new)))
+/// The numbers of a server's segments, if it runs the real storage.
+fn segments(cluster: &Cluster, node: NodeId) -> Vec<u64> {
+    let files = cluster.disk(node).and_then(|disk| disk.list().ok()).unwrap_or_default();
+    let mut numbers: Vec<u64> =
+        files.iter().filter_map(|it| it.name.strip_suffix(".log")?.parse().ok()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// One corrected build is enough, because the other replicas get its state.
+fn deploy_fix(run: &mut Run) -> Checked {
+    if run.workload.random.chance_ppm(300_000) {
+        let node = run.workload.any_node();
+        run.workload.install_fix(&mut run.cluster, node);
+        return until(run, "a corrected build ends the parking", |workload, cluster| {
+            Ok(workload.unsettled(cluster))
+        });
     }
-
-    fn until(
-        &mut self,
-        property: &'static str,
-        missing: impl FnMut(&mut Self) -> Missing,
-    ) -> Result<(), Failure> {
-        self.within(RECOVERY_TIMEOUT, property, missing)
-    }
-
-    fn within(
-        &mut self,
-        limit: Duration,
-        property: &'static str,
-        mut missing: impl FnMut(&mut Self) -> Missing,
-    ) -> Result<(), Failure> {
-        let end = self.cluster.now() + limit;
-        loop {
-            self.cluster.restart_all();
-            match missing(self)? {
-                None => return Ok(()),
-                Some(what) if self.cluster.now() >= end => {
-                    return Err(Failure::liveness(property, what));
-                }
-                Some(_) => self.tick()?,
-            }
+    until(run, "a skip ends the parking", |workload, cluster| {
+        if workload.random.chance_ppm(50_000) {
+            let node = workload.any_node();
+            workload.propose_skip(cluster, node)?;
         }
-    }
+        Ok(workload.unsettled(cluster))
+    })
+}
 
-    /// Describes the replicas, unless all serve and have applied the whole log.
-    fn unsettled(&self) -> Option<String> {
-        let last = self.cluster.leading(FRAGILE).map(|raft| raft.last());
-        let is_settled = self.replicas().all(|it| it.is_serving() && Some(it.applied()) == last);
-        let describe = |it: &Replica<_>| {
-            format!("{}: {:?} at {}", it.raft().node(), it.outage(), it.applied())
-        };
-        (!is_settled)
-            .then(|| format!("{last:?}; {:?}", self.replicas().map(describe).collect::<Vec<_>>()))
-    }
-
-    /// The neighbour continues, and the log shrinks, also across a restart of all servers.
-    fn check_parked(&mut self) -> Result<(), Failure> {
-        let first = self.segments(NodeId(1)).last().copied();
-        let from = self.last_value;
-        let last = self.cluster.leading(FRAGILE).map(|it| it.last());
-        self.until("a parked group pins no log", |run| {
-            for _ in 0..5 {
-                let node = run.any_node();
-                let value = run.new_value();
-                run.cluster.request(&run.neighbour, node, LedgerRequest::Write(value))?;
-            }
-            let Some(first) = first else { return Ok(None) };
-            let all = run.cluster.ids().into_iter().map(|node| (node, run.segments(node)));
-            let has_grown = run.segments(NodeId(1)).last() >= Some(&(first + SEGMENTS_WRITTEN));
-            let mut pinned =
-                all.filter(|(_, it)| !has_grown || it.len() as u64 >= SEGMENTS_WRITTEN / 2);
-            Ok(pinned.next().map(|it| format!("{it:?}")))
-        })?;
-        self.until("the neighbour continues", |run| {
-            Ok((run.written[&NEIGHBOUR].last() <= Some(&from)).then(|| "no write is done".into()))
-        })?;
-        let raft = self.cluster.leading(FRAGILE);
-        if last.zip(raft).is_some_and(|(last, it)| it.term() == last.term && it.last() != last) {
-            return Err(Failure::safety(
-                "a parked group takes no writes",
-                format!("after {last:?}"),
-            ));
+fn check_writes(run: &mut Run) -> Checked {
+    let value = run.workload.new_value();
+    until(run, "the group serves again", |workload, cluster| {
+        if workload.random.chance_ppm(50_000) {
+            let node = workload.any_node();
+            workload.write_fragile(cluster, node, value)?;
+            // A client may have repeated the value that cannot be applied.
+            workload.propose_skip(cluster, node)?;
         }
-        if self.random.chance_ppm(500_000) {
-            self.cluster.ids().into_iter().for_each(|id| self.cluster.crash(id, true));
-        }
-        Ok(())
-    }
-
-    /// The numbers of a server's segments, if it runs the real storage.
-    fn segments(&self, node: NodeId) -> Vec<u64> {
-        let files = self.cluster.disk(node).and_then(|disk| disk.list().ok()).unwrap_or_default();
-        let mut numbers: Vec<u64> =
-            files.iter().filter_map(|it| it.name.strip_suffix(".log")?.parse().ok()).collect();
-        numbers.sort_unstable();
-        numbers
-    }
-
-    /// One corrected build is enough, because the other replicas get its state.
-    fn deploy_fix(&mut self) -> Result<(), Failure> {
-        if self.random.chance_ppm(300_000) {
-            let node = self.any_node();
-            self.install_fix(node);
-            return self.until("a corrected build ends the parking", |run| Ok(run.unsettled()));
-        }
-        self.until("a skip ends the parking", |run| {
-            if run.random.chance_ppm(50_000) {
-                let node = run.any_node();
-                run.propose_skip(node)?;
-            }
-            Ok(run.unsettled())
-        })
-    }
-
-    fn check_writes(&mut self) -> Result<(), Failure> {
-        let value = self.new_value();
-        self.until("the group serves again", |run| {
-            if run.random.chance_ppm(50_000) {
-                let node = run.any_node();
-                run.write_fragile(node, value)?;
-                // A client may have repeated the value that cannot be applied.
-                run.propose_skip(node)?;
-            }
-            let is_written = run.written[&FRAGILE].contains(&value);
-            Ok(run.unsettled().or((!is_written).then(|| "no write is done".into())))
-        })?;
-        for replica in self.replicas() {
-            let values = replica.machine().ledger.values();
-            if let Some(lost) = self.written[&FRAGILE].iter().find(|it| !values.contains(it)) {
-                let what = format!("{} lacks {lost}", replica.raft().node());
-                return Err(Failure::safety("nothing acknowledged is lost", what));
-            }
-        }
-        Ok(())
-    }
-
-    /// A leader that fails hands over, unless it has just tried to.
-    fn check_lone_failure(&mut self) -> Result<(), Failure> {
-        self.pass(QUIET)?;
-        let Some(leader) = self.cluster.leader_of(FRAGILE) else { return Ok(()) };
-        let value = self.new_value();
-        let bugs = self.bugs[&leader].clone();
-        let other = NodeId(leader.0 % self.bugs.len() as u64 + 1);
-        self.write_fragile(other, value)?;
-        self.within(QUIET, "a failed leader hands over", |run| {
-            bugs.next_panic.set(Some(Place::Apply));
-            let is_replaced = run.cluster.leader_of(FRAGILE).is_some_and(|it| it != leader);
-            Ok((!is_replaced).then(|| format!("{leader} still leads")))
-        })?;
-        bugs.next_panic.set(None);
-        self.until("a failed replica is rebuilt, or its group is parked", |run| Ok(run.unsettled()))
-    }
-
-    fn check_stall(&mut self) -> Result<(), Failure> {
-        self.pass(QUIET)?;
-        let terms = |run: &Self| -> [Option<Term>; 2] {
-            [GroupId::SYSTEM, NEIGHBOUR].map(|group| run.cluster.leading(group).map(|it| it.term()))
-        };
-        let (before, Some(leader)) = (terms(self), self.cluster.leader_of(FRAGILE)) else {
-            return Ok(());
-        };
-        self.cluster.stall(FRAGILE, leader, STALL);
-        self.within(HAND_OVER_MAX, "a stalled leader is replaced", |run| {
-            Ok((run.cluster.leader_of(FRAGILE) == Some(leader))
-                .then(|| format!("{leader} still leads")))
-        })?;
-        self.pass(STALL)?;
-        match terms(self) {
-            after if after == before => Ok(()),
-            after => Err(Failure::safety(
-                "a stall causes no election elsewhere",
-                format!("{before:?}, {after:?}"),
-            )),
+        let is_written = workload.written[&FRAGILE].contains(&value);
+        Ok(workload.unsettled(cluster).or((!is_written).then(|| "no write is done".into())))
+    })?;
+    for replica in run.cluster.replicas(&run.workload.fragile) {
+        let values = replica.machine().ledger.values();
+        if let Some(lost) = run.workload.written[&FRAGILE].iter().find(|it| !values.contains(it)) {
+            let what = format!("{} lacks {lost}", replica.raft().node());
+            return Err(Failure::safety("nothing acknowledged is lost", what));
         }
     }
+    Ok(())
+}
+
+/// A leader that fails hands over, unless it has just tried to.
+fn check_lone_failure(run: &mut Run) -> Checked {
+    pass(run, QUIET)?;
+    let Some(leader) = run.cluster.leader_of(FRAGILE) else { return Ok(()) };
+    let value = run.workload.new_value();
+    let bugs = run.workload.bugs[&leader].clone();
+    let other = NodeId(leader.0 % run.workload.bugs.len() as u64 + 1);
+    run.workload.write_fragile(&mut run.cluster, other, value)?;
+    bugs.next_panic.set(Some(Place::Apply));
+    within(run, QUIET, "a failed leader hands over", |_, cluster| {
+        bugs.next_panic.set(Some(Place::Apply));
+        let is_replaced = cluster.leader_of(FRAGILE).is_some_and(|it| it != leader);
+        Ok((!is_replaced).then(|| format!("{leader} still leads")))
+    })?;
+    bugs.next_panic.set(None);
+    until(run, REBUILT, |workload, cluster| Ok(workload.unsettled(cluster)))
+}
+
+fn check_stall(run: &mut Run) -> Checked {
+    pass(run, QUIET)?;
+    let terms = |cluster: &Cluster| -> [Option<Term>; 2] {
+        [GroupId::SYSTEM, NEIGHBOUR].map(|group| cluster.leading(group).map(|it| it.term()))
+    };
+    let before = terms(&run.cluster);
+    let Some(leader) = run.cluster.leader_of(FRAGILE) else { return Ok(()) };
+    run.cluster.stall(FRAGILE, leader, STALL);
+    within(run, HAND_OVER_MAX, "a stalled leader is replaced", |_, cluster| {
+        Ok((cluster.leader_of(FRAGILE) == Some(leader)).then(|| format!("{leader} still leads")))
+    })?;
+    pass(run, STALL)?;
+    let after = terms(&run.cluster);
+    ensure(after == before, "a stall causes no election elsewhere", || {
+        format!("{before:?}, {after:?}")
+    })
 }

@@ -11,7 +11,7 @@ use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server,
 };
 use quorate_etcd::{ClientId, Refusal};
-use quorate_sim::{Violation, World};
+use quorate_sim::{Cluster, Handle, Mailbox, Violation};
 
 /// A timeout longer than any fault phase, so that requests never time out.
 const TIMEOUT: Duration = Duration::from_secs(10_000);
@@ -44,8 +44,11 @@ enum Envelope {
 /// All Clerks of a run.
 pub(crate) struct Clients {
     clerks: Vec<Clerk>,
-    mail: BTreeMap<(Time, u64), Envelope>,
-    posted: u64,
+    group: Handle<Server>,
+    /// The messages that are not yet in the cluster's queue, each with the time of its arrival.
+    outbox: Vec<(Time, Envelope)>,
+    arrivals: Mailbox<Envelope>,
+    last_call: u64,
     calls: BTreeMap<CallId, (ClerkIndex, Attempt, NodeId)>,
     random: Random,
     /// The loss rate of calls and replies, in parts per million.
@@ -67,7 +70,13 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn new(count: usize, members: &[NodeId], mut random: Random, loss_ppm: u32) -> Self {
+    pub(crate) fn new(
+        group: Handle<Server>,
+        count: usize,
+        members: &[NodeId],
+        mut random: Random,
+        loss_ppm: u32,
+    ) -> Self {
         let mut clerk = |_| {
             let id = u128::from(random.next_u64()) << 64 | u128::from(random.next_u64());
             Clerk::new(members.to_vec(), ClientId(id))
@@ -77,8 +86,10 @@ impl Clients {
         let doubles = random.derive("doubles");
         Self {
             clerks,
-            mail: BTreeMap::new(),
-            posted: 0,
+            group,
+            outbox: Vec::new(),
+            arrivals: Mailbox::default(),
+            last_call: 0,
             calls: BTreeMap::new(),
             random,
             loss_ppm,
@@ -117,11 +128,10 @@ impl Clients {
     }
 
     /// Delivers due messages and fires the Clerks' timers.
-    pub(crate) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
-        let now = world.now();
-        while let Some(first) = self.mail.first_entry().filter(|mail| mail.key().0 <= now) {
-            let mail = first.remove();
-            self.deliver(mail, world)?;
+    pub(crate) fn run(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        let now = cluster.now();
+        while let Some((_, mail)) = self.arrivals.pop() {
+            self.deliver(mail, cluster)?;
         }
         for clerk_index in 0..self.clerks.len() {
             if self.clerks[clerk_index].deadline().is_some_and(|(at, _)| at <= now) {
@@ -129,6 +139,13 @@ impl Clients {
             }
         }
         Ok(())
+    }
+
+    /// Sends the new messages. Call it before time passes.
+    pub(crate) fn flush(&mut self, cluster: &mut Cluster) {
+        for (at, mail) in self.outbox.drain(..) {
+            cluster.post_to_client(at, &self.arrivals, mail);
+        }
     }
 
     /// Handles a server's reply. Returns `false` if the reply is not a response to a call.
@@ -180,38 +197,37 @@ impl Clients {
             // The duplicate may arrive before the original or long after it, even if the original
             // is lost.
             let again = now + Duration::from_micros(self.doubles.below(20 * self.delay_us));
-            self.put(again, mail.clone());
+            self.outbox.push((again, mail.clone()));
         }
         if !is_lost {
-            self.put(at, mail);
+            self.outbox.push((at, mail));
         }
     }
 
-    fn put(&mut self, at: Time, mail: Envelope) {
-        self.posted += 1;
-        self.mail.insert((at, self.posted), mail);
-    }
-
-    fn any(&mut self, world: &World<Server>) -> NodeId {
-        let ids = world.ids();
-        ids[self.random.below(ids.len() as u64) as usize]
-    }
-
-    fn deliver(&mut self, mail: Envelope, world: &mut World<Server>) -> Result<(), Violation> {
-        let now = world.now();
+    fn deliver(&mut self, mail: Envelope, cluster: &mut Cluster) -> Result<(), Violation> {
+        let now = cluster.now();
         match mail {
-            Envelope::Call { from, to, .. } if self.cut.contains(&(from, to)) => {
+            Envelope::Call { from, to, .. }
+                if self.cut.contains(&(from, to)) || !cluster.listed_members().contains(&to) =>
+            {
                 self.post(now, Envelope::Lost { to: from, member: to });
             }
             Envelope::Call { from, to, attempt, tag, request } => {
-                let to =
-                    if self.scattered && is_serializable(&request) { self.any(world) } else { to };
-                self.posted += 1;
-                let call = CallId(self.posted);
+                let to = if self.scattered && is_serializable(&request) {
+                    cluster.any_member(&mut self.random)
+                } else {
+                    to
+                };
+                self.last_call += 1;
+                let call = CallId(self.last_call);
                 self.calls.insert(call, (from, attempt, to));
                 let tag = tag.filter(|_| !self.untagged);
                 let context = Context { tag, ..Context::default() };
-                if !world.request(to, ClientRequest::Call { call, context, request })? {
+                if !cluster.request(
+                    &self.group,
+                    to,
+                    ClientRequest::Call { call, context, request },
+                )? {
                     self.calls.remove(&call);
                     self.post(now, Envelope::Lost { to: from, member: to });
                 }

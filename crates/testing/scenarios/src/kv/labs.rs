@@ -204,7 +204,13 @@ impl Lab {
         };
         let world = World::new(seed, row.world(trace), make);
         let random = Random::new(seed).derive(row.name);
-        let mut clients = Clients::new(row.clients, &world.ids(), random.derive("clerks"), 0);
+        let mut clients = Clients::new(
+            world.group().clone(),
+            row.clients,
+            &world.ids(),
+            random.derive("clerks"),
+            0,
+        );
         clients.delay_us = 500;
         if row.faults.unreliable {
             clients.delay_us = 26_000;
@@ -253,6 +259,7 @@ impl Lab {
         let end = self.world.now() + duration;
         while self.world.now() < end {
             self.tick_clients()?;
+            self.clients.flush(&mut self.world);
             self.world.run_for(CLIENT_TICK)?;
         }
         if self.world.now().since(Time::ZERO) > TEST_MAX {

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Random, Time};
+use quorate_contracts::{Random, Time};
 use quorate_etcd::LeaseId;
 use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, Request, Response, Server, StreamId,
 };
-use quorate_sim::{Violation, World};
+use quorate_sim::{Cluster, Handle, Violation};
 
 use super::clients::Clients;
 use crate::Failure;
@@ -52,39 +52,43 @@ pub(super) struct LeaseOwners {
     /// The owner and send time of each unanswered keep-alive.
     asked: BTreeMap<StreamId, (usize, Time)>,
     random: Random,
-    nodes: u64,
+    group: Handle<Server>,
     next: u64,
     /// The probability per tick that a lease is renewed, in parts per million.
     pub(super) renews_ppm: u32,
 }
 
 impl LeaseOwners {
-    pub(super) fn new(clerks: usize, nodes: u64, random: Random) -> Self {
+    pub(super) fn new(clerks: usize, group: Handle<Server>, random: Random) -> Self {
         let all = (0..clerks.min(2)).map(|_| Activity::Nothing).collect();
-        Self { all, asked: BTreeMap::new(), random, nodes, next: FIRST, renews_ppm: 5_000 }
+        Self { all, asked: BTreeMap::new(), random, group, next: FIRST, renews_ppm: 5_000 }
     }
 
     /// Occasionally renews leases, and checks that no lease has expired early.
-    pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Failure> {
+    pub(super) fn run(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         for at in 0..self.all.len() {
             let Activity::Keep(kept) = &self.all[at] else { continue };
-            kept.check(world)?;
+            kept.check(cluster, &self.group)?;
             let id = kept.lease.0;
             if self.random.chance_ppm(self.renews_ppm) {
-                self.renew(at, id, world)?;
+                self.renew(at, id, cluster)?;
             }
         }
         Ok(())
     }
 
-    fn renew(&mut self, at: usize, id: i64, world: &mut World<Server>) -> Result<(), Violation> {
+    fn renew(&mut self, at: usize, id: i64, cluster: &mut Cluster) -> Result<(), Violation> {
         self.next += 1;
         let stream = StreamId(self.next);
-        let node = NodeId(1 + self.random.below(self.nodes));
-        self.asked.insert(stream, (at, world.now()));
+        let node = cluster.any_member(&mut self.random);
+        self.asked.insert(stream, (at, cluster.now()));
         let context = Context::default();
         let request = pb::LeaseKeepAliveRequest { id };
-        world.request(node, ClientRequest::KeepAlive { stream, context, request })?;
+        cluster.request(
+            &self.group,
+            node,
+            ClientRequest::KeepAlive { stream, context, request },
+        )?;
         Ok(())
     }
 
@@ -172,11 +176,11 @@ impl LeaseOwners {
 }
 
 impl OwnedLease {
-    fn check(&self, world: &World<Server>) -> Result<(), Failure> {
-        if world.now() >= self.until {
+    fn check(&self, cluster: &Cluster, group: &Handle<Server>) -> Result<(), Failure> {
+        if cluster.now() >= self.until {
             return Ok(());
         }
-        let stores = world.up().map(|replica| replica.machine());
+        let stores = cluster.replicas(group).map(|replica| replica.machine());
         let mut knowing = stores.filter(|store| store.revision().0 >= self.since);
         match knowing.all(|store| store.leases().any(|(id, _)| id == self.lease)) {
             true => Ok(()),

@@ -22,10 +22,12 @@
 //! | `lease_owners` | lease renewal and revocation |
 //! | [`locks`] | the scenario for locks and elections |
 //! | [`labs`] | the public tests of MIT 6.824 lab 3 |
-//! | `run` | fault phase, recovery phase and checks |
+//! | `run` | all clients as one workload, their recovery and the final checks |
+//! | `for_cluster` | the workload for a cluster with other services |
 
 mod accounts;
 mod clients;
+pub(crate) mod for_cluster;
 pub mod labs;
 mod lease_owners;
 pub mod locks;
@@ -37,10 +39,13 @@ mod watchers;
 mod work;
 mod writers;
 
+use quorate_sim::Groups;
+
 use crate::faults::fault_profile::FaultProfile;
 use crate::script::{self, Script};
+use crate::simulation::Simulation;
 use crate::{Report, RunOptions, Summary};
-use run::Run;
+use run::{KvWorkload, Load, PHASES};
 
 /// The scenario's name.
 pub const NAME: &str = "kv";
@@ -64,9 +69,12 @@ enum Planted {
 fn run_planted(seed: u64, options: &RunOptions, planted: Planted) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::of_seed(seed).without_ledger().with_room();
     script::run(Script::draw(NAME.to_string(), seed, profile), options, |script, keep| {
-        let mut run = Run::new(script, keep);
-        run.plant(planted);
-        run
+        let mut groups = Groups::default();
+        let group = for_cluster::add_groups(&mut groups, seed);
+        let cluster = script.cluster(keep, script.profile.world(keep.trace), groups);
+        let mut workload = KvWorkload::new(group, &cluster, Load::BUSY, seed, script.checker_steps);
+        workload.plant(planted);
+        Simulation::new(script, PHASES, cluster, workload)
     })
 }
 
@@ -118,7 +126,7 @@ mod tests {
         let small = failed(seed, 30).expect("the same seed fails again");
         assert_eq!(small.failure.property, whole.failure.property);
         let shrunk = small.shrunk.expect("it was to be made smaller");
-        assert!(shrunk.actions.len() < shrunk.before, "{} deeds", shrunk.actions.len());
+        assert!(shrunk.actions.len() < shrunk.before, "{} actions", shrunk.actions.len());
         assert!(!small.trace.is_empty(), "what is left can be played");
     }
 

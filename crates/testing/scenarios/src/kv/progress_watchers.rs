@@ -13,7 +13,7 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::server::{ClientReply, ClientRequest, Context, Server, StreamId};
 use quorate_etcd::{KeyRange, prefix_end};
-use quorate_sim::{Violation, World};
+use quorate_sim::{Cluster, Handle, Violation};
 
 use super::watchers::RevisionChanges;
 use crate::Failure;
@@ -43,13 +43,13 @@ pub(super) struct Readers {
     all: Vec<Reader>,
     random: Random,
     next_stream: u64,
-    nodes: u64,
+    group: Handle<Server>,
     /// The probability per tick that a watcher disconnects, in parts per million.
     pub(super) leaves_ppm: u32,
 }
 
 impl Readers {
-    pub(super) fn new(nodes: u64, random: Random) -> Self {
+    pub(super) fn new(group: Handle<Server>, random: Random) -> Self {
         let reader = |(key, is_prefix): (&str, bool)| Reader {
             key: key.into(),
             range_end: if is_prefix { prefix_end(key.as_bytes()) } else { Vec::new() },
@@ -60,32 +60,32 @@ impl Readers {
             unread: 0,
         };
         let all = WATCHED.map(reader).into();
-        Self { all, random, next_stream: FIRST_STREAM, nodes, leaves_ppm: 4_000 }
+        Self { all, random, next_stream: FIRST_STREAM, group, leaves_ppm: 4_000 }
     }
 
     /// Runs one tick. Each watcher creates its watch if necessary, reads events, requests progress
     /// notifications and occasionally disconnects.
-    pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
+    pub(super) fn run(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         for reader in &mut self.all {
             if self.random.chance_ppm(self.leaves_ppm)
                 && let Some((stream, node)) = reader.stream.take()
             {
-                world.request(node, ClientRequest::StreamClosed { stream })?;
+                cluster.request(&self.group, node, ClientRequest::StreamClosed { stream })?;
             }
             let Some((stream, node)) = reader.stream else {
                 self.next_stream += 1;
-                let node = NodeId(1 + self.random.below(self.nodes));
-                reader.begin(StreamId(self.next_stream), node, world)?;
+                let node = cluster.any_member(&mut self.random);
+                reader.begin(&self.group, StreamId(self.next_stream), node, cluster)?;
                 continue;
             };
             if reader.unread > 0 {
                 let bytes = std::mem::take(&mut reader.unread);
-                world.request(node, ClientRequest::WatchSent { stream, bytes })?;
+                cluster.request(&self.group, node, ClientRequest::WatchSent { stream, bytes })?;
             }
             if self.random.chance_ppm(20_000) {
                 let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
                 let request = pb::WatchRequest { request_union: Some(progress) };
-                world.request(node, ClientRequest::Watch { stream, request })?;
+                cluster.request(&self.group, node, ClientRequest::Watch { stream, request })?;
             }
         }
         Ok(())
@@ -131,12 +131,13 @@ impl Reader {
 
     fn begin(
         &mut self,
+        group: &Handle<Server>,
         stream: StreamId,
         node: NodeId,
-        world: &mut World<Server>,
+        cluster: &mut Cluster,
     ) -> Result<(), Violation> {
         let opened = ClientRequest::WatchOpened { stream, context: Context::default() };
-        if !world.request(node, opened)? {
+        if !cluster.request(group, node, opened)? {
             return Ok(());
         }
         self.stream = Some((stream, node));
@@ -148,7 +149,7 @@ impl Reader {
             ..Default::default()
         };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        world.request(node, ClientRequest::Watch { stream, request })?;
+        cluster.request(group, node, ClientRequest::Watch { stream, request })?;
         Ok(())
     }
 

@@ -1,17 +1,16 @@
-//! Runs the workloads under the planned faults, waits for the cluster to recover, and performs the
-//! final checks.
+//! Combines all clients into one workload, waits for their recovery, and performs the final checks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
-use quorate_contracts::{NodeId, Random, RequestId, StateMachine, Time};
+use quorate_contracts::{NodeId, Random, RequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Server, ServerConfig};
 use quorate_etcd::store::{EagerArchive, Store};
-use quorate_sim::{Cluster, World};
+use quorate_sim::{Cluster, Handle};
 
 use super::Planted;
 use super::clients::Clients;
@@ -22,15 +21,14 @@ use super::stock::StockClients;
 use super::watchers::Watchers;
 use super::work::{Work, log_key};
 use super::writers::Writers;
-use crate::faults::plan::{self, Action, Planned};
+use crate::agreement::{agreed_state, newest_state};
+use crate::faults::plan::Action;
 use crate::raft::STORM;
-use crate::script::{Keep, Script, Scripted};
+use crate::simulation::{Awaited, Checked, Phases, Workload};
 use crate::{Failure, check_history};
 
-/// How long recovery may take once faults have stopped.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
-/// The clients' tick interval.
-pub(crate) const CLIENT_TICK: Duration = Duration::from_millis(2);
+pub(crate) const PHASES: Phases =
+    Phases { tick: Duration::from_millis(2), storm: STORM, recovery: Duration::from_secs(200) };
 /// An idle timeout longer than any run, so that no client expires.
 const QUIET_MS_MAX: u64 = 3_600_000;
 
@@ -65,9 +63,23 @@ pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) +
     }
 }
 
-pub(crate) struct Run {
-    script: Script,
-    pub(crate) world: World<Server>,
+/// How much the clients do.
+#[derive(Clone, Copy)]
+pub(crate) struct Load {
+    pub(super) clerks_max: u64,
+    /// The share of the ticks in which clients may begin operations, in parts per million.
+    pub(super) busy_ppm: u32,
+}
+
+impl Load {
+    pub(crate) const BUSY: Self = Self { clerks_max: 8, busy_ppm: 1_000_000 };
+}
+
+/// etcd's clients, which act at each tick.
+pub(crate) struct KvWorkload {
+    group: Handle<Server>,
+    load: Load,
+    pace: Random,
     clients: Clients,
     watchers: Watchers,
     readers: Readers,
@@ -75,27 +87,27 @@ pub(crate) struct Run {
     work: Work,
     writers: Writers,
     stock: StockClients,
-    /// The servers that were up at the last client tick.
-    up: BTreeSet<NodeId>,
+    /// The listed members that were up at the last tick, each with its process generation.
+    serving: BTreeMap<NodeId, u64>,
+    checker_steps: u64,
 }
 
-impl Run {
-    pub(super) fn new(script: Script, keep: Keep) -> Self {
-        let options = script.profile.world(keep.trace);
-        let mut world = World::new(script.seed, options, service(script.seed));
-        script.prepare(keep, &mut world);
-        Self::over(script, world)
-    }
-
-    /// Creates a run on servers that were built with [`service`].
-    pub(crate) fn over(script: Script, world: World<Server>) -> Self {
-        let random = Random::new(script.seed);
-        let client_idle_ms = client_idle_ms(script.seed);
+impl KvWorkload {
+    /// Creates the clients of a group that was built with [`service`] and the same seed.
+    pub(crate) fn new(
+        group: Handle<Server>,
+        cluster: &Cluster,
+        load: Load,
+        seed: u64,
+        checker_steps: u64,
+    ) -> Self {
+        let random = Random::new(seed);
+        let client_idle_ms = client_idle_ms(seed);
         let mut draws = random.derive("clients");
-        let count = draws.between(2, 8) as usize;
+        let count = draws.between(2, 8).min(load.clerks_max) as usize;
         let loss_ppm = if draws.chance_ppm(500_000) { draws.below(100_000) as u32 } else { 0 };
-        let ids: Vec<NodeId> = (1..=script.profile.nodes).map(NodeId).collect();
-        let mut clients = Clients::new(count, &ids, random.derive("clerks"), loss_ppm);
+        let mut clients =
+            Clients::new(group.clone(), count, &cluster.ids(), random.derive("clerks"), loss_ppm);
         // Enable message duplication only if client ids never expire. The store rejects a duplicate
         // that arrives after the id has expired. A Clerk that sent the write only once would then
         // wrongly conclude that the write had no effect.
@@ -103,15 +115,26 @@ impl Run {
         if client_idle_ms == QUIET_MS_MAX && doubled.chance_ppm(500_000) {
             clients.doubled_ppm = doubled.below(200_000) as u32;
         }
-        let watchers = Watchers::new(3, script.profile.nodes, random.derive("watchers"));
         let mut work = Work::new(random.derive("work"));
         work.clients_expire = client_idle_ms < QUIET_MS_MAX;
-        let readers = Readers::new(script.profile.nodes, random.derive("bookmarks"));
-        let owners = LeaseOwners::new(count, script.profile.nodes, random.derive("keepers"));
-        let writers = Writers::new(count, random.derive("writers"));
-        let stock = StockClients::new(random.derive("stock"), servers_outwait_faults(script.seed));
-        let up = BTreeSet::new();
-        Self { script, world, clients, watchers, readers, owners, work, writers, stock, up }
+        Self {
+            load,
+            pace: random.derive("key/value pace"),
+            clients,
+            watchers: Watchers::new(3, group.clone(), random.derive("watchers")),
+            readers: Readers::new(group.clone(), random.derive("bookmarks")),
+            owners: LeaseOwners::new(count, group.clone(), random.derive("keepers")),
+            work,
+            writers: Writers::new(count, random.derive("writers")),
+            stock: StockClients::new(
+                group.clone(),
+                random.derive("stock"),
+                servers_outwait_faults(seed),
+            ),
+            serving: BTreeMap::new(),
+            checker_steps,
+            group,
+        }
     }
 
     pub(super) fn plant(&mut self, planted: Planted) {
@@ -120,115 +143,40 @@ impl Run {
         self.work.serializable = planted == Planted::Stale;
     }
 
-    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
-        if let Action::Crash { node, noticed } = action {
-            self.lost(*node, *noticed);
-        }
-        Ok(action.inject_fault(&mut self.world, &self.script.profile)?)
-    }
-
-    /// Notifies the clients of a crash, unless the server was already down.
-    fn lost(&mut self, node: NodeId, noticed: bool) {
-        if self.up.remove(&node) {
-            self.clients.crashed(self.world.now(), node, noticed);
+    /// Tells the clients that a server is gone, unless they know it already.
+    fn lost(&mut self, cluster: &Cluster, node: NodeId, noticed: bool) {
+        if self.serving.remove(&node).is_some() {
+            self.clients.crashed(cluster.now(), node, noticed);
             self.watchers.crashed(node);
             self.readers.crashed(node);
         }
     }
 
-    /// Detects servers that have restarted or have crashed during a write.
-    fn detect_restarts(&mut self) {
-        for node in self.world.ids() {
-            if self.world.is_up(node) {
-                self.up.insert(node);
-            } else {
-                self.lost(node, true);
+    /// Finds the servers that have crashed, restarted, joined or left.
+    fn follow_servers(&mut self, cluster: &Cluster) {
+        let members = cluster.listed_members();
+        for node in cluster.ids() {
+            let generation = cluster.generation(node);
+            let serves = members.contains(&node) && cluster.is_up(node);
+            if !serves || self.serving.get(&node) != Some(&generation) {
+                self.lost(cluster, node, true);
             }
-        }
-    }
-
-    fn run_until(&mut self, end: Time, working: bool) -> Result<(), Failure> {
-        while self.world.now() < end {
-            self.tick_clients(working)?;
-            let next = (self.world.now() + CLIENT_TICK).min(end);
-            self.world.run_until(next)?;
-        }
-        Ok(())
-    }
-
-    /// Runs one client tick.
-    pub(crate) fn tick_clients(&mut self, working: bool) -> Result<(), Failure> {
-        let now = self.world.now();
-        self.detect_restarts();
-        self.clients.run(&mut self.world)?;
-        self.watchers.run(&mut self.world)?;
-        self.readers.run(&mut self.world)?;
-        self.owners.run(&mut self.world)?;
-        for (node, reply) in self.world.take_replies() {
-            if !self.stock.replied(&reply)? && !self.clients.replied(now, node, &reply) {
-                self.watchers.replied(&reply)?;
-                self.readers.replied(&reply)?;
-                self.owners.replied(now, &reply)?;
-            }
-        }
-        self.stock.forget_crashed(&self.world);
-        for (clerk_index, clerk_reply) in self.clients.take_clerk_replies() {
-            let is_theirs = self.writers.handle_reply(&clerk_reply, self.work.clients_expire)?
-                || self.owners.handle_reply(now, &clerk_reply, &mut self.clients);
-            if !is_theirs {
-                self.work.handle_reply(now, clerk_index, clerk_reply, &mut self.clients)?;
-            }
-        }
-        if working {
-            self.work.begin(now, &mut self.clients);
-            self.writers.begin(now, &mut self.clients);
-            self.owners.begin(now, &mut self.clients);
-            self.stock.begin(&mut self.world)?;
-        }
-        Ok(())
-    }
-
-    /// Stops the faults and waits for full recovery.
-    pub(crate) fn heal_and_recover(&mut self) -> Result<(), Failure> {
-        self.world.stop_faults();
-        self.clients.loss_ppm = 0;
-        self.clients.doubled_ppm = 0;
-        self.watchers.leaves_ppm = 0;
-        self.readers.leaves_ppm = 0;
-        self.owners.renews_ppm = 0;
-        let end = self.world.now() + RECOVERY_TIMEOUT;
-        loop {
-            self.world.restore_refused();
-            self.world.restart_all();
-            self.run_until(self.world.now() + Duration::from_millis(100), false)?;
-            let all_vote = plan::everybody_votes(&mut self.world)?;
-            let unchanged = || "the members are not what was asked for".to_string();
-            match self.unsettled().or_else(|| (!all_vote).then(unchanged)) {
-                None => return Ok(()),
-                Some(what) if self.world.now() >= end => {
-                    return Err(Failure::liveness("calm", what));
-                }
-                Some(_) => {}
+            if serves {
+                self.serving.insert(node, generation);
             }
         }
     }
 
     /// Describes anything that has not recovered yet.
-    fn unsettled(&self) -> Option<String> {
+    fn unsettled(&self, cluster: &Cluster) -> Option<String> {
         let open = self.clients.open_questions() + self.stock.open_calls();
         if open > 0 {
             return Some(format!("{open} questions are not answered"));
         }
-        let Some(leader) = self.world.leader().and_then(|id| self.world.replica(id)) else {
-            return Some("nobody leads".to_string());
+        let store = match agreed_state(cluster, &self.group) {
+            Ok(store) => store,
+            Err(difference) => return Some(difference),
         };
-        let store = leader.machine();
-        let up = self.world.up().count();
-        let equal =
-            self.world.up().filter(|replica| replica.machine().digest() == store.digest()).count();
-        if equal < up || up < self.world.ids().len() {
-            return Some(format!("{equal} of {up} replicas are equal"));
-        }
         if store.leases().len() > 0 {
             return Some(format!("{} leases have not expired", store.leases().len()));
         }
@@ -239,29 +187,12 @@ impl Run {
             .or_else(|| self.readers.behind(revision))
     }
 
-    pub(crate) fn check(&self) -> Result<(), Failure> {
-        let Some(store) = self.world.up().next().map(|replica| replica.machine()) else {
-            return Ok(());
-        };
-        self.check_appends(store)?;
-        self.check_leased(store)?;
-        self.check_event_log(store)?;
-        self.readers.check(&self.watchers.event_log)?;
-        self.writers.check(store)?;
-        self.stock.check(store)?;
-        let steps_max = self.script.checker_steps;
-        check_history::both(
-            check_history::linearizable(&Kv::default(), &self.work.history, steps_max),
-            || self.work.accounts.judge(steps_max),
-        )
-    }
-
     /// Checks that each append was applied exactly once and in order.
     ///
     /// A key's version is the number of times it was written, and its value is the sequence number
     /// of the last append. Appends from expired clients may be missing, but they must never be
     /// duplicated.
-    fn check_appends(&self, store: &Store) -> Result<(), Failure> {
+    fn check_appends(&self, store: &Store) -> Checked {
         for (clerk_index, appended) in &self.work.appended {
             let found = read(store, &get(&log_key(*clerk_index)));
             let found = found.first().map_or((0, String::new()), |kv| (kv.0, kv.1.clone()));
@@ -289,7 +220,7 @@ impl Run {
         Ok(())
     }
 
-    fn check_leased(&self, store: &Store) -> Result<(), Failure> {
+    fn check_leased(&self, store: &Store) -> Checked {
         let left = read(store, &get_prefix("leased/"));
         if left.is_empty() {
             Ok(())
@@ -300,7 +231,7 @@ impl Run {
 
     /// Checks that replaying the watch events reproduces the store's content. The check is skipped
     /// if any revision is missing.
-    fn check_event_log(&self, store: &Store) -> Result<(), Failure> {
+    fn check_event_log(&self, store: &Store) -> Checked {
         let event_log = &self.watchers.event_log;
         let is_whole = event_log.len() as i64 == store.revision().0 - 1;
         if !is_whole {
@@ -328,19 +259,71 @@ impl Run {
     }
 }
 
-impl Scripted for Run {
-    fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
-            self.run_until(at, true)?;
-            self.perform(&action)?;
+impl Workload for KvWorkload {
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        let now = cluster.now();
+        self.follow_servers(cluster);
+        self.clients.run(cluster)?;
+        self.watchers.run(cluster)?;
+        self.readers.run(cluster)?;
+        self.owners.run(cluster)?;
+        for (node, reply) in self.group.take_replies() {
+            if !self.stock.replied(&reply)? && !self.clients.replied(now, node, &reply) {
+                self.watchers.replied(&reply)?;
+                self.readers.replied(&reply)?;
+                self.owners.replied(now, &reply)?;
+            }
         }
-        self.run_until(Time::ZERO + STORM, true)?;
-        self.heal_and_recover()?;
-        self.check()
+        self.stock.forget_lost(&self.serving);
+        for (clerk_index, clerk_reply) in self.clients.take_clerk_replies() {
+            let is_theirs = self.writers.handle_reply(&clerk_reply, self.work.clients_expire)?
+                || self.owners.handle_reply(now, &clerk_reply, &mut self.clients);
+            if !is_theirs {
+                self.work.handle_reply(now, clerk_index, clerk_reply, &mut self.clients)?;
+            }
+        }
+        if self.pace.chance_ppm(self.load.busy_ppm) {
+            self.work.begin(now, &mut self.clients);
+            self.writers.begin(now, &mut self.clients);
+            self.owners.begin(now, &mut self.clients);
+            self.stock.begin(cluster)?;
+        }
+        self.clients.flush(cluster);
+        Ok(())
     }
 
-    fn cluster(&self) -> &Cluster {
-        &self.world
+    fn perform(&mut self, cluster: &mut Cluster, action: &Action) -> Checked {
+        if let Action::Crash { node, noticed } = *action {
+            self.lost(cluster, node, noticed);
+        }
+        Ok(())
+    }
+
+    fn stop_faults(&mut self, _: &mut Cluster) {
+        self.load.busy_ppm = 0;
+        self.clients.loss_ppm = 0;
+        self.clients.doubled_ppm = 0;
+        self.watchers.leaves_ppm = 0;
+        self.readers.leaves_ppm = 0;
+        self.owners.renews_ppm = 0;
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
+        Ok(self.unsettled(cluster).map(|what| Failure::liveness("calm", what)))
+    }
+
+    fn check(&mut self, cluster: &mut Cluster) -> Checked {
+        let store = newest_state(cluster, &self.group).expect("the group has recovered");
+        self.check_appends(store)?;
+        self.check_leased(store)?;
+        self.check_event_log(store)?;
+        self.readers.check(&self.watchers.event_log)?;
+        self.writers.check(store)?;
+        self.stock.check(store)?;
+        check_history::both(
+            check_history::linearizable(&Kv::default(), &self.work.history, self.checker_steps),
+            || self.work.accounts.judge(self.checker_steps),
+        )
     }
 
     /// The history of register operations.

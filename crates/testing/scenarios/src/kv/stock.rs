@@ -14,7 +14,7 @@ use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server,
 };
 use quorate_etcd::store::Store;
-use quorate_sim::World;
+use quorate_sim::{Cluster, Handle};
 
 use super::requests::{self, delete, equals, get, put_if, read};
 use crate::Failure;
@@ -49,6 +49,7 @@ enum Known {
 
 /// All stock clients in a run.
 pub(super) struct StockClients {
+    group: Handle<Server>,
     random: Random,
     /// Whether the servers wait for longer than any fault lasts.
     servers_outwait_faults: bool,
@@ -58,9 +59,15 @@ pub(super) struct StockClients {
 }
 
 impl StockClients {
-    pub(super) fn new(random: Random, servers_outwait_faults: bool) -> Self {
-        let (calls, keys) = Default::default();
-        Self { random, servers_outwait_faults, last_call: FIRST_CALL, calls, keys }
+    pub(super) fn new(group: Handle<Server>, random: Random, servers_outwait_faults: bool) -> Self {
+        Self {
+            group,
+            random,
+            servers_outwait_faults,
+            last_call: FIRST_CALL,
+            calls: BTreeMap::new(),
+            keys: BTreeMap::new(),
+        }
     }
 
     /// The number of calls that wait for a running server.
@@ -68,28 +75,30 @@ impl StockClients {
         self.calls.len()
     }
 
-    pub(super) fn forget_crashed(&mut self, world: &World<Server>) {
-        self.calls.retain(|_, call| world.generation(call.node) == call.generation);
+    /// Forgets the calls whose server process is not among those that serve.
+    pub(super) fn forget_lost(&mut self, serving: &BTreeMap<NodeId, u64>) {
+        self.calls.retain(|_, call| serving.get(&call.node) == Some(&call.generation));
     }
 
     /// Sends a write to any server, with some probability.
-    pub(super) fn begin(&mut self, world: &mut World<Server>) -> Result<(), Failure> {
+    pub(super) fn begin(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         if self.calls.len() >= IN_FLIGHT_MAX || !self.random.chance_ppm(50_000) {
             return Ok(());
         }
-        let ids = world.ids();
-        let node = ids[self.random.below(ids.len() as u64) as usize];
-        if !world.is_up(node) {
+        let node = cluster.any_member(&mut self.random);
+        if !cluster.is_up(node) {
             return Ok(());
         }
         self.last_call += 1;
         let call = CallId(self.last_call);
         let write = self.draw();
-        let generation = world.generation(node);
+        let generation = cluster.generation(node);
         let request = Box::new(write.request());
-        if world
-            .request(node, ClientRequest::Call { call, context: Context::default(), request })?
-        {
+        if cluster.request(
+            &self.group,
+            node,
+            ClientRequest::Call { call, context: Context::default(), request },
+        )? {
             self.calls.insert(call, Call { write, node, generation });
         }
         Ok(())

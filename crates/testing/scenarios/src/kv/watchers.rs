@@ -12,7 +12,7 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::messages::mvccpb::Event;
 use quorate_etcd::server::{ClientReply, ClientRequest, Context, Server, StreamId};
-use quorate_sim::{Violation, World};
+use quorate_sim::{Cluster, Handle, Violation};
 
 use crate::Failure;
 
@@ -39,13 +39,13 @@ pub(crate) struct Watchers {
     pub(crate) event_log: BTreeMap<i64, RevisionChanges>,
     random: Random,
     next_stream: u64,
-    nodes: u64,
+    group: Handle<Server>,
     /// The probability per tick that a watcher disconnects, in parts per million.
     pub(crate) leaves_ppm: u32,
 }
 
 impl Watchers {
-    pub(crate) fn new(count: usize, nodes: u64, random: Random) -> Self {
+    pub(crate) fn new(count: usize, group: Handle<Server>, random: Random) -> Self {
         let watcher = |_| Watcher {
             stream: None,
             next: 2,
@@ -54,38 +54,40 @@ impl Watchers {
             unread: 0,
         };
         let all = (0..count).map(watcher).collect();
-        Self { all, event_log: BTreeMap::new(), random, next_stream: 0, nodes, leaves_ppm: 2_000 }
+        Self { all, event_log: BTreeMap::new(), random, next_stream: 0, group, leaves_ppm: 2_000 }
     }
 
     /// Runs one tick. Each watcher creates its watch if necessary, reads events and occasionally
     /// disconnects.
-    pub(crate) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
+    pub(crate) fn run(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         for index in 0..self.all.len() {
             if self.random.chance_ppm(self.leaves_ppm) {
-                self.leave(index, world)?;
+                self.leave(index, cluster)?;
             }
             match self.all[index].stream {
-                None => self.begin(index, world)?,
-                Some((stream, node)) => self.read(index, stream, node, world)?,
+                None => self.begin(index, cluster)?,
+                Some((stream, node)) => self.read(index, stream, node, cluster)?,
             }
         }
         Ok(())
     }
 
-    fn leave(&mut self, index: usize, world: &mut World<Server>) -> Result<(), Violation> {
+    fn leave(&mut self, index: usize, cluster: &mut Cluster) -> Result<(), Violation> {
         if let Some((stream, node)) = self.all[index].stream.take() {
-            world.request(node, ClientRequest::StreamClosed { stream })?;
+            cluster.request(&self.group, node, ClientRequest::StreamClosed { stream })?;
         }
         Ok(())
     }
 
-    fn begin(&mut self, index: usize, world: &mut World<Server>) -> Result<(), Violation> {
-        let node = NodeId(1 + self.random.below(self.nodes));
+    fn begin(&mut self, index: usize, cluster: &mut Cluster) -> Result<(), Violation> {
+        let node = cluster.any_member(&mut self.random);
         self.next_stream += 1;
         let stream = StreamId(self.next_stream);
-        if !world
-            .request(node, ClientRequest::WatchOpened { stream, context: Context::default() })?
-        {
+        if !cluster.request(
+            &self.group,
+            node,
+            ClientRequest::WatchOpened { stream, context: Context::default() },
+        )? {
             return Ok(());
         }
         let watcher = &mut self.all[index];
@@ -98,7 +100,7 @@ impl Watchers {
             ..Default::default()
         };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        world.request(node, ClientRequest::Watch { stream, request })?;
+        cluster.request(&self.group, node, ClientRequest::Watch { stream, request })?;
         Ok(())
     }
 
@@ -108,16 +110,16 @@ impl Watchers {
         index: usize,
         stream: StreamId,
         node: NodeId,
-        world: &mut World<Server>,
+        cluster: &mut Cluster,
     ) -> Result<(), Violation> {
-        let now = world.now();
+        let now = cluster.now();
         if self.random.chance_ppm(3_000) {
             self.all[index].busy_until = now + Duration::from_millis(self.random.below(3_000));
         }
         let watcher = &mut self.all[index];
         if watcher.unread > 0 && watcher.busy_until <= now {
             let bytes = std::mem::take(&mut watcher.unread);
-            world.request(node, ClientRequest::WatchSent { stream, bytes })?;
+            cluster.request(&self.group, node, ClientRequest::WatchSent { stream, bytes })?;
         }
         Ok(())
     }

@@ -17,7 +17,6 @@ pub(crate) mod volume;
 use std::sync::Arc;
 
 use quorate_contracts::Random;
-use quorate_sim::Cluster;
 use quorate_storage::pages::{Options, Pool};
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
@@ -31,12 +30,9 @@ pub fn run(seed: u64, _: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut run = run::Run::new(seed);
     let outcome = guarded(|| run.run());
     let events = run.volume.lock().operations;
-    let world = Cluster::empty();
-    let Err(failure) = outcome else {
-        return Ok(Summary { events, trace_hash: run.hash, ..Summary::of(seed, &world) });
-    };
-    let setting = format!("{:?}", run.options);
-    Err(Box::new(Report { events, ..Report::of(NAME.into(), seed, setting, failure, &world) }))
+    let summary = Summary { seed, events, trace_hash: run.hash, ..Summary::default() };
+    let Err(failure) = outcome else { return Ok(summary) };
+    Err(Box::new(summary.into_report(NAME.into(), format!("{:?}", run.options), failure)))
 }
 
 /// Draws sizes with which a few rows make deep trees and many segments.

@@ -14,7 +14,6 @@ use std::time::Duration;
 use crate::faults::fault_profile::FaultProfile;
 use crate::script::{self, Script};
 use crate::{Report, RunOptions, Summary};
-use run::Run;
 
 /// The scenario's name.
 pub const NAME: &str = "raft";
@@ -37,7 +36,7 @@ pub fn run_over(
     let profile = FaultProfile::of_seed(seed).over(nodes);
     let with_nodes = nodes.map(|nodes| format!(" --nodes {nodes}"));
     let name = NAME.to_string() + &with_nodes.unwrap_or_default();
-    script::run(Script::draw(name, seed, profile), options, Run::new)
+    script::run(Script::draw(name, seed, profile), options, run::simulation)
 }
 
 #[cfg(test)]

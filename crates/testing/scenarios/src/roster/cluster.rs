@@ -218,29 +218,6 @@ impl Cluster {
         }
     }
 
-    /// Restarts a server with the same id and an empty disk.
-    pub(crate) fn restart_empty(&mut self, node: NodeId) {
-        self.servers.crash(node, false);
-        self.servers.replace(node);
-        self.servers.restart(node);
-    }
-
-    /// Restarts a server with the new build, unless it is already upgraded.
-    pub(crate) fn restart_upgraded(&mut self, node: NodeId) {
-        if !self.servers.is_upgraded(node) {
-            self.servers.crash(node, true);
-            self.servers.upgrade(node);
-            self.servers.restart(node);
-        }
-    }
-
-    /// Stops the faults and restarts crashed servers.
-    pub(crate) fn heal_and_recover(&mut self) {
-        self.servers.annotate(None, || "the faults stop".to_string());
-        self.servers.stop_faults();
-        self.servers.restart_all();
-    }
-
     /// Checks that every group has exactly the listed members and that those members agree with
     /// each other. If not, the error describes the mismatch.
     pub(crate) fn agreement(&self) -> Result<(), String> {

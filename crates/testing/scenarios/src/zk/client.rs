@@ -108,9 +108,9 @@ struct Reading {
     found: Vec<String>,
 }
 
-/// A client's workload.
+/// The operations that a client chooses from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Workload {
+pub(crate) enum Operations {
     /// All operations.
     All,
     /// Only the ready-file protocol (section 2.3 of the paper): one client changes the
@@ -121,7 +121,7 @@ pub(crate) enum Workload {
 /// One client.
 pub(super) struct Client {
     pub(super) id: ClientId,
-    workload: Workload,
+    operations: Operations,
     random: Random,
     /// Whether the client's reads must see all previously acknowledged writes (ZK-8).
     linearizable: bool,
@@ -155,10 +155,10 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(id: ClientId, workload: Workload, random: Random) -> Self {
+    pub(super) fn new(id: ClientId, operations: Operations, random: Random) -> Self {
         Self {
             id,
-            workload,
+            operations,
             random,
             linearizable: id.0 % 3 == 2,
             phase: Phase::Away,
@@ -243,12 +243,13 @@ impl Client {
             return;
         }
         if now.since(self.sent) > PING_EVERY {
-            self.sent = now;
             self.send(xid::PING, opcode::PING, |_| {});
         }
         if !self.quiet && self.in_flight.len() < PIPELINE {
-            self.sent = now;
             self.ask_something(history);
+        }
+        if !self.actions.is_empty() {
+            self.sent = now;
         }
     }
 
@@ -257,7 +258,7 @@ impl Client {
         if self.id == ClientId(0) {
             return self.configure(floor, history);
         }
-        if self.workload == Workload::ReadyFile {
+        if self.operations == Operations::ReadyFile {
             return self.read_configuration(floor, history);
         }
         match self.random.below(12) {

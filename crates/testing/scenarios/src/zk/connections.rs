@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_sim::{Violation, World};
+use quorate_sim::{Cluster, Handle, Mailbox, Violation};
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, Server};
 
 use super::history::ClientId;
@@ -51,11 +51,11 @@ struct Connection {
 
 /// All connections.
 pub(super) struct Connections {
+    group: Handle<Server>,
     random: Random,
     links: BTreeMap<ConnectionId, Connection>,
     current: BTreeMap<ClientId, ConnectionId>,
-    events: BTreeMap<(Time, u64), InTransit>,
-    scheduled: u64,
+    arrivals: Mailbox<InTransit>,
     next: u64,
 }
 
@@ -64,25 +64,15 @@ pub(super) struct Connections {
 const STOPPED_RETRY: Duration = Duration::from_millis(10);
 
 impl Connections {
-    pub(super) fn new(random: Random) -> Self {
+    pub(super) fn new(group: Handle<Server>, random: Random) -> Self {
         Self {
+            group,
             random,
             links: BTreeMap::new(),
             current: BTreeMap::new(),
-            events: BTreeMap::new(),
-            scheduled: 0,
+            arrivals: Mailbox::default(),
             next: 1,
         }
-    }
-
-    /// The time of the next delivery.
-    pub(super) fn next_at(&self) -> Option<Time> {
-        self.events.first_key_value().map(|((at, _), _)| *at)
-    }
-
-    fn schedule(&mut self, at: Time, what: InTransit) {
-        self.scheduled += 1;
-        self.events.insert((at, self.scheduled), what);
     }
 
     fn delay(&mut self) -> Duration {
@@ -90,19 +80,22 @@ impl Connections {
     }
 
     /// Schedules a client's reconnect after a random delay.
-    pub(super) fn want(&mut self, now: Time, client: ClientId) {
-        let at = now + Duration::from_millis(self.random.between(5, 200));
+    pub(super) fn want(&mut self, cluster: &mut Cluster, client: ClientId) {
+        let at = cluster.now() + Duration::from_millis(self.random.between(5, 200));
         let what = Arrived::Wanted;
-        self.schedule(at, InTransit::ToClient { client, connection: None, what });
+        cluster.post_to_client(
+            at,
+            &self.arrivals,
+            InTransit::ToClient { client, connection: None, what },
+        );
     }
 
-    /// Makes a connection to a server, if it is up.
-    pub(super) fn connect(&mut self, world: &World<Server>, client: ClientId) {
-        let now = world.now();
-        let ids = world.ids();
-        let server = ids[self.random.below(ids.len() as u64) as usize];
-        if !world.is_up(server) {
-            return self.want(now, client);
+    /// Makes a connection to a random member, if that is up.
+    pub(super) fn connect(&mut self, cluster: &mut Cluster, client: ClientId) {
+        let now = cluster.now();
+        let server = cluster.any_member(&mut self.random);
+        if cluster.replica(&self.group, server).is_none() {
+            return self.want(cluster, client);
         }
         let connection = ConnectionId(self.next);
         self.next += 1;
@@ -111,64 +104,75 @@ impl Connections {
         let peer = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let port = 4_000;
         let certificate = None;
-        let generation = world.generation(server);
+        let generation = cluster.generation(server);
         let up = VecDeque::new();
         let link = Connection { client, server, generation, up, up_at: now, down_at: now };
         self.links.insert(connection, link);
         self.current.insert(client, connection);
         self.carry_up(
-            now,
+            cluster,
             connection,
             ClientRequest::Opened { connection, peer, port, certificate, secret },
         );
-        self.carry_down(now, connection, Arrived::Made(server));
+        self.carry_down(cluster, connection, Arrived::Made(server));
     }
 
     /// Sends a packet from a client.
-    pub(super) fn send(&mut self, now: Time, client: ClientId, packet: Bytes) {
+    pub(super) fn send(&mut self, cluster: &mut Cluster, client: ClientId, packet: Bytes) {
         if let Some(connection) = self.current.get(&client).copied() {
-            self.carry_up(now, connection, ClientRequest::Packet { connection, packet });
+            self.carry_up(cluster, connection, ClientRequest::Packet { connection, packet });
         }
     }
 
     /// Closes a client's connection, dropping any replies in flight.
-    pub(super) fn hang_up(&mut self, now: Time, client: ClientId) {
+    pub(super) fn hang_up(&mut self, cluster: &mut Cluster, client: ClientId) {
         if let Some(connection) = self.current.remove(&client) {
-            self.carry_up(now, connection, ClientRequest::Closed { connection });
+            self.carry_up(cluster, connection, ClientRequest::Closed { connection });
         }
     }
 
-    fn carry_up(&mut self, now: Time, connection: ConnectionId, request: ClientRequest) {
+    fn carry_up(
+        &mut self,
+        cluster: &mut Cluster,
+        connection: ConnectionId,
+        request: ClientRequest,
+    ) {
         let delay = self.delay();
         let Some(link) = self.links.get_mut(&connection) else { return };
         link.up.push_back(request);
-        link.up_at = link.up_at.max(now + delay);
+        link.up_at = link.up_at.max(cluster.now() + delay);
         let at = link.up_at;
-        self.schedule(at, InTransit::ToServer { connection });
+        cluster.post_to_client(at, &self.arrivals, InTransit::ToServer { connection });
     }
 
-    fn carry_down(&mut self, now: Time, connection: ConnectionId, what: Arrived) {
+    fn carry_down(&mut self, cluster: &mut Cluster, connection: ConnectionId, what: Arrived) {
         let delay = self.delay();
         let Some(link) = self.links.get_mut(&connection) else { return };
-        link.down_at = link.down_at.max(now + delay);
+        link.down_at = link.down_at.max(cluster.now() + delay);
         let at = link.down_at;
         let client = link.client;
-        self.schedule(at, InTransit::ToClient { client, connection: Some(connection), what });
+        cluster.post_to_client(
+            at,
+            &self.arrivals,
+            InTransit::ToClient { client, connection: Some(connection), what },
+        );
     }
 
     /// Forwards a server's output to its client.
-    pub(super) fn reply(&mut self, now: Time, reply: ClientReply) {
+    pub(super) fn reply(&mut self, cluster: &mut Cluster, reply: ClientReply) {
         match reply {
             ClientReply::Write { connection, bytes } => {
                 for packet in packets(&bytes) {
-                    self.carry_down(now, connection, Arrived::Packet(packet));
+                    self.carry_down(cluster, connection, Arrived::Packet(packet));
                 }
             }
             ClientReply::NotifyWhenSent { connection } => {
-                let at = now + self.delay();
-                self.schedule(at, InTransit::Taken { connection });
+                let at = cluster.now() + self.delay();
+                cluster.post_to_client(at, &self.arrivals, InTransit::Taken { connection });
             }
-            ClientReply::Close { connection } => self.carry_down(now, connection, Arrived::Gone),
+            ClientReply::Close { connection } => {
+                self.carry_down(cluster, connection, Arrived::Gone)
+            }
             ClientReply::Pause { .. }
             | ClientReply::Resume { .. }
             | ClientReply::Refused { .. }
@@ -177,40 +181,45 @@ impl Connections {
         }
     }
 
-    /// Closes the connections of crashed servers and notifies their clients.
-    pub(super) fn notice_deaths(&mut self, world: &World<Server>) {
-        let is_dead =
-            |c: &Connection| !world.is_up(c.server) || world.generation(c.server) != c.generation;
+    /// Closes the connections of servers that have crashed or left the cluster, and notifies their clients.
+    pub(super) fn notice_deaths(&mut self, cluster: &mut Cluster) {
+        let members = cluster.listed_members();
+        let is_dead = |c: &Connection| {
+            !members.contains(&c.server) || cluster.generation(c.server) != c.generation
+        };
         let dead: Vec<ConnectionId> =
             self.links.iter().filter(|(_, c)| is_dead(c)).map(|(id, _)| *id).collect();
         for connection in dead {
-            self.carry_down(world.now(), connection, Arrived::Gone);
+            self.carry_down(cluster, connection, Arrived::Gone);
             self.links.remove(&connection);
         }
     }
 
-    /// Delivers the next event. If the event is addressed to a client, it is returned to the
-    /// caller.
+    /// Delivers the events that have arrived, up to the first one for a client, which it returns.
     pub(super) fn arrive(
         &mut self,
-        world: &mut World<Server>,
+        cluster: &mut Cluster,
     ) -> Result<Option<(ClientId, Arrived)>, Violation> {
-        let Some((_, carried)) = self.events.pop_first() else { return Ok(None) };
-        match carried {
-            InTransit::ToClient { client, connection, what } => {
-                Ok(self.reaches_client(client, connection, &what).then_some((client, what)))
-            }
-            InTransit::Taken { connection } => {
-                if let Some(link) = self.links.get(&connection) {
-                    world.request(link.server, ClientRequest::Out { connection })?;
+        while let Some((_, carried)) = self.arrivals.pop() {
+            match carried {
+                InTransit::ToClient { client, connection, what } => {
+                    if self.reaches_client(client, connection, &what) {
+                        return Ok(Some((client, what)));
+                    }
                 }
-                Ok(None)
-            }
-            InTransit::ToServer { connection } => {
-                self.reaches_server(world, connection)?;
-                Ok(None)
+                InTransit::Taken { connection } => {
+                    if let Some(link) = self.links.get(&connection) {
+                        cluster.request(
+                            &self.group,
+                            link.server,
+                            ClientRequest::Out { connection },
+                        )?;
+                    }
+                }
+                InTransit::ToServer { connection } => self.reaches_server(cluster, connection)?,
             }
         }
+        Ok(None)
     }
 
     fn reaches_client(
@@ -231,15 +240,15 @@ impl Connections {
 
     fn reaches_server(
         &mut self,
-        world: &mut World<Server>,
+        cluster: &mut Cluster,
         connection: ConnectionId,
     ) -> Result<(), Violation> {
         let Some(link) = self.links.get_mut(&connection) else { return Ok(()) };
         let Some(request) = link.up.front().cloned() else { return Ok(()) };
         let last = matches!(request, ClientRequest::Closed { .. });
-        if !world.request(link.server, request)? {
-            let at = world.now() + STOPPED_RETRY;
-            self.schedule(at, InTransit::ToServer { connection });
+        if !cluster.request(&self.group, link.server, request)? {
+            let at = cluster.now() + STOPPED_RETRY;
+            cluster.post_to_client(at, &self.arrivals, InTransit::ToServer { connection });
             return Ok(());
         }
         link.up.pop_front();

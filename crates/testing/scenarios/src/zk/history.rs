@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_zk::command::Stat;
+use quorate_zk::tree::Tree;
 
 use super::recorder::Recorder;
 use crate::Failure;
@@ -165,6 +166,20 @@ impl History {
     pub(super) fn written_between(&self, path: &str, after: i64, up_to: i64) -> Option<i64> {
         let writes = self.writes.get(path)?;
         writes.iter().copied().find(|zxid| (after + 1..=up_to).contains(zxid))
+    }
+
+    /// ZK-5: checks that the final tree has every acknowledged write, or a later one to the same znode.
+    pub(super) fn check_kept(&self, tree: &Tree) -> Result<(), Failure> {
+        let sets = self.writes.iter().map(|(path, zxids)| (path.clone(), zxids.iter().max()));
+        let queued = self.numbers.iter().map(|(n, zxid)| (format!("/queue/n-{n:010}"), Some(zxid)));
+        for (path, acknowledged) in sets.chain(queued) {
+            let found = tree.znode(&path).map(|znode| znode.stat().mzxid.0);
+            if found.as_ref() < acknowledged {
+                let what = format!("{path} was written in {acknowledged:x?}, and is of {found:x?}");
+                return broken("nothing acknowledged is lost", what);
+            }
+        }
+        Ok(())
     }
 
     /// Runs the checks that need the complete history.

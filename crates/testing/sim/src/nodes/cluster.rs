@@ -115,6 +115,8 @@ pub struct Cluster {
     pub(crate) listed: Option<Listed>,
     pub(crate) links: Links,
     pub(crate) host_watchers: Vec<Mailbox<HostEvent>>,
+    /// The scenario's own counters.
+    pub(crate) counted: Coverage,
     seeds: Random,
     pub(crate) events_at_now: u64,
 }
@@ -153,16 +155,12 @@ impl Cluster {
             groups,
             links: Links::new(random.derive("links")),
             host_watchers: Vec::new(),
+            counted: Coverage::default(),
             seeds: random.derive("servers"),
             events_at_now: 0,
         };
         cluster.ids().into_iter().for_each(|id| cluster.start(id));
         cluster
-    }
-
-    /// Creates a cluster without servers or groups.
-    pub fn empty() -> Self {
-        Self::new(0, WorldOptions { nodes: 0, ..WorldOptions::default() }, Groups::default())
     }
 
     /// Starts a stopped server from the state on its disk.
@@ -276,9 +274,23 @@ impl Cluster {
 
     /// Returns the coverage counters, summed over all groups.
     pub fn situations(&self) -> Coverage {
-        let mut all = Coverage::default();
+        let mut all = self.counted.clone();
         self.env.groups.iter().for_each(|(_, watched)| all.add(&watched.situations));
         all
+    }
+
+    /// Counts one occurrence of a scenario's operation or fault, such as `cluster.count("drain a node")`. The count
+    /// is part of the [coverage](Self::situations), which `quorate sim` sums over the seeds and prints.
+    pub fn count(&mut self, name: &'static str) {
+        self.counted.named.entry(name).or_default().count += 1;
+    }
+
+    /// Declares the names that must be [counted](Self::count). Call it with the same names in every seed. A single
+    /// seed may miss any of them, but `quorate sim` fails if a run of many seeds misses one in all.
+    pub fn require_counts(&mut self, names: impl IntoIterator<Item = &'static str>) {
+        for name in names {
+            self.counted.named.entry(name).or_default().is_required = true;
+        }
     }
 
     /// Network statistics, if measurement is enabled.

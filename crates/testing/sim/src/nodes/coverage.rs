@@ -127,16 +127,24 @@ situations! {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coverage {
     counts: Vec<u64>,
+    /// The operations and faults that a scenario counts itself.
+    pub(crate) named: BTreeMap<&'static str, Counter>,
     /// The number of candidates in each recent term without a leader.
     candidates: BTreeMap<Term, u32>,
     /// The target of the most recent leadership transfer during which the leader stepped down.
     transfer_target: Option<NodeId>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Counter {
+    pub(crate) count: u64,
+    pub(crate) is_required: bool,
+}
+
 impl Default for Coverage {
     fn default() -> Self {
         let counts = vec![0; CoveragePoint::ALL.len()];
-        Self { counts, candidates: BTreeMap::new(), transfer_target: None }
+        Self { counts, named: BTreeMap::new(), candidates: BTreeMap::new(), transfer_target: None }
     }
 }
 
@@ -201,10 +209,25 @@ impl Coverage {
         CoveragePoint::ALL.iter().copied().filter(|situation| self.count(*situation) == 0)
     }
 
+    /// The operations and faults that the scenario has [counted](crate::Cluster::count) or required.
+    pub fn named_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.named.iter().map(|(name, counter)| (*name, counter.count))
+    }
+
+    /// The [required](crate::Cluster::require_counts) operations and faults that never occurred.
+    pub fn missing(&self) -> impl Iterator<Item = &'static str> {
+        self.named.iter().filter(|(_, it)| it.is_required && it.count == 0).map(|(name, _)| *name)
+    }
+
     /// Adds the counts from another run.
     pub fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(&other.counts) {
             *count += more;
+        }
+        for (name, more) in &other.named {
+            let counter = self.named.entry(name).or_default();
+            counter.count += more.count;
+            counter.is_required |= more.is_required;
         }
     }
 

@@ -20,6 +20,9 @@ use crate::{CoveragePoint, Lane, TraceEventKind, Violation};
 /// is failing to clear its deadline.
 const EVENTS_AT_ONE_INSTANT_MAX: u64 = 100_000;
 
+/// Stands for the host of a client's event.
+pub(crate) const NO_HOST: NodeId = NodeId(0);
+
 /// A scheduled event.
 pub(crate) enum Event {
     /// A group's message arrives.
@@ -44,6 +47,8 @@ pub(crate) enum Event {
     FromDisk { node: NodeId, generation: u64, group: usize, disk_event: DiskEvent },
     /// An event of something else than a Raft group.
     Other { node: NodeId, generation: Option<u64>, work: Box<dyn FnOnce(&mut Cluster)> },
+    /// An event of a client, which runs on no server.
+    Client(Box<dyn FnOnce(&mut Cluster)>),
 }
 
 pub(crate) enum DiskEvent {
@@ -56,6 +61,7 @@ impl Event {
         match self {
             Self::Deliver { to, .. } | Self::Lost { to, .. } => (*to, None),
             Self::Other { node, generation, .. } => (*node, *generation),
+            Self::Client(_) => (NO_HOST, None),
             Self::Wake { node, generation }
             | Self::Synced { node, generation, .. }
             | Self::Clock { node, generation }
@@ -159,6 +165,10 @@ impl Cluster {
     }
 
     fn happen(&mut self, event: Event) -> Checked {
+        if let Event::Client(work) = event {
+            work(self);
+            return Ok(());
+        }
         let (node, generation) = event.target();
         let now = self.env.now;
         let Some(target) = self.env.machines.get_mut(node) else { return Ok(()) };
@@ -197,7 +207,7 @@ impl Cluster {
                 }
                 Ok(())
             }
-            Event::Other { work, .. } => {
+            Event::Other { work, .. } | Event::Client(work) => {
                 work(self);
                 Ok(())
             }

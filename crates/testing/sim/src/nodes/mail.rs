@@ -10,7 +10,7 @@ use quorate_contracts::{NodeId, Time};
 
 use crate::Violation;
 use crate::nodes::cluster::Cluster;
-use crate::nodes::drive::Event;
+use crate::nodes::drive::{Event, NO_HOST};
 
 /// Events that have happened, each with its host. [`Cluster::run_until_mail`] stops after each one.
 pub struct Mailbox<T>(Rc<RefCell<VecDeque<(NodeId, T)>>>);
@@ -74,6 +74,13 @@ impl Cluster {
         let mailbox = mailbox.clone();
         let generation = Some(self.generation(node));
         self.schedule(at, node, generation, move |cluster| cluster.deliver(node, &mailbox, event));
+    }
+
+    /// Schedules an event of a client that runs on no host, so that no crash or pause affects it.
+    pub fn post_to_client<T: 'static>(&mut self, at: Time, mailbox: &Mailbox<T>, event: T) {
+        let mailbox = mailbox.clone();
+        let work = move |cluster: &mut Self| cluster.deliver(NO_HOST, &mailbox, event);
+        self.env.queue.push(at.max(self.env.now), Event::Client(Box::new(work)));
     }
 
     /// Sends a message through the network, which may lose, delay or repeat it. Returns the times of its arrivals.

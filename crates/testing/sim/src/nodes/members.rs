@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_contracts::{GroupId, NodeId};
+use quorate_contracts::{GroupId, NodeId, Random};
 use quorate_node::{MembershipTracker, RosterComparison};
 use quorate_roster::{Change, Convergence, Placement, Records, Roster, RosterVersion, Ticket};
 use quorate_roster::{List, NotChanged, Registrar, RegistrarReply, RegistrarRequest};
@@ -54,6 +54,27 @@ impl Cluster {
             Some(node) => node.tracker().roster().clone(),
             None => self.start_tracker(id).roster().clone(),
         }
+    }
+
+    /// The newest member list that any server knows.
+    pub fn newest_roster(&self) -> &Roster {
+        let rosters = self.env.machines.iter().map(|(_, machine)| &machine.placement.roster);
+        let newest = rosters.max_by_key(|roster| (roster.version, roster.members.len()));
+        newest.expect("there are servers")
+    }
+
+    /// The members of the [newest list](Self::newest_roster). Without a system group, all but the workers.
+    pub fn listed_members(&self) -> Vec<NodeId> {
+        match self.listed {
+            Some(_) => self.newest_roster().members.keys().copied().collect(),
+            None => self.member_ids(),
+        }
+    }
+
+    /// Draws one of the [listed members](Self::listed_members), which may be down.
+    pub fn any_member(&self, random: &mut Random) -> NodeId {
+        let members = self.listed_members();
+        members[random.below(members.len() as u64) as usize]
     }
 
     /// The member list and the placement table, as a server knows them. The table is empty after a start.

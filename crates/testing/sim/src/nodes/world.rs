@@ -48,15 +48,9 @@ impl<S: RaftService + 'static> World<S> {
         Self { cluster: Cluster::new(seed, options, groups), group }
     }
 
-    /// Wraps one group of a cluster that hosts several groups.
-    pub fn of(cluster: Cluster, group: Handle<S>) -> Self {
-        Self { cluster, group }
-    }
-
-    /// Swaps clusters with another world, so that two workloads can take turns on the same servers. Call it again to
-    /// swap back.
-    pub fn lend<T: RaftService>(&mut self, to: &mut World<T>) {
-        std::mem::swap(&mut self.cluster, &mut to.cluster);
+    /// The handle of the group.
+    pub fn group(&self) -> &Handle<S> {
+        &self.group
     }
 
     /// The running leader with the highest term.
@@ -71,7 +65,7 @@ impl<S: RaftService + 'static> World<S> {
 
     /// All running replicas.
     pub fn up(&self) -> impl Iterator<Item = &Replica<S>> {
-        self.ids().into_iter().filter_map(|id| self.replica(id))
+        self.cluster.replicas(&self.group)
     }
 
     /// Submits a client request. Returns false if the server is down or paused.
@@ -103,6 +97,16 @@ impl Cluster {
     ) -> Option<&Replica<S>> {
         let hosted = self.nodes.get(id)?.as_ref()?.group(group.id)?;
         of_service::<S>(hosted).map(|group| group.replica())
+    }
+
+    /// A group's running replicas.
+    pub fn replicas<S: RaftService + 'static>(
+        &self,
+        group: &Handle<S>,
+    ) -> impl Iterator<Item = &Replica<S>> + use<'_, S> {
+        let id = group.id;
+        let nodes = self.nodes.values().filter_map(Option::as_ref);
+        nodes.filter_map(move |node| Some(of_service::<S>(node.group(id)?)?.replica()))
     }
 
     /// Submits a client request to a service. Returns false if the server is down or paused, or if

@@ -10,7 +10,7 @@ use quorate_etcd::messages::v3electionpb::LeaderResponse;
 use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Server, StreamId,
 };
-use quorate_sim::World;
+use quorate_sim::{Cluster, Handle};
 
 use crate::Failure;
 
@@ -45,8 +45,8 @@ struct Task {
     is_in_doubt: bool,
 }
 
-#[derive(Default)]
 pub(super) struct Calls {
+    pub(super) group: Handle<Server>,
     tasks: BTreeMap<Ticket, Task>,
     last_id: u64,
     /// The requests that wait for each server, which takes none while it is paused.
@@ -55,29 +55,39 @@ pub(super) struct Calls {
 }
 
 impl Calls {
+    pub(super) fn new(group: Handle<Server>) -> Self {
+        Self {
+            group,
+            tasks: BTreeMap::new(),
+            last_id: 0,
+            queued: BTreeMap::new(),
+            events: Vec::new(),
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.tasks.len()
     }
 
     pub(super) fn start(
         &mut self,
-        world: &World<Server>,
+        cluster: &Cluster,
         node: NodeId,
         context: &Context,
         request: LockRequest,
     ) -> Ticket {
         let (call, action) = LockCall::start(context, request).expect("the request is valid");
-        self.add(world, node, Some(call), action)
+        self.add(cluster, node, Some(call), action)
     }
 
     /// Submits a plain request.
-    pub(super) fn ask(&mut self, world: &World<Server>, node: NodeId, request: Request) -> Ticket {
-        self.add(world, node, None, Action::Call(Context::default(), Box::new(request)))
+    pub(super) fn ask(&mut self, cluster: &Cluster, node: NodeId, request: Request) -> Ticket {
+        self.add(cluster, node, None, Action::Call(Context::default(), Box::new(request)))
     }
 
     fn add(
         &mut self,
-        world: &World<Server>,
+        cluster: &Cluster,
         node: NodeId,
         call: Option<LockCall>,
         action: Action,
@@ -87,7 +97,7 @@ impl Calls {
         let task = Task {
             call,
             node,
-            generation: world.generation(node),
+            generation: cluster.generation(node),
             awaited: 0,
             is_watching: false,
             is_joining: false,
@@ -103,16 +113,16 @@ impl Calls {
     }
 
     /// Passes on the servers' replies and the calls' requests.
-    pub(super) fn exchange(&mut self, world: &mut World<Server>) -> Result<(), Failure> {
-        world.take_replies().into_iter().for_each(|(_, reply)| self.receive(reply));
+    pub(super) fn exchange(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
+        self.group.take_replies().into_iter().for_each(|(_, reply)| self.receive(reply));
         let is_current =
-            |node, generation| world.is_up(node) && world.generation(node) == generation;
+            |node, generation| cluster.is_up(node) && cluster.generation(node) == generation;
         let lost = self.tasks.extract_if(.., |_, task| !is_current(task.node, task.generation));
         self.events.extend(lost.map(|(ticket, _)| (ticket, Event::Ended { is_in_doubt: true })));
         for (node, queue) in &mut self.queued {
             while let Some((generation, request)) = queue.pop_front() {
-                let is_lost = !world.is_up(*node) || world.generation(*node) != generation;
-                if !is_lost && !world.request(*node, request.clone())? {
+                let is_lost = !cluster.is_up(*node) || cluster.generation(*node) != generation;
+                if !is_lost && !cluster.request(&self.group, *node, request.clone())? {
                     queue.push_front((generation, request));
                     break;
                 }

@@ -9,8 +9,9 @@ use quorate_etcd::Refusal;
 use quorate_etcd::grpc::Status;
 use quorate_etcd::locks::{LockReply, LockRequest};
 use quorate_etcd::messages::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use quorate_etcd::server::{Context, Request, Server};
-use quorate_sim::World;
+use quorate_etcd::server::{Context, Request};
+use quorate_etcd::store::Store;
+use quorate_sim::Cluster;
 
 use super::calls::{Calls, Event, Ticket};
 use super::queues::{self, ELECTION};
@@ -101,7 +102,7 @@ impl Contender {
     /// Acts for one tick. Once the faults have ended, a client only finishes what it has begun.
     pub(super) fn act(
         &mut self,
-        world: &World<Server>,
+        cluster: &Cluster,
         calls: &mut Calls,
         faults_have_ended: bool,
         may_release: bool,
@@ -109,12 +110,11 @@ impl Contender {
         if self.random.chance_ppm(NOTICE_PPM) {
             self.stale.pop_first().into_iter().for_each(|ticket| calls.cancel(ticket));
         }
-        let ids = world.ids();
-        let node = ids[self.random.below(ids.len() as u64) as usize];
-        let mut chance = |ppm| world.is_up(node) && self.random.chance_ppm(ppm);
+        let node = cluster.any_member(&mut self.random);
+        let mut chance = |ppm| cluster.is_up(node) && self.random.chance_ppm(ppm);
         match (self.state.clone(), self.pending) {
             (State::Idle, _) if !faults_have_ended && chance(BEGIN_PPM) => {
-                self.begin(world, calls, node)
+                self.begin(cluster, calls, node)
             }
             (State::Waiting, Some(ticket))
                 if self.cancels_early || (!faults_have_ended && chance(CANCEL_PPM)) =>
@@ -125,9 +125,9 @@ impl Contender {
             (State::Waiting, Some(ticket)) if !faults_have_ended && chance(REPEAT_PPM) => {
                 self.is_single = false;
                 self.stale.insert(ticket);
-                self.wait(world, calls, node);
+                self.wait(cluster, calls, node);
             }
-            (State::Waiting, None) if chance(BEGIN_PPM) => self.wait(world, calls, node),
+            (State::Waiting, None) if chance(BEGIN_PPM) => self.wait(cluster, calls, node),
             (State::Holding(grant), _) if may_release && chance(RELEASE_PPM) => {
                 self.state = State::Releasing(grant);
                 self.pending = None;
@@ -137,24 +137,24 @@ impl Contender {
             {
                 let value = self.random.next_u64().to_string().into();
                 let request = LockRequest::Proclaim(election::ProclaimRequest { leader, value });
-                self.pending = Some(calls.start(world, node, &Context::default(), request));
+                self.pending = Some(calls.start(cluster, node, &Context::default(), request));
             }
             (State::Releasing(Grant { key, leader, .. }), None) if chance(BEGIN_PPM) => {
                 let request = match leader {
                     Some(_) => LockRequest::Resign(election::ResignRequest { leader }),
                     None => LockRequest::Unlock(lock::UnlockRequest { key }),
                 };
-                self.pending = Some(calls.start(world, node, &Context::default(), request));
+                self.pending = Some(calls.start(cluster, node, &Context::default(), request));
             }
             (State::Revoking, None) if chance(BEGIN_PPM) => {
                 let request = Request::LeaseRevoke(pb::LeaseRevokeRequest { id: self.lease });
-                self.pending = Some(calls.ask(world, node, request));
+                self.pending = Some(calls.ask(cluster, node, request));
             }
             _ => {}
         }
     }
 
-    fn begin(&mut self, world: &World<Server>, calls: &mut Calls, node: NodeId) {
+    fn begin(&mut self, cluster: &Cluster, calls: &mut Calls, node: NodeId) {
         self.lease += 1;
         self.is_lasting = self.random.chance_ppm(700_000);
         self.cancels_early = self.random.chance_ppm(100_000);
@@ -162,10 +162,10 @@ impl Contender {
         let ttl = if self.is_lasting { LASTING_TTL } else { SHORT_TTL };
         let request = Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id: self.lease });
         self.state = State::Granting;
-        self.pending = Some(calls.ask(world, node, request));
+        self.pending = Some(calls.ask(cluster, node, request));
     }
 
-    fn wait(&mut self, world: &World<Server>, calls: &mut Calls, node: NodeId) {
+    fn wait(&mut self, cluster: &Cluster, calls: &mut Calls, node: NodeId) {
         let name = Bytes::from(self.name);
         let lease = self.lease;
         let request = match self.name {
@@ -176,13 +176,13 @@ impl Contender {
         };
         let requires_leader = self.random.chance_ppm(300_000);
         let context = Context { requires_leader, ..Context::default() };
-        self.pending = Some(calls.start(world, node, &context, request));
+        self.pending = Some(calls.start(cluster, node, &context, request));
     }
 
     /// Handles an event of any client's call. Returns a key that must never exist from now on.
     pub(super) fn receive(
         &mut self,
-        world: &World<Server>,
+        newest: Option<&Store>,
         ticket: Ticket,
         event: &Event,
     ) -> Result<Option<Bytes>, Failure> {
@@ -195,7 +195,7 @@ impl Contender {
         match (self.state.clone(), event) {
             (State::Granting, Event::Answered(Ok(()))) => self.state = State::Waiting,
             (State::Granting, _) => self.state = State::Idle,
-            (State::Waiting, Event::Reply(Ok(reply))) => self.take(world, reply)?,
+            (State::Waiting, Event::Reply(Ok(reply))) => self.take(newest, reply)?,
             (State::Waiting, Event::Reply(Err(status))) => {
                 self.check_error(status)?;
                 self.state = State::Leaving;
@@ -204,7 +204,7 @@ impl Contender {
             (State::Waiting, Event::Ended { .. }) => self.is_single = false,
             (State::Leaving, Event::Ended { is_in_doubt }) => return Ok(self.finish(*is_in_doubt)),
             (State::Holding(grant), Event::Reply(Ok(LockReply::Proclaim(reply)))) => {
-                queues::check_first(world, self.name, &grant.key, reply.header)?;
+                queues::check_first(newest, self.name, &grant.key, reply.header)?;
             }
             (State::Releasing(_), Event::Reply(Ok(_))) => return Ok(self.finish(false)),
             (State::Revoking, Event::Answered(Ok(()) | Err(Refusal::LeaseNotFound))) => {
@@ -215,7 +215,7 @@ impl Contender {
         Ok(None)
     }
 
-    fn take(&mut self, world: &World<Server>, reply: &LockReply) -> Result<(), Failure> {
+    fn take(&mut self, newest: Option<&Store>, reply: &LockReply) -> Result<(), Failure> {
         let (header, key, leader) = match reply.clone() {
             LockReply::Lock(reply) => (reply.header, reply.key, None),
             LockReply::Campaign(election::CampaignResponse { header, leader }) => {
@@ -223,7 +223,7 @@ impl Contender {
             }
             reply => panic!("a waiter is answered with {reply:?}"),
         };
-        queues::check_first(world, self.name, &key, header)?;
+        queues::check_first(newest, self.name, &key, header)?;
         let revision = header.unwrap_or_default().revision;
         self.state = State::Holding(Grant { key, revision, leader });
         self.grants += 1;

@@ -21,16 +21,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Random, Time};
+use quorate_contracts::Random;
 use quorate_etcd::locks::LockRequest;
 use quorate_etcd::messages::{etcdserverpb as pb, v3electionpb as election};
-use quorate_etcd::server::{Context, Request, Server};
-use quorate_sim::{Cluster, World};
+use quorate_etcd::server::{Context, Request};
+use quorate_etcd::store::Store;
+use quorate_sim::{Cluster, Groups};
 
+use crate::agreement::newest_state;
 use crate::faults::fault_profile::FaultProfile;
-use crate::faults::plan::{self, Planned};
-use crate::raft::STORM;
-use crate::script::{self, Keep, Script, Scripted};
+use crate::script::{self, Keep, Script};
+use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
 use crate::{Failure, Report, RunOptions, Summary};
 use calls::{Calls, Event, Ticket};
 use contender::Contender;
@@ -39,15 +40,13 @@ use queues::{ELECTION, LOCK};
 /// The scenario's name.
 pub const NAME: &str = "kv-locks";
 
-const TICK: Duration = Duration::from_millis(3);
-/// How long recovery may take once faults have stopped.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
+const PHASES: Phases = Phases { tick: Duration::from_millis(3), ..super::run::PHASES };
 /// The probability of a compaction in each tick, in parts per million.
 const COMPACT_PPM: u32 = 5_000;
 
-/// Runs the scenario with one seed. When a failure is shrunk, only Raft faults are removed.
+/// Runs the scenario with one seed. Shrinking keeps the clients' own actions.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    script::run(script_of(seed), options, Run::new)
+    script::run(script_of(seed), options, simulation)
 }
 
 fn script_of(seed: u64) -> Script {
@@ -55,9 +54,15 @@ fn script_of(seed: u64) -> Script {
     Script::draw(NAME.to_string(), seed, profile.without_ledger().with_room())
 }
 
-struct Run {
-    script: Script,
-    world: World<Server>,
+fn simulation(script: Script, keep: Keep) -> Simulation<Locks> {
+    let mut groups = Groups::default();
+    let group = super::for_cluster::add_groups(&mut groups, script.seed);
+    let cluster = script.cluster(keep, script.profile.world(keep.trace), groups);
+    let locks = Locks::new(Calls::new(group), script.seed);
+    Simulation::new(script, PHASES, cluster, locks)
+}
+
+struct Locks {
     random: Random,
     calls: Calls,
     contenders: Vec<Contender>,
@@ -71,12 +76,9 @@ struct Run {
     faults_have_ended: bool,
 }
 
-impl Run {
-    fn new(script: Script, keep: Keep) -> Self {
-        let options = script.profile.world(keep.trace);
-        let mut world = World::new(script.seed, options, super::run::service(script.seed));
-        script.prepare(keep, &mut world);
-        let mut random = Random::new(script.seed).derive("contenders");
+impl Locks {
+    fn new(calls: Calls, seed: u64) -> Self {
+        let mut random = Random::new(seed).derive("contenders");
         let count = random.between(4, 9);
         let contender = |number: u64| {
             let name = if number.is_multiple_of(2) { LOCK } else { ELECTION };
@@ -84,10 +86,8 @@ impl Run {
         };
         Self {
             contenders: (0..count).map(contender).collect(),
-            script,
-            world,
             random,
-            calls: Calls::default(),
+            calls,
             observer: None,
             observed: None,
             gone: BTreeMap::new(),
@@ -96,50 +96,35 @@ impl Run {
         }
     }
 
-    fn run_until(&mut self, end: Time) -> Result<(), Failure> {
-        while self.world.now() < end {
-            self.calls.exchange(&mut self.world)?;
-            for (ticket, event) in std::mem::take(&mut self.calls.events) {
-                self.receive(ticket, &event)?;
-            }
-            self.check_queues()?;
-            self.act();
-            let next = (self.world.now() + TICK).min(end);
-            self.world.run_until(next)?;
-        }
-        Ok(())
-    }
-
-    fn act(&mut self) {
+    fn act(&mut self, cluster: &Cluster) {
         for contender in &mut self.contenders {
             // The last leaders stay until the observer knows of them.
             let is_unobserved = contender.name == ELECTION
                 && contender.held().is_some_and(|(key, _)| self.observed.as_ref() != Some(key));
             let may_release = !(self.faults_have_ended && is_unobserved);
-            contender.act(&self.world, &mut self.calls, self.faults_have_ended, may_release);
+            contender.act(cluster, &mut self.calls, self.faults_have_ended, may_release);
         }
-        let ids = self.world.ids();
-        let node = ids[self.random.below(ids.len() as u64) as usize];
-        if self.observer.is_none() && self.world.is_up(node) {
+        let node = cluster.any_member(&mut self.random);
+        if self.observer.is_none() && cluster.is_up(node) {
             let request = LockRequest::Observe(election::LeaderRequest { name: ELECTION.into() });
-            self.observer = Some(self.calls.start(&self.world, node, &Context::default(), request));
+            self.observer = Some(self.calls.start(cluster, node, &Context::default(), request));
         }
         if !self.faults_have_ended && self.random.chance_ppm(COMPACT_PPM) {
             let request = pb::CompactionRequest { revision: self.checked, physical: false };
-            self.calls.ask(&self.world, node, Request::Compact(request));
+            self.calls.ask(cluster, node, Request::Compact(request));
         }
     }
 
-    fn receive(&mut self, ticket: Ticket, event: &Event) -> Result<(), Failure> {
-        let revision = queues::newest(&self.world).map_or(0, |store| store.revision().0);
+    fn receive(&mut self, newest: Option<&Store>, ticket: Ticket, event: &Event) -> Checked {
+        let revision = newest.map_or(0, |store| store.revision().0);
         for contender in &mut self.contenders {
-            let gone = contender.receive(&self.world, ticket, event)?;
+            let gone = contender.receive(newest, ticket, event)?;
             self.gone.extend(gone.map(|key| (key, revision.max(self.checked))));
         }
         match event {
             Event::Observed(election::LeaderResponse { header, kv }) => {
                 let key = kv.clone().unwrap_or_default().key;
-                queues::check_first(&self.world, ELECTION, &key, *header)?;
+                queues::check_first(newest, ELECTION, &key, *header)?;
                 self.observed = Some(key);
             }
             Event::Ended { .. } if self.observer == Some(ticket) => self.observer = None,
@@ -149,18 +134,18 @@ impl Run {
     }
 
     /// Checks the holders, and the keys that must be gone, whenever the store has changed.
-    fn check_queues(&mut self) -> Result<(), Failure> {
-        let revision = queues::newest(&self.world).map_or(0, |store| store.revision().0);
+    fn check_queues(&mut self, newest: Option<&Store>) -> Checked {
+        let revision = newest.map_or(0, |store| store.revision().0);
         if revision > self.checked {
             self.checked = revision;
-            self.check_queue(LOCK)?;
-            self.check_queue(ELECTION)?;
+            self.check_queue(newest, LOCK)?;
+            self.check_queue(newest, ELECTION)?;
         }
         Ok(())
     }
 
-    fn check_queue(&self, name: &str) -> Result<(), Failure> {
-        let Some(keys) = queues::at(&self.world, name, self.checked) else { return Ok(()) };
+    fn check_queue(&self, newest: Option<&Store>, name: &str) -> Checked {
+        let Some(keys) = queues::at(newest, name, self.checked) else { return Ok(()) };
         let first = keys.first().map(|kv| &kv.key);
         let rivals = self.contenders.iter().filter(|contender| contender.name == name);
         for (key, since) in rivals.filter_map(Contender::held) {
@@ -178,45 +163,37 @@ impl Run {
             None => Ok(()),
         }
     }
-
-    /// Stops the faults, and waits until all clients have finished.
-    fn heal_and_recover(&mut self) -> Result<(), Failure> {
-        self.world.stop_faults();
-        self.faults_have_ended = true;
-        let end = self.world.now() + RECOVERY_TIMEOUT;
-        loop {
-            self.world.restore_refused();
-            self.world.restart_all();
-            self.run_until(self.world.now() + Duration::from_millis(100))?;
-            let all_vote = plan::everybody_votes(&mut self.world)?;
-            let busy = self.contenders.iter().filter(|contender| !contender.is_idle());
-            let busy: Vec<String> = busy.map(Contender::describe).collect();
-            let keys = [LOCK, ELECTION].map(|name| queues::at(&self.world, name, self.checked));
-            let are_empty = keys.iter().all(|keys| keys.as_ref().is_some_and(Vec::is_empty));
-            // The observer's call never ends.
-            if all_vote && busy.is_empty() && are_empty && self.calls.len() <= 1 {
-                return Ok(());
-            }
-            if self.world.now() >= end {
-                let what = format!("{busy:?}; {} calls; the queues: {keys:?}", self.calls.len());
-                return Err(Failure::liveness("no waiter hangs", what));
-            }
-        }
-    }
 }
 
-impl Scripted for Run {
-    fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
-            self.run_until(at)?;
-            action.inject_fault(&mut self.world, &self.script.profile)?;
+impl Workload for Locks {
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        self.calls.exchange(cluster)?;
+        let newest = newest_state(cluster, &self.calls.group);
+        for (ticket, event) in std::mem::take(&mut self.calls.events) {
+            self.receive(newest, ticket, &event)?;
         }
-        self.run_until(Time::ZERO + STORM)?;
-        self.heal_and_recover()
+        self.check_queues(newest)?;
+        self.act(cluster);
+        Ok(())
     }
 
-    fn cluster(&self) -> &Cluster {
-        &self.world
+    fn stop_faults(&mut self, _: &mut Cluster) {
+        self.faults_have_ended = true;
+    }
+
+    /// Waits until all clients have finished.
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
+        let busy = self.contenders.iter().filter(|contender| !contender.is_idle());
+        let busy: Vec<String> = busy.map(Contender::describe).collect();
+        let newest = newest_state(cluster, &self.calls.group);
+        let keys = [LOCK, ELECTION].map(|name| queues::at(newest, name, self.checked));
+        let are_empty = keys.iter().all(|keys| keys.as_ref().is_some_and(Vec::is_empty));
+        // The observer's call never ends.
+        if busy.is_empty() && are_empty && self.calls.len() <= 1 {
+            return Ok(None);
+        }
+        let what = format!("{busy:?}; {} calls; the queues: {keys:?}", self.calls.len());
+        Ok(Some(Failure::liveness("no waiter hangs", what)))
     }
 
     fn setting(&self, profile: String) -> String {
@@ -228,6 +205,7 @@ impl Scripted for Run {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::script::Scripted;
 
     /// KV-8: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
@@ -235,10 +213,10 @@ mod tests {
         let mut grants = 0;
         let mut gone = 0;
         for seed in 1..=5 {
-            let mut run = Run::new(script_of(seed), Keep::default());
+            let mut run = simulation(script_of(seed), Keep::default());
             run.run().unwrap_or_else(|it| panic!("\n{}", run.script.report(&run, it)));
-            grants += run.contenders.iter().map(|contender| contender.grants).sum::<u64>();
-            gone += run.gone.len();
+            grants += run.workload.contenders.iter().map(|contender| contender.grants).sum::<u64>();
+            gone += run.workload.gone.len();
         }
         assert!(grants >= 50 && gone >= 50, "{grants} grants, {gone} keys known to be gone");
     }

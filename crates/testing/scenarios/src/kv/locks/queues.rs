@@ -4,38 +4,32 @@ use bytes::Bytes;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::mvccpb::KeyValue;
 use quorate_etcd::prefix_end;
-use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
-use quorate_sim::World;
 
 use crate::Failure;
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const ELECTION: &str = "election";
 
-pub(super) fn newest(world: &World<Server>) -> Option<&Store> {
-    world.up().map(|replica| replica.machine()).max_by_key(|store| store.revision())
-}
-
 /// The keys of a queue at a revision, oldest first. Returns `None` if no replica can tell.
-pub(super) fn at(world: &World<Server>, name: &str, revision: i64) -> Option<Vec<KeyValue>> {
+pub(super) fn at(newest: Option<&Store>, name: &str, revision: i64) -> Option<Vec<KeyValue>> {
     let key = Bytes::from(format!("{name}/"));
     let range_end = prefix_end(&key).into();
     let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
-    let mut keys = newest(world)?.range(&request).ok()?.kvs;
+    let mut keys = newest?.range(&request).ok()?.kvs;
     keys.sort_by_key(|kv| kv.create_revision);
     Some(keys)
 }
 
 /// Checks that a key was the oldest of its queue when a server said so.
 pub(super) fn check_first(
-    world: &World<Server>,
+    newest: Option<&Store>,
     name: &str,
     key: &Bytes,
     header: Option<pb::ResponseHeader>,
 ) -> Result<(), Failure> {
     let revision = header.unwrap_or_default().revision;
-    let Some(keys) = at(world, name, revision) else { return Ok(()) };
+    let Some(keys) = at(newest, name, revision) else { return Ok(()) };
     let property = match keys.iter().position(|kv| kv.key == key) {
         Some(0) => return Ok(()),
         Some(_) => "first come, first served",
