@@ -181,8 +181,8 @@ pub(crate) struct ScenarioOptions {
     #[arg(long, value_name = "N", default_value_t = 400)]
     shrink: u32,
 
-    /// Show hit counts for all of Raft's coverage points [default: list the missed ones if there
-    /// are several seeds]
+    /// Show how often each fault, operation and coverage point of Raft occurred [default: list the
+    /// missed coverage points if there are several seeds]
     #[arg(long)]
     situations: bool,
 }
@@ -304,11 +304,15 @@ impl ScenarioOptions {
     }
 
     fn print_total(&self, total: &Total) {
+        let first = self.seeds.seed;
+        let seeds = match total.seeds {
+            0 => "no seeds".to_string(),
+            1 => format!("seed {first}"),
+            count => format!("seeds {first} to {}", first + (count - 1)),
+        };
         print_result(&format!(
-            "{} seeds from {}: {}\n{} events in {:.1} s ({:.0} a second and core), {:.0} s of virtual time\n\
-             {} elections, {} entries committed; trace {}",
-            total.seeds,
-            self.seeds.seed,
+            "{seeds}: {}\n{} events in {:.1} s ({:.0} per CPU second), {:.0} s of virtual time\n\
+             {} elections, {} entries committed; trace hash {}",
             total.verdict(),
             total.events,
             total.seconds,
@@ -319,12 +323,17 @@ impl ScenarioOptions {
             total.hash,
         ));
         total.print_first_undecided();
+        if self.situations || total.seeds > 1 && total.situations.has_requirements() {
+            for (name, count) in total.situations.named_counts() {
+                print_result(&format!("{count:>12}  {name}"));
+            }
+        }
         if self.situations {
             for situation in CoveragePoint::ALL {
                 let count = total.situations.count(*situation);
                 print_result(&format!("{count:>12}  {}", situation.name()));
             }
-        } else if total.seeds > 1 && total.situations != Default::default() {
+        } else if total.seeds > 1 && total.elections > 0 {
             // One seed misses most situations, and a scenario without Raft misses all.
             for situation in total.situations.never() {
                 print_result(&format!("never reached: {}", situation.name()));

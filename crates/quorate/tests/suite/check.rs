@@ -88,7 +88,7 @@ fn an_undecided_simulation_is_counted_and_exits_with_2() {
     let replay = "quorate sim zk --checker-steps 1 --seed 1";
     let text = simulate(&["--seeds", "2", "--checker-steps", "1"]);
     assert_eq!(text.code, 2, "{text:?}");
-    assert!(text.stdout.starts_with("2 seeds from 1: 2 undecided\n"), "{text:?}");
+    assert!(text.stdout.starts_with("seeds 1 to 2: 2 undecided\n"), "{text:?}");
     assert!(text.stdout.contains(replay), "{text:?}");
 
     let json = simulate(&["--checker-steps", "1", "--json"]);

@@ -55,6 +55,11 @@ fn main() -> ExitCode {
         println!("{undecided} of {count} seeds are undecided, and none failed");
         return ExitCode::from(2);
     }
+    let missing = situations.missing(count);
+    if !missing.is_empty() {
+        println!("no seed failed, but these never occurred: {}", missing.join(", "));
+        return ExitCode::FAILURE;
+    }
     println!("{count} seeds passed: {events} events; trace {hash}");
     for situation in situations.never() {
         println!("never reached: {}", situation.name());

@@ -245,17 +245,25 @@ impl Total {
     /// The result of the command. A failure takes precedence over an undecided run.
     pub(super) fn done(&self) -> Done {
         match (self.failures, self.undecided) {
-            (0, 0) => Done::Yes,
+            (0, 0) if self.missing().is_empty() => Done::Yes,
+            (0, 0) => Done::No,
             (0, _) => Done::Undecided,
             _ => Done::No,
         }
     }
 
-    /// Returns `every promise kept` if all seeds passed, or otherwise a message with the numbers of
-    /// failed and undecided seeds.
+    /// The operations and faults that the scenario requires, and that no seed had. Only seeds that pass are counted.
+    fn missing(&self) -> Vec<&'static str> {
+        self.situations.missing(self.seeds - self.failures - self.undecided)
+    }
+
+    /// Returns `passed` if the run has passed, or otherwise the numbers of failed and undecided seeds.
     pub(super) fn verdict(&self) -> String {
         match (self.failures, self.undecided) {
-            (0, 0) => "every promise kept".to_string(),
+            (0, 0) => match self.missing().join(", ") {
+                missing if missing.is_empty() => "passed".to_string(),
+                missing => format!("failed, because these never occurred: {missing}"),
+            },
             (failures, 0) => format!("{failures} failed"),
             (0, undecided) => format!("{undecided} undecided"),
             (failures, undecided) => format!("{failures} failed, {undecided} undecided"),
@@ -276,11 +284,13 @@ impl Total {
 
     pub(super) fn to_json(&self, scenario: &str, first: u64) -> Value {
         let never: Vec<_> = self.situations.never().map(|situation| situation.name()).collect();
+        let counts: BTreeMap<_, _> = self.situations.named_counts().collect();
         json!({
             "scenario": scenario, "seed": first, "seeds": self.seeds,
             "passed": self.done() == Done::Yes, "failed": self.failures, "undecided": self.undecided,
             "events": self.events, "trace_hash": self.hash.to_string(),
             "cpu_seconds": self.cpu_seconds, "never_reached": never,
+            "counts": counts, "never_occurred": self.missing(),
         })
     }
 }
@@ -342,7 +352,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let folder = scratch.path().join("failures");
         for (count, done, verdict, failed) in [
-            (1, Done::Yes, "every promise kept", None),
+            (1, Done::Yes, "passed", None),
             (2, Done::Undecided, "1 undecided", None),
             (3, Done::No, "1 failed, 1 undecided", Some(4)),
         ] {

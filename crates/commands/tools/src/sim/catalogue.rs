@@ -65,7 +65,7 @@ impl Catalogue {
             print_result(&whole.to_json(name, self.seeds.seed).to_string());
         } else {
             print_result(&format!(
-                "{} runs: {}; {} events in {:.1} s; trace {}",
+                "{} runs: {}; {} events in {:.1} s; trace hash {}",
                 whole.seeds,
                 whole.verdict(),
                 whole.events,

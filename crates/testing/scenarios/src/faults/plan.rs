@@ -15,6 +15,20 @@ use super::targeted_faults::TargetedFaults;
 /// How often the fault injector and the writers act.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
 
+/// The counters of the faults of hosts and links. A scenario that plans all of them can
+/// [require](Cluster::require_counts) them.
+pub(crate) const HOST_AND_LINK_FAULTS: [&str; 9] = [
+    "crash",
+    "silent crash",
+    "crash during a write",
+    "crash of the leader",
+    "pause",
+    "partition",
+    "one-way partition",
+    "isolation of the leader",
+    "slow disk",
+];
+
 /// A client operation or a fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Action {

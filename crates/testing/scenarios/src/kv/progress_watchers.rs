@@ -114,7 +114,7 @@ impl Readers {
     /// If any watcher has not reached this revision yet, returns a description of it.
     pub(super) fn behind(&self, revision: i64) -> Option<String> {
         let behind = self.all.iter().find(|reader| reader.next <= revision)?;
-        Some(format!("who watches {} has heard up to {}", behind.name(), behind.next - 1))
+        Some(format!("the watcher of {} is at revision {}", behind.name(), behind.next - 1))
     }
 
     /// Compares each watcher's events with the full event history.

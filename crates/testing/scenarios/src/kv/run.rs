@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, RequestId};
+use quorate_etcd::clerk::Answer;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Server, ServerConfig};
 use quorate_etcd::store::{EagerArchive, Store};
@@ -29,6 +30,8 @@ use crate::{Failure, check_history};
 
 pub(crate) const PHASES: Phases =
     Phases { tick: Duration::from_millis(2), storm: STORM, recovery: Duration::from_secs(200) };
+/// The counter of the Clerks' calls that succeeded.
+pub(super) const OPERATION: &str = "etcd operation";
 /// An idle timeout longer than any run, so that no client expires.
 const QUIET_MS_MAX: u64 = 3_600_000;
 
@@ -276,6 +279,9 @@ impl Workload for KvWorkload {
         }
         self.stock.forget_lost(&self.serving);
         for (clerk_index, clerk_reply) in self.clients.take_clerk_replies() {
+            if matches!(clerk_reply.answer, Answer::Done(_)) {
+                cluster.count(OPERATION);
+            }
             let is_theirs = self.writers.handle_reply(&clerk_reply, self.work.clients_expire)?
                 || self.owners.handle_reply(now, &clerk_reply, &mut self.clients);
             if !is_theirs {

@@ -42,14 +42,31 @@ pub fn run_over(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Coverage;
+    use crate::faults::plan::{Action, TICK};
 
     /// RAFT-25: tests a sample of fault combinations. Use `quorate sim` to test thousands. RAFT-2:
     /// Leader Completeness is checked at every election.
     #[test]
     fn raft_invariants_hold_under_random_faults() {
+        let options = RunOptions { shrink_runs: 100, ..Default::default() };
+        let mut total = Coverage::default();
         for seed in 1..=100 {
-            crate::passed(run(seed, &RunOptions { shrink_runs: 100, ..Default::default() }));
+            total.add(&crate::passed(run(seed, &options)).situations);
         }
+        assert_eq!(total.missing(100), [""; 0]);
+    }
+
+    #[test]
+    fn many_seeds_must_have_each_required_fault() {
+        let script = Script::draw(NAME.to_string(), 1, FaultProfile::of_seed(1))
+            .without(|_| true)
+            .with_actions("pauses", 10_000, |node, _| Action::Stop { node, duration: TICK });
+        let counts =
+            crate::passed(script::run(script, &RunOptions::default(), run::simulation)).situations;
+        let missing = counts.missing(100);
+        assert!(missing.contains(&"crash") && !missing.contains(&"pause"), "{missing:?}");
+        assert!(counts.missing(99).is_empty(), "a few seeds may miss a fault by chance");
     }
 
     #[test]

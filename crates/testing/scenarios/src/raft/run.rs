@@ -8,7 +8,7 @@ use quorate_sim::{Cluster, Groups, Handle};
 use super::recorder::Recorder;
 use crate::Failure;
 use crate::agreement::{agreed_state, newest_state};
-use crate::faults::plan::Action;
+use crate::faults::plan::{Action, HOST_AND_LINK_FAULTS};
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::script::{Keep, Script};
 use crate::simulation::{Awaited, Checked, PAUSE_MAX, Phases, Simulation, Workload};
@@ -16,7 +16,11 @@ use crate::simulation::{Awaited, Checked, PAUSE_MAX, Phases, Simulation, Workloa
 pub(super) fn simulation(script: Script, keep: Keep) -> Simulation<LedgerClients> {
     let mut groups = Groups::default();
     let group = groups.add(GroupId(1), |node, seed| (Ledger::default(), Clerk::new(node, seed)));
-    let cluster = script.cluster(keep, script.profile.world(keep.trace), groups);
+    let mut cluster = script.cluster(keep, script.profile.world(keep.trace), groups);
+    // A single server has no links.
+    if script.profile.nodes > 1 {
+        cluster.require_counts(HOST_AND_LINK_FAULTS);
+    }
     let clients = LedgerClients {
         group,
         acknowledged: BTreeSet::new(),

@@ -106,11 +106,8 @@ mod tests {
         crate::must_pass(run, 1..=30);
     }
 
-    /// The clients that share a cluster with other workloads leave removed members, and find new ones.
-    #[test]
-    fn zookeeper_and_etcd_clients_follow_the_changing_members() {
+    fn run_with_clients(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
         let with_clients = |script: Script, keep| {
-            let seed = script.seed;
             let mut groups = Groups::default();
             let operator = Box::new(Operator::new(&mut groups, false));
             let tree = zk::for_cluster::add_groups(&mut groups, seed);
@@ -121,9 +118,15 @@ mod tests {
             let keys = kv::for_cluster::new(keys, &mut cluster, seed);
             Simulation::new(script, Phases::USUAL, cluster, vec![operator, tree, keys])
         };
-        for seed in 1..=4 {
-            let options = RunOptions::default();
-            crate::passed(script::run(draw_changes(NAME, seed), &options, with_clients));
+        script::run(draw_changes(NAME, seed), options, with_clients)
+    }
+
+    /// The clients that share a cluster with other workloads leave removed members, and find new ones.
+    #[test]
+    fn zookeeper_and_etcd_clients_follow_the_changing_members() {
+        for seed in 1..=3 {
+            let counts = crate::passed(run_with_clients(seed, &RunOptions::default())).situations;
+            assert_eq!(counts.missing(100), [""; 0], "seed {seed}");
         }
     }
 

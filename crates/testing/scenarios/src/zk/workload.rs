@@ -18,6 +18,9 @@ use crate::simulation::{Awaited, Checked, Workload};
 /// How long the clients continue after the faults, to show that new requests are served too.
 const CALM: Duration = Duration::from_secs(12);
 
+/// The counter of the requests that were answered.
+pub(super) const OPERATION: &str = "ZooKeeper operation";
+
 /// What the clients do, and how often.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
@@ -97,7 +100,13 @@ impl ZkWorkload {
             Arrived::Wanted => self.connections.connect(cluster, id),
             Arrived::Made(server) => client.connected(now, server),
             Arrived::Gone => client.lost(&mut self.history),
-            Arrived::Packet(packet) => client.received(now, &packet, &mut self.history)?,
+            Arrived::Packet(packet) => {
+                let answers = self.history.answers;
+                client.received(now, &packet, &mut self.history)?;
+                if self.history.answers > answers {
+                    cluster.count(OPERATION);
+                }
+            }
         }
         self.perform_actions(cluster, id);
         Ok(())

@@ -286,7 +286,7 @@ impl Cluster {
     }
 
     /// Declares the names that must be [counted](Self::count). Call it with the same names in every seed. A single
-    /// seed may miss any of them, but `quorate sim` fails if a run of many seeds misses one in all.
+    /// seed may miss any of them, but `quorate sim` fails if 100 seeds or more all miss the same one.
     pub fn require_counts(&mut self, names: impl IntoIterator<Item = &'static str>) {
         for name in names {
             self.counted.named.entry(name).or_default().is_required = true;

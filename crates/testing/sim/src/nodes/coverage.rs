@@ -36,9 +36,9 @@ situations! {
     /// A deposed leader still believed that it was the leader.
     TwoLeaders: "two servers led different terms at once",
     /// CheckQuorum (thesis, 6.2).
-    LeaderWithoutMajority: "a leader stepped down for want of a majority",
+    LeaderWithoutMajority: "a leader stepped down because it lost its quorum",
     /// A candidate was paused when its votes arrived.
-    LateElection: "a server won a term that was over",
+    LateElection: "a server won an election of an outdated term",
     /// Figure 8: an entry from an earlier term is stored on a majority but is not committed.
     Figure8: "figure 8: an older entry on a majority, not committed",
     /// A leader applied the commit rule that prevents the data loss shown in Figure 8.
@@ -52,21 +52,21 @@ situations! {
     /// Thesis, 9.6.
     PreVoteDenied: "a pre-vote was denied",
     /// Thesis, 3.10.
-    TransferAsked: "a leader asked another server to take over",
+    TransferAsked: "a leader began a leadership transfer",
     /// RAFT-7.
-    TransferDone: "leadership was handed over on request",
+    TransferDone: "a leadership transfer succeeded",
     /// RAFT-7.
-    TransferTimedOut: "a transfer did not come about in time",
+    TransferTimedOut: "a leadership transfer timed out",
     /// RAFT-7, RAFT-21.
     ReadDuringTransfer: "a read was answered during a transfer",
     /// RAFT-21.
-    ReadElsewhere: "a follower asked the leader for an index to read at",
+    ReadElsewhere: "a follower asked the leader for a read index",
     /// RAFT-13: a follower needed entries that had been evicted from memory.
     EntriesFromDisk: "entries were read back from the disk",
     /// RAFT-18.
     SnapshotFinished: "a snapshot was taken or received",
     /// RAFT-20.
-    SnapshotInPieces: "a snapshot travelled in several pieces",
+    SnapshotInPieces: "a snapshot was sent in several pieces",
     /// RAFT-20.
     SnapshotInstalled: "a received snapshot replaced a log",
     /// RAFT-20.
@@ -80,47 +80,47 @@ situations! {
     /// The network duplicated a message.
     Doubled: "a message arrived twice",
     /// An event targeted a server that had crashed.
-    ToTheDead: "a message came for a server that was down",
+    ToTheDead: "a message arrived for a server that was down",
     /// A paused server resumed and received its queued events.
-    Resumed: "a stopped server went on with what had waited",
+    Resumed: "a paused server resumed with queued events",
     /// RAFT-22.
-    MembersChanged: "a change of members came about",
+    MembersChanged: "a membership change completed",
     /// RAFT-22.
     JointMembership: "two majorities had to agree (joint consensus)",
     /// RAFT-22.
-    Learner: "a learner got the log",
+    Learner: "a learner received the log",
     /// RAFT-22.
     LeaderOutside: "a leader was not part of the newest membership",
     /// RAFT-22.
-    LeaderRemoved: "a leader that was removed gave up its office",
+    LeaderRemoved: "a removed leader stepped down",
     /// RAFT-20, RAFT-22.
     SnapshotDuringChange: "a snapshot was finished during a membership change",
     /// RAFT-23.
-    Slept: "an idle group fell asleep",
+    Slept: "an idle group hibernated",
     /// RAFT-23.
-    Woke: "a sleeping group woke up",
+    Woke: "a hibernating group woke up",
     /// RAFT-23.
-    FellSilent: "a member fell silent and was taken for lost",
+    FellSilent: "a silent member was detected as failed",
     /// RAFT-15. Requires the real storage.
     DiskFailed: "a disk failed, and its server stopped",
     /// Requires the real storage.
-    DiskFull: "a disk had no room for the log",
+    DiskFull: "a disk had no space for the log",
     /// RAFT-16. Requires the real storage.
-    LogRotted: "a bit of a log rotted",
+    LogRotted: "a bit of a log was flipped",
     /// RAFT-16. Requires the real storage.
     SnapshotLost: "a snapshot was lost",
     /// RAFT-16. Requires the real storage.
     SegmentLost: "a segment of a log was lost",
     /// RAFT-16, RAFT-22. Requires the real storage.
-    HarmedDuringChange: "a disk was harmed during a change of members",
+    HarmedDuringChange: "a disk was damaged during a membership change",
     /// RAFT-16. Requires the real storage.
     StartedDamaged: "a server started with damaged entries",
     /// RAFT-16. Requires the real storage.
-    StartedWithLoss: "a server started that may have lost what it acknowledged",
+    StartedWithLoss: "a server started that may have lost acknowledged entries",
     /// RAFT-16. Requires the real storage.
-    RefusedToStart: "a server refused to start from damage that others cannot mend",
+    RefusedToStart: "a server refused to start because its damage cannot be repaired",
     /// RAFT-16.
-    Mended: "a server got back from the others what it lacked",
+    Mended: "a server repaired its damage from other replicas",
 }
 
 /// How often each situation was reached.
@@ -214,9 +214,19 @@ impl Coverage {
         self.named.iter().map(|(name, counter)| (*name, counter.count))
     }
 
-    /// The [required](crate::Cluster::require_counts) operations and faults that never occurred.
-    pub fn missing(&self) -> impl Iterator<Item = &'static str> {
-        self.named.iter().filter(|(_, it)| it.is_required && it.count == 0).map(|(name, _)| *name)
+    /// Whether the scenario [requires](crate::Cluster::require_counts) any operation or fault.
+    pub fn has_requirements(&self) -> bool {
+        self.named.values().any(|counter| counter.is_required)
+    }
+
+    /// The required operations and faults that never occurred in a sum of so many `seeds`. Fewer than 100 seeds may
+    /// miss some by chance, so nothing is required of them.
+    pub fn missing(&self, seeds: u64) -> Vec<&'static str> {
+        if seeds < 100 {
+            return Vec::new();
+        }
+        let missing = self.named.iter().filter(|(_, it)| it.is_required && it.count == 0);
+        missing.map(|(name, _)| *name).collect()
     }
 
     /// Adds the counts from another run.

@@ -58,7 +58,7 @@ function spanFor(trace) {
 function tellRun(trace, name) {
   const verdict = byId("verdict");
   verdict.className = `pill ${trace.violation ? "bad" : trace.undecided ? "warn" : "good"}`;
-  say(verdict, trace.violation ? "a property was violated" : trace.undecided ? "a check is undecided" : "every promise kept");
+  say(verdict, trace.violation ? "a property was violated" : trace.undecided ? "a check is undecided" : "passed");
   const elected = trace.story.filter((item) => item.text.includes("elected")).length;
   say(byId("summary"), `${name}: ${trace.nodes.length} servers, ${(trace.end / 1000).toFixed(1)} s, ${whole(trace.messages.length)} messages, ${elected} elections`);
   document.title = `${name} – Quorate`;
