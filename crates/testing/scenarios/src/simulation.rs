@@ -221,8 +221,8 @@ impl<W: Workload> Simulation<W> {
             if awaited.is_some() || all_vote {
                 return Ok(awaited);
             }
-            let what = "the members are not what was asked for".to_string();
-            Ok(Some(Failure::liveness("changes of members come about", what)))
+            let what = "not all members have become voters again".to_string();
+            Ok(Some(Failure::liveness("membership changes complete", what)))
         })
     }
 

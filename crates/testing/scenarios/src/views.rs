@@ -165,7 +165,7 @@ impl Workload for LeaseHolders {
         let has_recovered = cluster.ids().into_iter().all(has_lease)
             && known.iter().all(|view| *view == known[0])
             && known[0].is_none_or(View::is_settled);
-        let failure = || Failure::liveness("everybody knows the view", format!("{known:?}"));
+        let failure = || Failure::liveness("all nodes learn the view", format!("{known:?}"));
         Ok((!has_recovered).then(failure))
     }
 }

@@ -188,7 +188,7 @@ impl Reader {
             if received != wanted && !(was_missed && received.is_empty()) {
                 let name = self.name();
                 let what =
-                    format!("{name}: told {received:?} of revision {revision}, not {wanted:?}");
+                    format!("{name}: received {received:?} of revision {revision}, not {wanted:?}");
                 return Err(Failure::safety("watch, complete between bookmarks", what));
             }
         }

@@ -174,7 +174,7 @@ impl KvWorkload {
     fn unsettled(&self, cluster: &Cluster) -> Option<String> {
         let open = self.clients.open_questions() + self.stock.open_calls();
         if open > 0 {
-            return Some(format!("{open} questions are not answered"));
+            return Some(format!("{open} calls have no reply"));
         }
         let store = match agreed_state(cluster, &self.group) {
             Ok(store) => store,
@@ -258,7 +258,10 @@ impl KvWorkload {
         if replayed == found {
             return Ok(());
         }
-        Err(Failure::safety("watch, complete", format!("told {replayed:?}, found {found:?}")))
+        Err(Failure::safety(
+            "watch, complete",
+            format!("the events give {replayed:?}, the store has {found:?}"),
+        ))
     }
 }
 
@@ -315,7 +318,7 @@ impl Workload for KvWorkload {
     }
 
     fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
-        Ok(self.unsettled(cluster).map(|what| Failure::liveness("calm", what)))
+        Ok(self.unsettled(cluster).map(|what| Failure::liveness("the service recovers", what)))
     }
 
     fn check(&mut self, cluster: &mut Cluster) -> Checked {

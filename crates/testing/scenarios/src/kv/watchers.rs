@@ -157,7 +157,7 @@ impl Watchers {
             if kv.mod_revision < last {
                 return Err(wrong(
                     "ordered",
-                    format!("revision {} is told after {last}", kv.mod_revision),
+                    format!("revision {} arrives after {last}", kv.mod_revision),
                 ));
             }
             last = kv.mod_revision;
@@ -177,12 +177,17 @@ impl Watchers {
     ) -> Result<(), Failure> {
         let watcher = &mut self.all[index];
         if revision < watcher.next {
-            let what = format!("watcher {index} is told of {revision}, and wants {}", watcher.next);
-            return Err(wrong("told once and whole", what));
+            let what = format!(
+                "watcher {index} receives revision {revision}, but expects {}",
+                watcher.next
+            );
+            return Err(wrong("each revision once and whole", what));
         }
         if revision > watcher.next && !watcher.overtaken {
-            let what =
-                format!("watcher {index} is told of {revision}, and not of {}", watcher.next);
+            let what = format!(
+                "watcher {index} receives revision {revision}, and has missed {}",
+                watcher.next
+            );
             return Err(wrong("no gap", what));
         }
         watcher.next = revision + 1;

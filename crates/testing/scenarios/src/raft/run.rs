@@ -83,7 +83,7 @@ impl LedgerClients {
             return Ok(());
         }
         let what = format!(
-            "read {read} at {node} found {length} values, though {floor} had been told of before it began"
+            "read {read} at {node} found {length} values, though {floor} had been acknowledged before it began"
         );
         Err(Failure::safety("reads are up to date", what))
     }
@@ -105,7 +105,7 @@ impl LedgerClients {
         }
         if let Some(phantom) = times.keys().find(|value| !self.asked.contains(value)) {
             let what = format!("value {phantom} was never asked for");
-            return Err(Failure::safety("nothing out of the air", what));
+            return Err(Failure::safety("no phantom writes", what));
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Workload for LedgerClients {
     fn poll(&mut self, cluster: &mut Cluster) -> Checked {
         let now = cluster.now();
         for (node, reply) in self.group.take_replies() {
-            cluster.annotate(Some(node), || format!("tells {reply:?}"));
+            cluster.annotate(Some(node), || format!("replies {reply:?}"));
             match reply {
                 LedgerReply::Written { value, length } => {
                     self.seen.written(now, value);

@@ -593,7 +593,7 @@ impl Client {
             | (Asked::Configure, error::NODE_EXISTS | error::NO_NODE) => {}
             (Asked::Prepare, error::NODE_EXISTS) => self.prepare_answered(),
             _ => {
-                let what = format!("{:?} was told {error} of {asked:?}", self.id);
+                let what = format!("{:?} got the error {error} for {asked:?}", self.id);
                 return Err(Failure::safety("ZK-3: refusals make sense", what));
             }
         }
@@ -651,7 +651,7 @@ impl Client {
             Asked::Configure => Ok(()),
             Asked::Get { path, .. } if self.linearizable && zxid < floor => {
                 let what = format!(
-                    "{:?} read {path} on a server at {zxid:#x}; {floor:#x} was told of before it asked",
+                    "{:?} read {path} on a server at {zxid:#x}; {floor:#x} was acknowledged before the read began",
                     self.id
                 );
                 Err(Failure::safety("ZK-8: linearizable reads are never stale", what))
@@ -715,7 +715,7 @@ impl Client {
         history.configurations += u64::from(has_no_new_event && found.len() == CONFIG.len());
         if has_no_new_event && found.iter().any(|value| value != generation) {
             let what = format!(
-                "{:?} saw the ready file of {generation}, was told nothing, and read {found:?}",
+                "{:?} saw the ready file of {generation}, got no notification, and read {found:?}",
                 self.id
             );
             return Err(Failure::safety("ZK-12: the ready file", what));

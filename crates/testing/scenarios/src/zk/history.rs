@@ -86,7 +86,7 @@ impl History {
     ) -> Result<(), Failure> {
         if zxid <= floor {
             let what = format!(
-                "{client:?} wrote {path} in {zxid:#x}, though {floor:#x} was told of before it began"
+                "{client:?} wrote {path} in {zxid:#x}, though {floor:#x} was acknowledged before it began"
             );
             return broken("ZK-5: writes are linearizable", what);
         }
@@ -195,7 +195,7 @@ impl History {
         for (client, path, Watch { set_at, seen }) in &self.watches {
             if let Some(change) = self.written_between(path, *set_at, *seen) {
                 let what = format!(
-                    "{client:?} watched {path} from {set_at:#x} on and saw {seen:#x} before it was told of {change:#x}"
+                    "{client:?} watched {path} from {set_at:#x} on and saw {seen:#x} before it was notified of {change:#x}"
                 );
                 return broken("ZK-12: the event before its effect", what);
             }

@@ -124,7 +124,7 @@ impl ZkWorkload {
 
     fn why_not_idle(&self, cluster: &Cluster) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|it| !it.quiet || !it.is_at_rest()) {
-            return Some(format!("{:?} is not at rest", client.id));
+            return Some(format!("{:?} is not idle", client.id));
         }
         if self.history.answers == self.answers_during_faults {
             return Some("nothing was answered".to_string());
@@ -176,7 +176,7 @@ impl ZkWorkload {
             for (path, watch) in client.watches() {
                 if let Some(change) = self.history.written_between(path, watch.set_at, i64::MAX) {
                     let what = format!(
-                        "{:?} watches {path} since {:#x} and was never told of {change:#x}",
+                        "{:?} watches {path} since {:#x} and was never notified of {change:#x}",
                         client.id, watch.set_at
                     );
                     return Err(Failure::safety("ZK-12: no watch is lost", what));
@@ -195,7 +195,8 @@ impl ZkWorkload {
         if (sure..=at_most).contains(&version) {
             return Ok(());
         }
-        let what = format!("{sure} to {at_most} increments were told of; the version is {version}");
+        let what =
+            format!("{sure} to {at_most} increments were acknowledged; the version is {version}");
         Err(Failure::safety("ZK-3: conditional writes lose nothing", what))
     }
 }
@@ -230,7 +231,7 @@ impl Workload for ZkWorkload {
     fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
         self.clients.iter_mut().for_each(|client| client.quiet = cluster.now() >= self.quiet_at);
         let why_not = self.why_not_idle(cluster);
-        Ok(why_not.map(|what| Failure::liveness("everybody is served again", what)))
+        Ok(why_not.map(|what| Failure::liveness("all clients are served again", what)))
     }
 
     fn check(&mut self, cluster: &mut Cluster) -> Checked {

@@ -233,7 +233,7 @@ impl Contender {
     /// Checks that a waiter with a living lease loses its place only through a call of its own.
     fn check_error(&self, status: &Status) -> Result<(), Failure> {
         if self.is_lasting && self.is_single && status.refusal().is_none() {
-            let what = format!("{}, and is told {status:?}", self.describe());
+            let what = format!("{}, and gets {status:?}", self.describe());
             return Err(Failure::safety("a waiter keeps its place", what));
         }
         Ok(())
