@@ -37,6 +37,7 @@ mod message;
 mod node;
 mod piece;
 mod remote;
+mod removal;
 mod state;
 mod topology;
 pub mod webhdfs;
@@ -51,5 +52,6 @@ pub use master::{DISK_BYTES_PER_BYTE, Master, Reply, Request, Ticket, TurnedAway
 pub use message::Message;
 pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};
 pub use remote::{FromVoter, ToVoter};
+pub use removal::{HOLDINGS, describe_loss, describe_shortfall};
 pub use state::{Applied, State, recovery_entry};
-pub use topology::{NodeInfo, Role, Topology};
+pub use topology::{NodeInfo, Role, SERVICE, Topology};

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::NodeId;
 
+/// The service's name in a node's registration.
+pub const SERVICE: &str = "files";
+
 /// The nodes that run the file service. A node's copy may be out of date.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_files::describe_loss;
 use quorate_runtime::catalog::query::Query;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::service::Departure;
@@ -44,9 +45,6 @@ impl Query for Holdings {
     type Answer = u64;
 }
 
-const SOME_FILES: &str = "some files (`quorate fs fsck /` lists those without a running replica)";
-const UNKNOWN: &str = "some files (the file service does not answer; see `quorate status`)";
-
 /// Objects if the leaving nodes hold the only replica of a chunk, or may hold one.
 pub(super) async fn loss_by(
     inbox: &Inbox,
@@ -62,10 +60,7 @@ pub(super) async fn loss_by(
             false => Some(false),
         }
     };
-    match timeout(GUARD_TIMEOUT, loses).await {
-        Ok(Some(loses)) => loses.then(|| SOME_FILES.into()),
-        _ => Some(UNKNOWN.into()),
-    }
+    describe_loss(timeout(GUARD_TIMEOUT, loses).await.ok().flatten())
 }
 
 /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
 use quorate_files::webhdfs::FileAccess;
-use quorate_files::{Master, State};
+use quorate_files::{HOLDINGS, Master, State};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
@@ -59,7 +59,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     runs_on_workers: true,
     recovery_entry: |group, node, _| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
     set_up,
-    ..Descriptor::new::<Status>("files", Backup::Group(GROUP, restore))
+    ..Descriptor::new::<Status>(quorate_files::SERVICE, Backup::Group(GROUP, restore))
 };
 
 fn restore(
@@ -284,7 +284,7 @@ impl Running for RunningFiles {
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
-            vec![Holding { what: "chunks", count: holdings(&self.inbox, node).await }]
+            vec![Holding { what: HOLDINGS, count: holdings(&self.inbox, node).await }]
         })
     }
 

@@ -237,11 +237,10 @@ impl ServiceStatus for Status {
     }
 
     fn shortfall(&self) -> Option<String> {
-        match self.missing + self.under_replicated {
-            _ if self.state == State::Failed => Some("a node has stopped serving files".into()),
-            0 => None,
-            count => Some(format!("{count} chunks lack replicas")),
+        if self.state == State::Failed {
+            return Some("a node has stopped serving files".into());
         }
+        quorate_files::describe_shortfall(self.missing, self.under_replicated)
     }
 
     fn writes_refused(&self) -> Option<&str> {

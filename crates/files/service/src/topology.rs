@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate_files::{NodeInfo, Role, Topology};
+use quorate_files::{NodeInfo, Role, SERVICE, Topology};
 use quorate_roster::Placement;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::tasks::spawn_essential;
-
-use crate::DESCRIPTOR;
 
 /// Calls `publish` with the topology, at once and after each change.
 pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 'static) {
@@ -26,16 +24,15 @@ pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 
 }
 
 fn topology(placement: &Placement) -> Topology {
-    let members = placement.roster.members.iter();
-    let members = members
-        .map(|(id, it)| (*id, &it.address, if it.votes { Role::Voter } else { Role::Learner }));
-    let workers =
-        placement.workers().filter(|(_, row)| row.registration.services.contains(DESCRIPTOR.name));
-    let workers = workers.map(|(id, row)| (id, &row.registration.address, Role::Worker));
-    let nodes = members.chain(workers).map(|(id, address, role)| {
+    let nodes = placement.nodes_with(SERVICE).map(|(id, address, role)| {
+        let role = match role {
+            quorate_roster::Role::Voter => Role::Voter,
+            quorate_roster::Role::Learner => Role::Learner,
+            quorate_roster::Role::Worker => Role::Worker,
+        };
         let rack = placement.rack(id).to_owned();
         let is_draining = placement.is_draining(id);
-        (id, NodeInfo { address: address.clone(), rack, role, is_draining })
+        (id, NodeInfo { address: address.into(), rack, role, is_draining })
     });
     Topology { nodes: nodes.collect(), knows_workers: !placement.table.nodes.is_empty() }
 }

@@ -97,6 +97,11 @@ impl Master {
         self.chunk_manager.holdings(now, state, node)
     }
 
+    /// Whether these servers may hold the only readable replica of a chunk.
+    pub fn would_lose_data(&self, state: &State, nodes: &[NodeId]) -> bool {
+        self.chunk_manager.would_lose_data(state, nodes)
+    }
+
     /// The approximate memory of the chunks' locations. The time to compute it grows with the chunks.
     pub fn location_bytes(&self) -> u64 {
         self.chunk_manager.servers.locations().memory_bytes()

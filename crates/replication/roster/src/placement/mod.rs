@@ -174,6 +174,16 @@ impl Placement {
         rows.filter(|(id, _)| self.role(*id) == Some(Role::Worker))
     }
 
+    /// The members, and the workers that run a service, each with its address and its role.
+    pub fn nodes_with(&self, service: &str) -> impl Iterator<Item = (NodeId, &str, Role)> {
+        let members = self.roster.members.iter();
+        let members = members.map(|(id, it)| {
+            (*id, &*it.address, if it.votes { Role::Voter } else { Role::Learner })
+        });
+        let workers = self.workers().filter(|(_, row)| row.registration.services.contains(service));
+        members.chain(workers.map(|(id, row)| (id, &*row.registration.address, Role::Worker)))
+    }
+
     /// The address of every voter, learner and worker.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         let members = self.roster.members.iter().map(|(id, member)| (*id, member.address.clone()));
