@@ -147,8 +147,10 @@ pub struct Network {
     /// The current delays and fault rates.
     pub options: NetworkOptions,
     nodes: u64,
-    /// The links, indexed by sender and then by receiver.
-    links: Vec<Link>,
+    /// The links, indexed by sender and then by receiver. A link is created when it is first used,
+    /// because a large cluster uses few of them.
+    links: Vec<Option<Box<Link>>>,
+    random: Random,
     /// If set, only these faults are injected.
     only: Option<BTreeSet<MessageFault>>,
     /// The faults injected so far, if recording is enabled.
@@ -158,13 +160,8 @@ pub struct Network {
 impl Network {
     /// Creates a fully connected network of servers 1 to `nodes`. Each link derives its streams from `random`.
     pub fn new(options: NetworkOptions, nodes: u64, random: &Random) -> Self {
-        let link = |from: u64, to: u64| Link {
-            rng: LinkRng::new(&random.derive(&format!("{from} to {to}"))),
-            sent: 0,
-            cut: false,
-        };
-        let links = (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| link(from, to)));
-        Self { options, nodes, links: links.collect(), only: None, recorded: None }
+        let links = (0..nodes * nodes).map(|_| None).collect();
+        Self { options, nodes, links, random: random.clone(), only: None, recorded: None }
     }
 
     /// Restricts fault injection to the given faults. All other faults are suppressed.
@@ -206,12 +203,12 @@ impl Network {
 
     /// Restores all links.
     pub fn heal(&mut self) {
-        self.links.iter_mut().for_each(|link| link.cut = false);
+        self.links.iter_mut().flatten().for_each(|link| link.cut = false);
     }
 
     /// Whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.links[self.place(from, to)].cut
+        self.links[self.place(from, to)].as_ref().is_some_and(|link| link.cut)
     }
 
     fn place(&self, from: NodeId, to: NodeId) -> usize {
@@ -223,7 +220,10 @@ impl Network {
 
     fn link(&mut self, from: NodeId, to: NodeId) -> &mut Link {
         let place = self.place(from, to);
-        &mut self.links[place]
+        self.links[place].get_or_insert_with(|| {
+            let rng = LinkRng::new(&self.random.derive(&format!("{} to {}", from.0, to.0)));
+            Box::new(Link { rng, sent: 0, cut: false })
+        })
     }
 
     /// Picks a random delay for each delivery of a message. A message may be lost, delivered once

@@ -219,8 +219,7 @@ impl Cluster {
     fn config(&self, id: NodeId) -> Config {
         let options = &self.env.options;
         let founders = options.founder_count();
-        let machine = self.env.machines.get(id);
-        let incarnation = machine.map_or(Incarnation::FOUNDER, |machine| machine.incarnation);
+        let incarnation = self.incarnation(id);
         let known = (1..=founders).map(NodeId).filter(|_| incarnation == Incarnation::FOUNDER);
         let mut config = Config::new(id, known);
         config.incarnation = incarnation;
@@ -317,6 +316,7 @@ impl Cluster {
     pub fn set_worker(&mut self, id: NodeId, is_worker: bool) {
         assert!(!self.is_up(id), "{id} changes its role while it runs");
         self.env.machines.get_mut(id).into_iter().for_each(|it| it.is_worker = is_worker);
+        self.dial_again();
     }
 
     /// Stops a server silently. It ignores restarts until it is [switched on](Self::switch_on).
@@ -373,6 +373,11 @@ impl Cluster {
         self.env.machines.get(id).map_or(0, |machine| machine.generation)
     }
 
+    /// A server's incarnation, which changes when it is [replaced](Self::replace).
+    pub fn incarnation(&self, id: NodeId) -> Incarnation {
+        self.env.machines.get(id).map_or(Incarnation::FOUNDER, |machine| machine.incarnation)
+    }
+
     /// Whether a server is up.
     pub fn is_up(&self, id: NodeId) -> bool {
         self.env.machines.get(id).is_some_and(|machine| machine.is_up)
@@ -425,7 +430,7 @@ impl Cluster {
             self.report_host(id, HostEvent::Stopped);
         }
         self.drop_links(id, noticed);
-        let others = self.ids();
+        let others = if self.is_worker(id) { Vec::new() } else { self.member_ids() };
         self.nodes.put(id, None);
         let Some(machine) = self.env.machines.get_mut(id) else { return };
         machine.is_up = false;

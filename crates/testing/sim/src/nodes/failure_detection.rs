@@ -67,7 +67,7 @@ impl Cluster {
 
     /// For each peer, whether its keep-alives would reach this server.
     fn others_heard_by(&self, id: NodeId) -> BTreeMap<NodeId, bool> {
-        let others = self.env.machines.iter().filter(|(other, _)| *other != id);
+        let others = self.env.machines.iter().filter(|(other, it)| *other != id && !it.is_worker);
         let heard = others.map(|(other, machine)| {
             let is_alive = machine.is_awake(self.env.now);
             (other, is_alive && !self.env.network.is_cut(other, id))

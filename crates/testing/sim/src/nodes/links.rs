@@ -4,7 +4,7 @@
 //! A node's management dials and admits the links, if the scenario [runs it](Cluster::manage_links). Otherwise, each
 //! worker has a link to every voter that it can reach, and gets that voter's placement and records through it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use quorate_roster::{Placement, Records};
 use crate::Mailbox;
 use crate::nodes::cluster::Cluster;
 
-const DELAY_MICROS_MAX: u64 = 3_000;
+const DELAY_MAX: Duration = Duration::from_millis(3);
 const REDIAL: Duration = Duration::from_millis(50);
 
 /// What a service learns about a peer: a worker on a voter, and a voter on a worker.
@@ -55,7 +55,6 @@ enum Frame {
 /// One host's end of a connection.
 struct End {
     peer: NodeId,
-    is_admitted: bool,
     /// Whether nothing more arrives.
     is_broken: bool,
     incoming: VecDeque<Frame>,
@@ -64,6 +63,12 @@ struct End {
 
 pub(crate) struct Links {
     ends: BTreeMap<(NodeId, ConnectionId), End>,
+    /// The connection that a host's services use for each peer.
+    admitted: BTreeMap<(NodeId, NodeId), ConnectionId>,
+    /// The time before which nothing arrives, by sender and receiver.
+    stalls: BTreeMap<(NodeId, NodeId), Time>,
+    /// The workers that will dial again without a management.
+    dialling: BTreeSet<NodeId>,
     services: BTreeMap<GroupId, Mailbox<LinkEvent>>,
     management: Option<Mailbox<ConnectionEvent>>,
     connections: u64,
@@ -72,8 +77,17 @@ pub(crate) struct Links {
 
 impl Links {
     pub(crate) fn new(random: Random) -> Self {
-        let (ends, services) = Default::default();
-        Self { ends, services, management: None, connections: 0, random }
+        let (ends, admitted, stalls, dialling, services) = Default::default();
+        Self {
+            ends,
+            admitted,
+            stalls,
+            dialling,
+            services,
+            management: None,
+            connections: 0,
+            random,
+        }
     }
 
     fn of(&self, node: NodeId) -> impl Iterator<Item = (ConnectionId, &End)> {
@@ -81,8 +95,12 @@ impl Links {
         ends.map(|((_, id), end)| (*id, end))
     }
 
+    fn delay(&mut self, max: Duration) -> Duration {
+        Duration::from_micros(self.random.below(max.as_micros() as u64))
+    }
+
     fn admitted(&self, node: NodeId, peer: NodeId) -> Option<ConnectionId> {
-        self.of(node).find(|(_, end)| end.peer == peer && end.is_admitted).map(|(id, _)| id)
+        self.admitted.get(&(node, peer)).copied()
     }
 }
 
@@ -95,10 +113,8 @@ impl Cluster {
 
     /// The peers that a host's services can send to.
     pub fn link_peers(&self, node: NodeId) -> Vec<NodeId> {
-        let admitted = self.links.of(node).filter(|(_, end)| end.is_admitted);
-        let mut peers = Vec::from_iter(admitted.map(|(_, end)| end.peer));
-        peers.sort();
-        peers
+        let admitted = self.links.admitted.range((node, NodeId(0))..=(node, NodeId(u64::MAX)));
+        admitted.map(|((_, peer), _)| *peer).collect()
     }
 
     /// Sends a message to the same service on a peer. Returns false if that is not connected.
@@ -115,6 +131,17 @@ impl Cluster {
         self.break_ends(b, a, silence);
     }
 
+    /// Like [`break_link`](Self::break_link), but both hosts notice it at once.
+    pub fn reset_link(&mut self, a: NodeId, b: NodeId) {
+        self.break_ends(a, b, DELAY_MAX);
+        self.break_ends(b, a, DELAY_MAX);
+    }
+
+    /// Holds back what one host sends to another from now on, also on later connections.
+    pub fn stall_link(&mut self, from: NodeId, to: NodeId, until: Time) {
+        self.links.stalls.insert((from, to), until);
+    }
+
     /// Makes a host notice, within some time, that its connections to a peer have ended.
     fn break_ends(&mut self, node: NodeId, peer: NodeId, within: Duration) {
         let open = self.links.of(node).filter(|(_, end)| end.peer == peer && !end.is_broken);
@@ -122,19 +149,18 @@ impl Cluster {
             let Some(end) = self.links.ends.get_mut(&(node, id)) else { continue };
             end.is_broken = true;
             end.incoming.clear();
-            let delay = Duration::from_micros(self.links.random.below(within.as_micros() as u64));
+            let delay = self.links.delay(within);
             self.schedule(self.now() + delay, node, None, move |it| it.end_connection(node, id));
         }
     }
 
     /// Ends the connections of a host whose process has ended.
     pub(crate) fn drop_links(&mut self, node: NodeId, noticed: bool) {
-        let ends = self.links.ends.extract_if(.., |(own, _), _| *own == node);
-        let within = match noticed {
-            true => Duration::from_micros(DELAY_MICROS_MAX),
-            false => self.env.options.link_silence,
-        };
-        for peer in Vec::from_iter(ends.map(|(_, end)| end.peer)) {
+        self.links.dialling.remove(&node);
+        let within = if noticed { DELAY_MAX } else { self.env.options.link_silence };
+        for (id, peer) in Vec::from_iter(self.links.of(node).map(|(id, end)| (id, end.peer))) {
+            self.links.ends.remove(&(node, id));
+            self.links.admitted.remove(&(node, peer));
             self.break_ends(peer, node, within);
         }
     }
@@ -144,7 +170,8 @@ impl Cluster {
         if self.is_cut(from, to) || self.is_cut(to, from) {
             return self.break_link(from, to);
         }
-        let soonest = self.now() + Duration::from_micros(self.links.random.below(DELAY_MICROS_MAX));
+        let stall = self.links.stalls.get(&(from, to)).copied().unwrap_or(Time::ZERO);
+        let soonest = self.now().max(stall) + self.links.delay(DELAY_MAX);
         let Some(end) = self.links.ends.get_mut(&(to, id)) else { return };
         if !end.is_broken {
             end.incoming.push_back(frame);
@@ -157,16 +184,18 @@ impl Cluster {
     fn receive_frame(&mut self, node: NodeId, id: ConnectionId) {
         let Some(end) = self.links.ends.get_mut(&(node, id)) else { return };
         let Some(frame) = end.incoming.pop_front() else { return };
-        let End { peer, is_admitted, .. } = *end;
+        let peer = end.peer;
         match frame {
             Frame::Open if self.links.management.is_none() => {
                 self.admit_connection(node, id);
-                self.share_state(node);
+                self.send_state(node, id);
             }
             Frame::Open => self.tell_management(node, ConnectionEvent::Accepted(id, peer)),
             Frame::Control(body) => self.tell_management(node, ConnectionEvent::Message(id, body)),
             Frame::Service(group, body) => {
-                if is_admitted && let Some(mailbox) = self.links.services.get(&group) {
+                if self.links.admitted(node, peer) == Some(id)
+                    && let Some(mailbox) = self.links.services.get(&group)
+                {
                     self.deliver(node, mailbox, LinkEvent::Message(peer, body));
                 }
             }
@@ -180,9 +209,11 @@ impl Cluster {
 
     fn end_connection(&mut self, node: NodeId, id: ConnectionId) {
         let Some(end) = self.links.ends.remove(&(node, id)) else { return };
-        if end.is_admitted {
+        if self.links.admitted(node, end.peer) == Some(id) {
+            self.links.admitted.remove(&(node, end.peer));
             self.tell_services(node, &LinkEvent::Lost(end.peer));
         }
+        self.keep_dialling(node, REDIAL);
         self.tell_management(node, ConnectionEvent::Closed(id));
     }
 
@@ -215,7 +246,7 @@ impl Cluster {
         for (node, peer) in [(from, to), (to, from)] {
             let incoming = VecDeque::new();
             let last_arrival = Time::ZERO;
-            let end = End { peer, is_admitted: false, is_broken: false, incoming, last_arrival };
+            let end = End { peer, is_broken: false, incoming, last_arrival };
             self.links.ends.insert((node, id), end);
         }
         self.transmit(from, id, Frame::Open);
@@ -229,13 +260,13 @@ impl Cluster {
 
     /// Offers a connection to a host's services, in place of any older one to the same peer.
     pub fn admit_connection(&mut self, node: NodeId, id: ConnectionId) {
-        let Some(&End { peer, is_admitted: false, .. }) = self.links.ends.get(&(node, id)) else {
-            return;
-        };
-        if let Some(older) = self.links.admitted(node, peer) {
-            self.close_connection(node, older);
+        let Some(&End { peer, .. }) = self.links.ends.get(&(node, id)) else { return };
+        match self.links.admitted(node, peer) {
+            Some(same) if same == id => return,
+            Some(older) => self.close_connection(node, older),
+            None => {}
         }
-        self.links.ends.entry((node, id)).and_modify(|end| end.is_admitted = true);
+        self.links.admitted.insert((node, peer), id);
         self.tell_services(node, &LinkEvent::Connected(peer));
     }
 
@@ -248,19 +279,33 @@ impl Cluster {
 
 /// The links of a scenario without management.
 impl Cluster {
+    /// Makes a worker dial until it has a connection to every member.
     pub(crate) fn keep_dialling(&mut self, worker: NodeId, after: Duration) {
+        if !self.is_worker(worker) || !self.links.dialling.insert(worker) {
+            return;
+        }
         let generation = Some(self.generation(worker));
         self.schedule(self.now() + after, worker, generation, move |cluster| {
             if cluster.links.management.is_some() {
                 return;
             }
+            cluster.links.dialling.remove(&worker);
             for voter in cluster.member_ids() {
-                if cluster.links.of(worker).all(|(_, end)| end.peer != voter) {
-                    cluster.dial(worker, voter);
+                let is_missing = cluster.links.of(worker).all(|(_, end)| end.peer != voter);
+                if is_missing && cluster.dial(worker, voter).is_none() {
+                    cluster.keep_dialling(worker, REDIAL);
                 }
             }
-            cluster.keep_dialling(worker, REDIAL);
         });
+    }
+
+    /// Makes the running workers look for a new member.
+    pub(crate) fn dial_again(&mut self) {
+        for node in self.ids() {
+            if self.is_up(node) {
+                self.keep_dialling(node, REDIAL);
+            }
+        }
     }
 
     /// Sends a voter's placement and records to its workers.
@@ -268,11 +313,14 @@ impl Cluster {
         if self.links.management.is_some() || self.is_worker(voter) {
             return;
         }
-        let admitted = self.links.of(voter).filter(|(_, end)| end.is_admitted);
-        for id in Vec::from_iter(admitted.map(|(id, _)| id)) {
-            let state = Frame::State(self.placement(voter).clone(), self.records(voter).clone());
-            self.transmit(voter, id, state);
+        for worker in self.link_peers(voter) {
+            self.send_state(voter, self.links.admitted[&(voter, worker)]);
         }
+    }
+
+    fn send_state(&mut self, voter: NodeId, id: ConnectionId) {
+        let state = Frame::State(self.placement(voter).clone(), self.records(voter).clone());
+        self.transmit(voter, id, state);
     }
 
     fn adopt_newer(&mut self, worker: NodeId, theirs: Placement, records: Arc<Records>) {
