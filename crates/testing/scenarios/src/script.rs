@@ -42,6 +42,20 @@ impl Script {
         Self { name, seed, profile, plan, message_faults: None, checker_steps: CHECKER_STEPS }
     }
 
+    /// A script without actions, for a test that injects its own faults.
+    pub(crate) fn empty(seed: u64) -> Self {
+        let (name, plan, message_faults) = Default::default();
+        let profile = FaultProfile::of_seed(seed);
+        Self { name, seed, profile, plan, message_faults, checker_steps: CHECKER_STEPS }
+    }
+
+    /// Merges more actions into the plan.
+    pub(crate) fn with(mut self, actions: Vec<Planned>) -> Self {
+        self.plan.extend(actions);
+        self.plan.sort_by_key(|planned| planned.at);
+        self
+    }
+
     /// Removes the actions that a scenario does not want.
     pub(crate) fn without(mut self, is_unwanted: impl Fn(&Action) -> bool) -> Self {
         self.plan.retain(|planned| !is_unwanted(&planned.action));

@@ -19,6 +19,8 @@ pub(crate) struct FaultProfile {
     loss_ppm: u32,
     duplicate_ppm: u32,
     late_ppm: u32,
+    /// Whether partitions also cut the workers' links.
+    pub(crate) partitions_workers: bool,
     /// Whether all disks are slow for the whole run.
     slow_disks: bool,
     drift_ppm_max: u64,
@@ -87,6 +89,7 @@ impl FaultProfile {
             read_ppm: some_of(random, 800_000),
             members_ppm: some_of(random, 30_000),
             nodes: [3, 3, 5, 5, 4, 7][random.below(6) as usize],
+            partitions_workers: true,
             slow_disks: random.chance_ppm(200_000),
             drift_ppm_max: if random.chance_ppm(300_000) { random.below(50_000) } else { 200 },
             heal_ppm: random.between(5_000, 60_000) as u32,
@@ -231,6 +234,11 @@ impl FaultProfile {
     /// Disables the faults that leave the log without room, for workloads that expect no refusals.
     pub(crate) fn with_room(self) -> Self {
         Self { full_ppm: 0, segment_reuse_fails: false, ..self }
+    }
+
+    /// Limits partitions to the members, so that the workers still hear a leader that is cut off.
+    pub(crate) fn with_workers_on_both_sides(self) -> Self {
+        Self { partitions_workers: false, ..self }
     }
 
     /// Forces the use of the real storage.

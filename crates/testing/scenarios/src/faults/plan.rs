@@ -9,8 +9,10 @@ use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_raft::Members;
 use quorate_sim::{Cluster, Violation};
 
+use super::data_path::DataFault;
 use super::fault_profile::FaultProfile;
 use super::targeted_faults::TargetedFaults;
+use super::workers::WorkerFault;
 
 /// How often the fault injector and the writers act.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
@@ -60,6 +62,10 @@ pub(crate) enum Action {
     Mute { node: NodeId },
     /// All links work again.
     Heal,
+    /// A worker or one of its links has a fault.
+    Worker { node: NodeId, fault: WorkerFault },
+    /// A chunkserver has a fault. `pick` seeds its random choices.
+    DataPath { node: NodeId, fault: DataFault, pick: u64 },
     /// A disk becomes slow, or fast again.
     Disk { node: NodeId, slow: bool },
     /// A server crashes, and a bit in its log is flipped.
@@ -156,16 +162,18 @@ impl Action {
                 world.stall(group, *node, *duration);
             }
             Self::Stop { node, duration } => world.pause(*node, *duration),
-            Self::Split { side } => split(world, side, None),
-            Self::Bridge { side, bridge } => split(world, side, Some(*bridge)),
+            Self::Split { side } => split(world, profile, side, None),
+            Self::Bridge { side, bridge } => split(world, profile, side, Some(*bridge)),
             Self::CutOneWay { from, to } => world.cut_one_way(*from, *to),
             Self::Deafen { node } => {
-                world.ids().into_iter().for_each(|from| world.cut_one_way(from, *node));
+                partitioned(world, profile).for_each(|from| world.cut_one_way(from, *node));
             }
             Self::Mute { node } => {
-                world.ids().into_iter().for_each(|to| world.cut_one_way(*node, to));
+                partitioned(world, profile).for_each(|to| world.cut_one_way(*node, to));
             }
             Self::Heal => world.heal(),
+            Self::Worker { node, fault } => fault.inject(world, *node),
+            Self::DataPath { .. } => {}
             Self::Disk { node, slow } => world.make_disk(*node, profile.disk(*slow)),
             Self::Rot { node, pick } => {
                 damage_disk(world, profile, *node, |world| world.rot_log(*node, *pick));
@@ -191,8 +199,8 @@ impl Action {
                     world.crash(leader, *noticed);
                 }
             }
-            Self::CutOff { with, noticed } => cut_off(world, *with, *noticed),
-            Self::Shrink { with, learners } => shrink(world, *with, *learners)?,
+            Self::CutOff { with, noticed } => cut_off(world, profile, *with, *noticed),
+            Self::Shrink { with, learners } => shrink(world, profile, *with, *learners)?,
             Self::Stall { node, group, duration } => world.stall(*group, *node, *duration),
             Self::Upgrade { node } => restart_upgraded(world, *node),
             Self::ReplaceDisk { node } => replace_disk(world, *node),
@@ -269,8 +277,13 @@ fn change_target(world: &Cluster) -> Option<NodeId> {
     world.leader().filter(|_| !world.lacks_something())
 }
 
-fn split(world: &mut Cluster, side: &[NodeId], bridge: Option<NodeId>) {
-    let ids = world.ids().into_iter().filter(|id| Some(*id) != bridge);
+/// The hosts that a partition can separate.
+fn partitioned(world: &Cluster, profile: &FaultProfile) -> std::vec::IntoIter<NodeId> {
+    if profile.partitions_workers { world.ids() } else { world.member_ids() }.into_iter()
+}
+
+fn split(world: &mut Cluster, profile: &FaultProfile, side: &[NodeId], bridge: Option<NodeId>) {
+    let ids = partitioned(world, profile).filter(|id| Some(*id) != bridge);
     let (here, there): (Vec<_>, Vec<_>) = ids.partition(|id| side.contains(id));
     for a in &here {
         there.iter().for_each(|b| world.cut(*a, *b));
@@ -279,26 +292,31 @@ fn split(world: &mut Cluster, side: &[NodeId], bridge: Option<NodeId>) {
 
 /// Returns the leader and the next `with` servers in id order, wrapping around at the end. The
 /// result is empty if there is no leader.
-fn leading_side(world: &Cluster, with: u64) -> Vec<NodeId> {
-    let nodes = world.ids().len() as u64;
+fn leading_side(world: &Cluster, profile: &FaultProfile, with: u64) -> Vec<NodeId> {
+    let nodes = partitioned(world, profile).len() as u64;
     let after = |leader: NodeId, by| NodeId((leader.0 - 1 + by) % nodes + 1);
     let side =
         world.leader().map(|leader| (0..=with.min(nodes - 1)).map(move |by| after(leader, by)));
     side.into_iter().flatten().collect()
 }
 
-fn cut_off(world: &mut Cluster, with: u64, noticed: bool) {
-    let side = leading_side(world, with);
-    split(world, &side, None);
+fn cut_off(world: &mut Cluster, profile: &FaultProfile, with: u64, noticed: bool) {
+    let side = leading_side(world, profile, with);
+    split(world, profile, &side, None);
     if noticed {
         let others = world.ids().into_iter().filter(|id| !side.contains(id));
         others.for_each(|there| side.iter().for_each(|here| world.hang_up(*here, there)));
     }
 }
 
-fn shrink(world: &mut Cluster, with: u64, learners: bool) -> Result<(), Violation> {
+fn shrink(
+    world: &mut Cluster,
+    profile: &FaultProfile,
+    with: u64,
+    learners: bool,
+) -> Result<(), Violation> {
     let Some(leader) = change_target(world) else { return Ok(()) };
-    let voters: BTreeSet<NodeId> = leading_side(world, with).into_iter().collect();
+    let voters: BTreeSet<NodeId> = leading_side(world, profile, with).into_iter().collect();
     let others = world.ids().into_iter().filter(|id| learners && !voters.contains(id)).collect();
     world.change_members(leader, Members { voters, learners: others })
 }
@@ -491,6 +509,8 @@ impl fmt::Display for Action {
             Self::LoseSegment { node, .. } => {
                 write!(f, "crash {node}, and an older segment of its log is lost")
             }
+            Self::Worker { node, fault } => write!(f, "worker {node}: {fault}"),
+            Self::DataPath { node, fault, .. } => write!(f, "data path of {node}: {fault:?}"),
             Self::Fill { node } => write!(f, "disk of {node} full"),
             Self::MakeRoom { node } => write!(f, "disk of {node} has room"),
             Self::CrashLeader { noticed: true } => f.write_str("crash the leader, noticed"),

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::NodeId;
+use quorate_files::State;
 use quorate_namespace::{CallId, Change, Done};
-use quorate_sim::{TraceEvent, WorldOptions};
+use quorate_sim::{Cluster, TraceEvent, WorldOptions};
 
 use super::deployment::{Deployment, quick_config};
 use super::host::Host;
@@ -17,6 +18,7 @@ pub(super) const N1: NodeId = NodeId(1);
 
 /// The cluster and its client.
 pub struct Case {
+    pub(super) cluster: Cluster,
     pub(super) site: Deployment,
     last_id: u64,
 }
@@ -28,18 +30,24 @@ impl Case {
         Self::start(hosts, WorldOptions { trace: true, ..WorldOptions::production() })
     }
 
+    /// Creates a cluster whose data nodes start at its first step.
+    pub(super) fn create(seed: u64, hosts: Vec<Host>, options: WorldOptions) -> Self {
+        let (cluster, site) = Deployment::alone(seed, options, hosts, |_, _| State::default());
+        Self { cluster, site, last_id: 0 }
+    }
+
     pub(super) fn start(hosts: Vec<Host>, options: WorldOptions) -> Self {
-        let mut case = Self { site: Deployment::new(1, options, hosts), last_id: 0 };
+        let mut case = Self::create(1, hosts, options);
         case.wait(3_000);
         case
     }
 
     /// Advances operations until all have ended or the time is up.
     pub(super) fn drive(&mut self, operations: &mut [Operation], ms: u64) -> Vec<Ending> {
-        let end = self.site.world.now() + Duration::from_millis(ms);
+        let end = self.cluster.now() + Duration::from_millis(ms);
         let mut endings = Vec::new();
-        while self.site.world.now() < end && endings.len() < operations.len().max(1) {
-            self.site.run_until(end).unwrap();
+        while self.cluster.now() < end && endings.len() < operations.len().max(1) {
+            self.site.run_until(&mut self.cluster, end).unwrap();
             for (id, response) in std::mem::take(&mut self.site.responses) {
                 let operation = operations.iter_mut().find(|operation| operation.id == id);
                 endings.extend(
@@ -110,6 +118,6 @@ impl Case {
 
     /// The messages and roles so far.
     pub fn trace(&self) -> &[TraceEvent] {
-        self.site.world.trace()
+        self.cluster.trace()
     }
 }

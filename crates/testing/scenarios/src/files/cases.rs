@@ -7,14 +7,13 @@ use quorate_files::{
     BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Liveness, Request, Topology,
     file_name,
 };
-use quorate_namespace::{CallId, Change, ChunkId, Done, ErrorKind};
+use quorate_namespace::{CallId, Change, ChunkId, Done, ErrorKind, Extent};
 use quorate_raft::Members;
 use quorate_sim::WorldOptions;
 
 use super::audit;
 pub(super) use super::case::{Case, DONE, N1};
-use super::deployment::{Deployment, address, quick_config};
-use super::faults::reboot;
+use super::deployment::{address, quick_config};
 use super::host::Host;
 use super::model::noise;
 use super::operation::{Ending, Operation, create};
@@ -52,25 +51,32 @@ impl Case {
     }
 
     pub(super) fn health(&self) -> Health {
-        self.site.health(N1).unwrap()
+        self.site.health(&self.cluster, N1).unwrap()
+    }
+
+    pub(super) fn reboot(&mut self, node: NodeId) {
+        self.site.reboot(&mut self.cluster, node).unwrap();
+    }
+
+    pub(super) fn committed(&self) -> Vec<Extent> {
+        audit::committed(&self.cluster, &self.site)
     }
 
     pub(super) fn lengths(&self) -> Vec<u32> {
-        audit::committed(&self.site).iter().map(|range| range.length).collect()
+        self.committed().iter().map(|range| range.length).collect()
     }
 
     /// How many chunks have exactly this many replicas on running nodes.
     pub(super) fn chunks_with(&self, replicas: usize) -> usize {
-        let holders =
-            audit::committed(&self.site).into_iter().map(|it| audit::holders(&self.site, it));
+        let holders = self.committed().into_iter().map(|it| audit::holders(&self.site, it));
         holders
-            .filter(|on| on.iter().filter(|it| self.site.is_up(**it)).count() == replicas)
+            .filter(|on| on.iter().filter(|it| self.cluster.is_up(**it)).count() == replicas)
             .count()
     }
 
     pub(super) fn run_until_idle(&mut self) {
         self.wait(15_000);
-        assert_eq!(audit::check_no_leftovers(&mut self.site, N1), Ok(()));
+        assert_eq!(audit::check_no_leftovers(&self.cluster, &mut self.site, N1), Ok(()));
     }
 }
 
@@ -148,10 +154,10 @@ fn a_check_reads_one_replica_and_starts_its_repair() {
     let mut case = Case::with(&[1; 4], &without_scrub());
     case.put("/a", 100_000);
     case.wait(5_000);
-    let range = audit::committed(&case.site)[0];
+    let range = case.committed()[0];
     let [intact, rotten, down] = audit::holders(&case.site, range)[..] else { panic!() };
     case.rot(rotten.0, HEADER_BYTES + 99_999);
-    case.site.world.crash(down, true);
+    case.cluster.crash(down, true);
     for (server, expected) in [
         (intact, Ending::Read(noise(100_000).into())),
         (rotten, Ending::Failed(Error::Unreadable(range.chunk))),
@@ -161,7 +167,7 @@ fn a_check_reads_one_replica_and_starts_its_repair() {
         check.check(&mut case.site, range, server);
         assert_eq!(case.drive(&mut [check], 10_000), [expected]);
     }
-    case.site.world.restart(down);
+    case.cluster.restart(down);
     case.run_until_idle();
 }
 
@@ -172,15 +178,16 @@ fn a_slow_reader_finishes_a_file_that_was_replaced() {
     case.put("/a", 1_000_000);
     let mut reader = Operation::new(100, NodeId(2));
     reader.read(&mut case.site, "/a");
-    let next_response = |site: &mut Deployment| {
+    let next_response = |Case { cluster, site, .. }: &mut Case| {
         while site.responses.is_empty() {
-            site.run_until(site.world.now() + Duration::from_secs(1)).unwrap();
+            let end = cluster.now() + Duration::from_secs(1);
+            site.run_until(cluster, end).unwrap();
         }
         site.responses.remove(0).1
     };
-    let slice = next_response(&mut case.site);
+    let slice = next_response(&mut case);
     reader.receive(&mut case.site, slice);
-    let first_piece = next_response(&mut case.site);
+    let first_piece = next_response(&mut case);
     case.put("/a", 0);
     case.wait(10_000);
     reader.receive(&mut case.site, first_piece);
@@ -193,7 +200,7 @@ fn a_slow_reader_finishes_a_file_that_was_replaced() {
 fn a_stalled_replica_holds_back_the_client_until_it_is_replaced() {
     for stalled in 1..=3 {
         let mut case = Case::new(3);
-        let until = case.site.world.now() + Duration::from_secs(8);
+        let until = case.cluster.now() + Duration::from_secs(8);
         case.site.host(NodeId(stalled)).disks_stalled_until = until;
         let mut upload = [case.begin(1, "/a", create(true), noise(1_000_000))];
         assert_eq!(case.drive(&mut upload, 400), []);
@@ -216,10 +223,9 @@ fn a_primary_that_lost_its_lease_cannot_extend_its_chunk() {
         let mut upload = [case.begin(1, "/b", create(true), noise(200))];
         if case.drive(&mut upload, pause_after_ms).is_empty() {
             let pause = Duration::from_secs(8);
-            case.site.world.pause(N1, pause);
-            case.site.host(N1).paused_until = case.site.world.now() + pause;
+            case.cluster.pause(N1, pause);
             assert_eq!(case.drive(&mut upload, 7_900), []);
-            let sealed = case.site.namespace().unwrap().chunk(ChunkId(1)).unwrap();
+            let sealed = case.site.namespace(&case.cluster).unwrap().chunk(ChunkId(1)).unwrap();
             assert_eq!(case.drive(&mut upload, 20_000), [DONE]);
             assert_eq!((sealed.sealed, sealed.length), (true, case.lengths()[0]));
             rewrites += usize::from(sealed.length == 100);
@@ -288,7 +294,7 @@ fn an_old_chunk_is_compacted_under_steady_overwrites() {
         }
         case.wait(200);
     }
-    assert_eq!(case.site.namespace().unwrap().chunk(ChunkId(1)), None);
+    assert_eq!(case.site.namespace(&case.cluster).unwrap().chunk(ChunkId(1)), None);
     assert!(case.has("/old", 1_000));
 }
 
@@ -298,15 +304,15 @@ fn repair_prioritizes_chunks_with_one_replica_and_obeys_its_rate_limit() {
     let mut case =
         Case::with(&[0, 1, 1, 1, 1, 1], &Config { repair_rate: 200_000, ..quick_config() });
     case.put("/a", 8_000_000);
-    [5, 6].into_iter().for_each(|node| case.site.world.crash(NodeId(node), true));
+    [5, 6].into_iter().for_each(|node| case.cluster.crash(NodeId(node), true));
     let urgent = case.chunks_with(1);
     let complete = case.chunks_with(3);
-    let began = case.site.world.now();
+    let began = case.cluster.now();
     assert!(urgent > 6);
     let before = case.total(|it| it.copied_bytes);
     while case.chunks_with(1) > 0 {
         case.wait(200);
-        let seconds = case.site.world.now().since(began).as_secs() + 1;
+        let seconds = case.cluster.now().since(began).as_secs() + 1;
         assert!(seconds < 20 && case.total(|it| it.copied_bytes) - before <= seconds * 3 * 200_000);
     }
     // Some less urgent chunks may be copied early, by a server that already holds all the urgent
@@ -327,10 +333,10 @@ fn a_restart_does_not_trigger_re_replication() {
     let mut case = Case::with(&[0, 1, 1, 1, 1], &Config { chunk_bytes: 1_000, ..quick_config() });
     case.put("/a", 300_000);
     case.run_until_idle();
-    case.site.world.ids().into_iter().for_each(|node| reboot(&mut case.site, node));
-    case.site.world.crash(NodeId(4), true);
+    case.cluster.ids().into_iter().for_each(|node| case.reboot(node));
+    case.cluster.crash(NodeId(4), true);
     case.wait(2_000);
-    case.site.world.restart(NodeId(4));
+    case.cluster.restart(NodeId(4));
     case.run_until_idle();
     assert_eq!((case.total(|it| it.copied_bytes), case.health().census.chunks), (0, 300));
 }
@@ -351,12 +357,12 @@ fn a_drained_server_empties_and_rebalancing_fills_it_again() {
 fn removed_members_do_not_count_towards_the_replicas_of_a_write() {
     let mut case =
         Case::with(&[1; 3], &Config { dead_after: Duration::from_secs(600), ..quick_config() });
-    let leader = case.site.world.leader().unwrap();
+    let leader = case.cluster.leader().unwrap();
     let alone = Members { voters: [leader].into(), learners: [].into() };
-    case.site.world.change_members(leader, alone).unwrap();
+    case.cluster.change_members(leader, alone).unwrap();
     case.wait(1_000);
-    for node in case.site.world.ids().into_iter().filter(|node| *node != leader) {
-        case.site.world.crash(node, true);
+    for node in case.cluster.ids().into_iter().filter(|node| *node != leader) {
+        case.cluster.crash(node, true);
     }
     assert_eq!(case.write(leader.0, "/a", create(true), 100), DONE);
 }
@@ -366,7 +372,7 @@ fn removed_members_do_not_count_towards_the_replicas_of_a_write() {
 fn a_removed_member_is_not_heard_until_it_is_added_again() {
     let mut case = Case::new(3);
     for (last, liveness) in [(2, Liveness::Dead), (3, Liveness::Live)] {
-        let mut topology = Topology::clone(&case.site.topology);
+        let mut topology = Topology::clone(&case.site.topology(&case.cluster, N1));
         topology.nodes.retain(|node, _| node.0 <= last);
         case.site.drive(N1, |driver, _| driver.set_topology(topology.into()));
         case.wait(5_000);
@@ -379,7 +385,7 @@ fn a_node_dials_the_new_address_of_a_member() {
     let mut case = Case::new(2);
     for (dialled, liveness) in [("elsewhere".into(), Liveness::Dead), (address(N1), Liveness::Live)]
     {
-        let mut topology = Topology::clone(&case.site.topology);
+        let mut topology = Topology::clone(&case.site.topology(&case.cluster, N1));
         topology.nodes.entry(N1).and_modify(|info| info.address = dialled);
         case.site.drive(NodeId(2), |driver, _| driver.set_topology(topology.into()));
         case.wait(5_000);
@@ -402,7 +408,7 @@ fn a_write_avoids_a_congested_connection_without_a_timeout() {
 fn a_disk_runs_four_writes_at_a_time_and_reads_pass_them() {
     let mut case = Case::new(1);
     case.put("/a", 100);
-    case.site.host(N1).disks_stalled_until = case.site.world.now() + Duration::from_millis(400);
+    case.site.host(N1).disks_stalled_until = case.cluster.now() + Duration::from_millis(400);
     let begin = |number| case.begin(1, &format!("/{number}"), create(true), noise(10_000));
     let mut operations: Vec<Operation> = (0..10).map(begin).collect();
     operations.push(Operation::new(100, N1));
@@ -451,7 +457,7 @@ fn a_shortage_of_descriptors_damages_nothing_and_can_be_retried() {
 #[test]
 fn only_the_leaders_limit_on_the_namespace_counts() {
     let mut case = Case::new(3);
-    let leader = case.site.world.leader().unwrap();
+    let leader = case.cluster.leader().unwrap();
     let follower = NodeId(leader.0 % 3 + 1);
     case.site.request(follower, 0, |_| Request::Limit(1));
     assert_eq!(case.write(follower.0, "/a", create(true), 100), DONE);
@@ -469,7 +475,7 @@ fn a_copy_to_a_failing_disk_leaves_no_file_behind() {
     for fuse in 0..8 {
         let mut case = Case::new(4);
         case.put("/a", 10_000);
-        let holders = audit::holders(&case.site, audit::committed(&case.site)[0]);
+        let holders = audit::holders(&case.site, case.committed()[0]);
         let spare = (1..=4).map(NodeId).find(|node| !holders.contains(node)).unwrap();
         case.site.host(spare).volumes[0].fuse = Some(fuse);
         case.site.request(N1, 0, |ticket| Request::Drain(ticket, holders[1], true));

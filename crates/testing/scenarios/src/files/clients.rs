@@ -7,10 +7,11 @@ use quorate_namespace::{CallId, Change, Done};
 
 use super::deployment::Deployment;
 use super::io::Response;
-use super::model::{BODY_BYTES_MAX, File, Model};
+use super::model::{File, Model};
 use super::operation::{Ending, Operation, create};
 use crate::Failure;
 
+pub(super) const ANSWERED: &str = "every request is answered";
 const FILES: u64 = 12;
 const LOGS: u64 = 2;
 const CLIENTS_PER_NODE: usize = 3;
@@ -18,6 +19,8 @@ const CLIENTS_PER_NODE: usize = 3;
 #[derive(Clone, Copy, Debug)]
 enum Task {
     Read(File),
+    /// A read that is repeated until it succeeds.
+    ReadBack(File),
     CreateLog(File),
     /// A create or a plain append, which is never retried.
     Write(usize),
@@ -41,6 +44,7 @@ pub(super) struct Clients {
     running: Vec<Running>,
     backlog: Vec<Task>,
     last_id: u64,
+    body_bytes_max: u64,
     /// The probability of starting a new operation in each tick.
     pub(super) start_ppm: u32,
     /// The nodes that clients use.
@@ -50,9 +54,15 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(mut random: Random, gateways: Vec<NodeId>) -> Self {
+    pub(super) fn new(
+        random: Random,
+        gateways: Vec<NodeId>,
+        start_ppm: u32,
+        body_bytes_max: u64,
+    ) -> Self {
         Self {
-            start_ppm: random.between(100_000, 500_000) as u32,
+            start_ppm,
+            body_bytes_max,
             random,
             model: Model::new(),
             running: Vec::new(),
@@ -63,23 +73,26 @@ impl Clients {
         }
     }
 
-    pub(super) fn are_idle(&self) -> bool {
-        self.running.is_empty() && self.backlog.is_empty()
+    /// Begins no more operations, and awaits the running ones.
+    pub(super) fn finish(&mut self) -> Option<Failure> {
+        self.start_ppm = 0;
+        let task = self.running.first().map(|it| &it.task).or(self.backlog.first())?;
+        Some(Failure::liveness(ANSWERED, format!("a client still waits for {task:?}")))
     }
 
     pub(super) fn read_everything(&mut self) {
         let files = (0..FILES).map(File::Whole).chain((0..LOGS).map(File::Log));
-        self.backlog.extend(files.map(Task::Read));
+        self.backlog.extend(files.map(Task::ReadBack));
     }
 
     pub(super) fn tick(&mut self, site: &mut Deployment) -> Result<(), Failure> {
-        let now = site.world.now();
-        let is_cut = |it: &Running| {
-            !site.is_up(it.operation.node)
-                || site.hosts[&it.operation.node].generation != it.generation
-        };
+        let now = site.now;
+        let is_cut = |it: &Running| site.has_ended(it.operation.node, it.generation);
         while let Some(at) = self.running.iter().position(is_cut) {
-            self.finish(now, at, Ending::Failed(Error::Unknown))?;
+            self.end(now, at, Ending::Failed(Error::Unknown))?;
+        }
+        if self.gateways.is_empty() {
+            return Ok(());
         }
         let node = self.gateways[self.random.below(self.gateways.len() as u64) as usize];
         let load = self.running.iter().filter(|running| running.operation.node == node).count();
@@ -102,7 +115,7 @@ impl Clients {
             0..=4 => Task::Read(whole),
             5 => Task::Read(log),
             6..=10 => Task::Write(model.begin(now, whole, random.below(4_000))),
-            11..=12 => Task::Write(model.begin(now, whole, random.below(BODY_BYTES_MAX))),
+            11..=12 => Task::Write(model.begin(now, whole, random.below(self.body_bytes_max))),
             13..=14 => Task::Write(model.begin(now, log, random.below(6_000))),
             _ => {
                 Task::Record { number: model.begin(now, log, random.below(1_000)), in_doubt: false }
@@ -114,7 +127,7 @@ impl Clients {
         self.last_id += 1;
         let mut operation = Operation::new(self.last_id, node);
         match task {
-            Task::Read(file) => operation.read(site, &file.path()),
+            Task::Read(file) | Task::ReadBack(file) => operation.read(site, &file.path()),
             Task::CreateLog(file) => {
                 operation.write(site, &file.path(), create(false), Default::default())
             }
@@ -130,7 +143,7 @@ impl Clients {
             }
         }
         let generation = site.hosts[&node].generation;
-        let began = site.world.now();
+        let began = site.now;
         self.running.push(Running { task, operation, generation, began });
     }
 
@@ -144,23 +157,25 @@ impl Clients {
                 operation.edit.is_some() && !self.is_strict && self.random.chance_ppm(50_000);
             let response = if breaks_off { Response::Failed(Error::Interrupted) } else { response };
             if let Some(ending) = operation.receive(site, response) {
-                self.finish(site.world.now(), at, ending)?;
+                self.end(site.now, at, ending)?;
             }
         }
         Ok(())
     }
 
-    fn finish(&mut self, now: Time, at: usize, ending: Ending) -> Result<(), Failure> {
+    fn end(&mut self, now: Time, at: usize, ending: Ending) -> Result<(), Failure> {
         let Running { task, began, operation, .. } = self.running.remove(at);
         match (task, ending) {
             (_, ending @ (Ending::Failed(_) | Ending::Written(Err(_)))) if self.is_strict => {
                 let what = format!("{task:?} at {} since {began}: {ending:?}", operation.node);
                 return Err(Failure::liveness("clients see no error", what));
             }
-            (Task::Read(file), Ending::Read(content)) => {
+            (Task::Read(file) | Task::ReadBack(file), Ending::Read(content)) => {
                 self.model.read(began, now, file, &content)?
             }
-            (Task::CreateLog(_), Ending::Failed(_)) => self.backlog.push(task),
+            (Task::CreateLog(_), Ending::Failed(_)) | (Task::ReadBack(_), _) => {
+                self.backlog.push(task)
+            }
             (Task::Read(_) | Task::CreateLog(_), _)
             | (Task::Write(_), Ending::Failed(Error::Unknown)) => {}
             (Task::Write(number) | Task::Record { number, .. }, Ending::Written(Ok(done))) => {

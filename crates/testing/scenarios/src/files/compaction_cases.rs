@@ -27,7 +27,11 @@ impl Case {
     }
 
     fn extent_count(&self) -> usize {
-        self.site.namespace().expect("a master is up").extents_from(Place::default()).count()
+        self.site
+            .namespace(&self.cluster)
+            .expect("a master is up")
+            .extents_from(Place::default())
+            .count()
     }
 
     fn has_records(&mut self, path: &str, records: usize) -> bool {
@@ -76,10 +80,10 @@ fn a_file_that_cannot_be_read_is_left_alone() {
     let mut case = cluster(0, 3, 1, &Config { lease: quick_config().lease * 4, ..quick_config() });
     assert_eq!(case.write(4, "/log", create(true), 0), DONE);
     case.append_records([4, 5], 0..20);
-    (4..=6).for_each(|node| case.site.crash(NodeId(node)));
+    (4..=6).for_each(|node| case.cluster.crash(NodeId(node), true));
     case.wait(20_000);
     assert_eq!((case.extent_count(), case.total(|it| it.compacted_bytes)), (20, 0));
-    (4..=6).for_each(|node| case.site.restart(NodeId(node)));
+    (4..=6).for_each(|node| case.cluster.restart(NodeId(node)));
     case.wait(90_000);
     assert!(case.extent_count() < 4 && case.has_records("/log", 20));
 }

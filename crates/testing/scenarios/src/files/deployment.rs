@@ -1,5 +1,7 @@
-//! Runs the masters as a simulated Raft group. Each master shares a machine with a data node, so a
-//! crash, pause or partition affects both of them. Workers have only a data node.
+//! Runs a data node on each host of the cluster, and connects it to its disks and to the masters. A
+//! member has its own master. A worker reaches the voters' masters through the cluster's links.
+//!
+//! Clients only queue their inputs at a driver. All else happens in [`Deployment::poll`].
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -7,100 +9,103 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Random, RequestId, Time};
+use quorate_contracts::{GroupId, NodeId, Random, RequestId, Time, WireFormat};
 use quorate_files::{
-    Config, DataDriver, DataNode, Health, Input, Master, Message, NodeInfo, Reply, Request, Role,
-    State, Ticket, Topology,
+    Config, DataDriver, DataNode, FromVoter, Health, Input, Master, NodeInfo, Reply, Request, Role,
+    SERVICE, State, Ticket, ToVoter, Topology,
 };
 use quorate_namespace::Namespace;
-use quorate_sim::{World, WorldOptions};
+use quorate_raft::Replica;
+use quorate_roster::Placement;
+use quorate_sim::{Cluster, Groups, Handle, HostEvent, LinkEvent, Mailbox, WorldOptions};
 
+use super::connections::ConnectionEvent;
 use super::host::Host;
-use super::io::{Connection, Effect, Reader, Response, SimIo};
-use super::links::{Link, LinkEvent, Traffic};
+use super::io::{Connection, Effect, Response, SimIo};
 use crate::Failure;
+use crate::simulation::Checked;
 
+/// The masters' group in a cluster that has no other.
+const ONLY_GROUP: GroupId = GroupId(1);
 /// How long a driver may take to start a round. Inputs that arrive meanwhile share the round.
 const ROUND_DELAY_MICROS_MAX: u64 = 200;
+const LINK_SILENCE: Duration = Duration::from_millis(600);
 
 pub(super) enum Event {
-    Accept(Rc<Connection>),
-    Arrive(Rc<Connection>, Message),
-    /// A late or duplicate message, which arrives even if its connection has ended.
-    Stray(NodeId, Message),
-    ReaderClosed(Rc<Connection>),
-    WriterClosed(Rc<Connection>),
+    Connection(ConnectionEvent),
     Master(Request),
-    Link(LinkEvent),
     /// The node learns the current topology.
     Topology,
     Disk(u64),
     Round,
 }
 
-struct FalseAlarm {
-    property: &'static str,
-    warning: String,
+/// The messages that are not a chunk's bytes, or requests for them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Traffic {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
 }
 
-impl FalseAlarm {
-    fn of(node: NodeId, warning: &str) -> Option<Self> {
-        let is_caused_by = |error: ErrorKind| warning.ends_with(&error.to_string());
-        let property = if is_caused_by(ErrorKind::OutOfMemory) {
-            "a shortage is not damage"
-        } else if is_caused_by(ErrorKind::TimedOut) && warning.contains("is damaged") {
-            "a hang is not damage"
-        } else {
-            return None;
-        };
-        Some(Self { property, warning: format!("{node}: {warning}") })
+impl Traffic {
+    pub(super) fn count(&mut self, bytes: usize) {
+        self.messages += 1;
+        self.bytes += bytes as u64;
     }
 }
 
 pub(super) struct Deployment {
-    pub(super) world: World<Master>,
+    pub(super) masters: Handle<Master>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
+    /// The topology of a cluster without the system group. Otherwise each host derives its own.
+    pub(super) fixed_topology: Option<Arc<Topology>>,
     /// The probability that a data message is lost. The same probability applies to duplication,
     /// long delays and bit flips.
     pub(super) message_fault_ppm: u32,
     /// The probability that a message breaks its link.
     pub(super) link_fault_ppm: u32,
-    pub(super) topology: Arc<Topology>,
-    /// The latest link of each worker and voter.
-    pub(super) links: BTreeMap<(NodeId, NodeId), Rc<Link>>,
     pub(super) control: Traffic,
     /// The bytes that voters have sent to workers on data connections.
     pub(super) relayed_bytes: usize,
+    /// The time of the last poll, at which clients act.
+    pub(super) now: Time,
     /// Pending notifications for clients, each with its operation's id.
     pub(super) responses: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
-    /// A warning that blames a disk or a replica for something that says nothing about it.
-    false_alarm: Option<FalseAlarm>,
-    pub(super) random: Random,
-    /// The workers that have yet to start for the first time.
-    unstarted: Vec<NodeId>,
-    /// Scheduled events, each with its target node and that node's process generation.
-    events: BTreeMap<(Time, u64), (NodeId, u64, Event)>,
-    serial: u64,
     /// The connections of which at least one end is open.
-    connections: Vec<Rc<Connection>>,
+    pub(super) connections: Vec<Rc<Connection>>,
+    pub(super) random: Random,
+    events: Mailbox<Event>,
+    host_events: Mailbox<HostEvent>,
+    link_events: Mailbox<LinkEvent>,
+    /// The nodes whose driver has been called since the last poll.
+    driven: Vec<NodeId>,
+    last_job: u64,
 }
 
 pub(super) fn address(node: NodeId) -> String {
     format!("host{}", node.0)
 }
 
-/// Describes a chunkserver's message for the player, which has lanes only for voters.
-fn chunk_message(message: &Message) -> String {
-    let fields = format!("{message:?}");
-    let name = fields.trim_start_matches("Message { head: ").split(' ').next().unwrap_or_default();
-    format!("Chunk{name} {} B", message.encode().1.len())
-}
-
 pub(super) fn describe(node: NodeId, host: &Host) -> NodeInfo {
     let role = if host.is_worker { Role::Worker } else { Role::Voter };
     NodeInfo { address: address(node), rack: host.config.rack.clone(), role, is_draining: false }
+}
+
+/// Derives the topology as the service does.
+pub(super) fn topology_of(placement: &Placement) -> Topology {
+    let nodes = placement.nodes_with(SERVICE).map(|(id, address, role)| {
+        let role = match role {
+            quorate_roster::Role::Voter => Role::Voter,
+            quorate_roster::Role::Learner => Role::Learner,
+            quorate_roster::Role::Worker => Role::Worker,
+        };
+        let rack = placement.rack(id).to_owned();
+        let is_draining = placement.is_draining(id);
+        (id, NodeInfo { address: address.into(), rack, role, is_draining })
+    });
+    Topology { nodes: nodes.collect(), knows_workers: !placement.table.nodes.is_empty() }
 }
 
 /// Returns a configuration with small sizes and short timers, so that even a short run involves
@@ -127,130 +132,156 @@ pub(super) fn quick_config() -> Config {
     }
 }
 
+/// Fails if a warning blames a disk or a replica for something that says nothing about it.
+fn check_warning(node: NodeId, warning: &str) -> Checked {
+    let is_caused_by = |error: ErrorKind| warning.ends_with(&error.to_string());
+    let property = if is_caused_by(ErrorKind::OutOfMemory) {
+        "a shortage is not damage"
+    } else if is_caused_by(ErrorKind::TimedOut) && warning.contains("is damaged") {
+        "a hang is not damage"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::safety(property, format!("{node}: {warning}")))
+}
+
 impl Deployment {
-    /// The workers must come last among the hosts.
-    pub(super) fn new(seed: u64, options: WorldOptions, hosts: Vec<Host>) -> Self {
-        Self::with_states(seed, options, hosts, |_, _| State::default())
+    /// `hosts` has an element for each host of the cluster, in the order of their ids.
+    pub(super) fn new(
+        cluster: &mut Cluster,
+        masters: Handle<Master>,
+        hosts: Vec<Host>,
+        seed: u64,
+    ) -> Self {
+        Self {
+            hosts: cluster.ids().into_iter().zip(hosts).collect(),
+            fixed_topology: None,
+            message_fault_ppm: 0,
+            link_fault_ppm: 0,
+            control: Traffic::default(),
+            relayed_bytes: 0,
+            now: Time::ZERO,
+            responses: Vec::new(),
+            crashed: Vec::new(),
+            connections: Vec::new(),
+            random: Random::new(seed).derive("data path"),
+            events: Mailbox::default(),
+            host_events: cluster.watch_hosts(),
+            link_events: cluster.open_link(masters.id()),
+            masters,
+            driven: Vec::new(),
+            last_job: 0,
+        }
     }
 
+    /// Creates a cluster that runs only the file system. The workers must come last among the hosts.
     /// `state` gets a node and a seed at each start of a master.
-    pub(super) fn with_states(
+    pub(super) fn alone(
         seed: u64,
         options: WorldOptions,
         hosts: Vec<Host>,
         state: impl Fn(NodeId, u64) -> State + 'static,
-    ) -> Self {
+    ) -> (Cluster, Self) {
         let configs: Vec<Config> = hosts.iter().map(|host| host.config.clone()).collect();
-        let nodes = hosts.iter().filter(|host| !host.is_worker).count() as u64;
-        let options = WorldOptions { nodes, ..options };
-        let world = World::new(seed, options, move |node, seed| {
+        let mut groups = Groups::default();
+        let masters = groups.add(ONLY_GROUP, move |node, seed| {
             let config = configs[node.0 as usize - 1].clone();
             (state(node, seed), Master::new(node, config, RequestId::first(seed)))
         });
-        let hosts: BTreeMap<NodeId, Host> = (1..).map(NodeId).zip(hosts).collect();
-        let nodes = hosts.iter().map(|(node, host)| (*node, describe(*node, host))).collect();
-        Self {
-            topology: Arc::new(Topology { nodes, knows_workers: true }),
-            unstarted: hosts
-                .iter()
-                .filter(|(_, host)| host.is_worker)
-                .map(|(node, _)| *node)
-                .collect(),
-            hosts,
-            link_fault_ppm: 0,
-            links: BTreeMap::new(),
-            control: Traffic::default(),
-            relayed_bytes: 0,
-            world,
-            message_fault_ppm: 0,
-            responses: Vec::new(),
-            crashed: Vec::new(),
-            false_alarm: None,
-            random: Random::new(seed).derive("data path"),
-            events: BTreeMap::new(),
-            serial: 0,
-            connections: Vec::new(),
-        }
+        let nodes = hosts.len() as u64;
+        let workers = hosts.iter().filter(|host| host.is_worker).count() as u64;
+        let options = WorldOptions { nodes, workers, link_silence: LINK_SILENCE, ..options };
+        let mut cluster = Cluster::new(seed, options, groups);
+        let mut site = Self::new(&mut cluster, masters, hosts, seed);
+        let nodes = site.hosts.iter().map(|(node, host)| (*node, describe(*node, host))).collect();
+        site.fixed_topology = Some(Arc::new(Topology { nodes, knows_workers: true }));
+        (cluster, site)
     }
 
     pub(super) fn host(&mut self, node: NodeId) -> &mut Host {
         self.hosts.get_mut(&node).expect("every node has a host")
     }
 
-    pub(super) fn ids(&self) -> Vec<NodeId> {
-        self.hosts.keys().copied().collect()
-    }
-
     pub(super) fn is_up(&self, node: NodeId) -> bool {
-        let host = &self.hosts[&node];
-        if host.is_worker { host.driver.is_some() } else { self.world.is_up(node) }
+        self.hosts[&node].driver.is_some()
     }
 
-    pub(super) fn crash(&mut self, node: NodeId) {
-        if self.hosts[&node].is_worker {
-            return self.stop(node);
+    /// Whether a process of a node has ended.
+    pub(super) fn has_ended(&self, node: NodeId, generation: u64) -> bool {
+        !self.is_up(node) || self.hosts[&node].generation != generation
+    }
+
+    /// Whether a node runs, and knows that it belongs to the cluster.
+    pub(super) fn serves(&self, node: NodeId) -> bool {
+        self.hosts[&node].driver.as_ref().is_some_and(|it| it.topology().nodes.contains_key(&node))
+    }
+
+    /// Like [`Self::is_up`], but false as soon as the host has crashed, even before the next poll.
+    fn is_running(&self, cluster: &Cluster, node: NodeId) -> bool {
+        !self.has_ended(node, cluster.generation(node))
+    }
+
+    pub(super) fn reboot(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
+        cluster.crash(node, true);
+        cluster.restart(node);
+        self.poll(cluster)
+    }
+
+    /// The topology, as a node knows it.
+    pub(super) fn topology(&self, cluster: &Cluster, node: NodeId) -> Arc<Topology> {
+        self.fixed_topology.clone().unwrap_or_else(|| topology_of(cluster.placement(node)).into())
+    }
+
+    /// Changes the fixed topology. Each node learns of that at its own time.
+    pub(super) fn change_topology(
+        &mut self,
+        cluster: &mut Cluster,
+        change: impl FnOnce(&mut Topology),
+    ) {
+        change(Arc::make_mut(self.fixed_topology.as_mut().expect("there is no system group")));
+        for node in cluster.ids() {
+            let at = self.after(cluster, 200);
+            self.post(cluster, at, node, Event::Topology);
         }
-        self.world.crash(node, true);
-        self.follow_masters();
     }
 
-    /// Starts a node, unless it is running.
-    pub(super) fn restart(&mut self, node: NodeId) {
-        if !self.hosts[&node].is_worker {
-            self.world.restart(node);
-            self.follow_masters();
-        } else if !self.is_up(node) {
-            self.start(node, self.hosts[&node].generation + 1);
-        }
+    pub(super) fn set_draining(&mut self, cluster: &mut Cluster, node: NodeId, is_draining: bool) {
+        self.change_topology(cluster, |topology| {
+            topology.nodes.entry(node).and_modify(|info| info.is_draining = is_draining);
+        });
     }
 
-    /// Changes the topology. Each node learns of that at its own time.
-    pub(super) fn change_topology(&mut self, change: impl FnOnce(&mut Topology)) {
-        change(Arc::make_mut(&mut self.topology));
-        for node in self.ids() {
-            let at = self.after(200);
-            self.schedule(at, node, Event::Topology);
-        }
+    /// Returns a node's master, if that has applied every committed entry.
+    pub(super) fn current_master<'a>(
+        &self,
+        cluster: &'a Cluster,
+        node: NodeId,
+    ) -> Option<&'a Replica<Master>> {
+        let mut groups = cluster.group_ids().into_iter().zip(cluster.safeties());
+        let (_, safety) = groups.find(|(group, _)| *group == self.masters.id())?;
+        cluster.replica(&self.masters, node).filter(|it| it.applied().index >= safety.committed())
     }
 
-    pub(super) fn ask_master(&mut self, node: NodeId, request: Request) -> Result<(), Failure> {
-        assert!(self.world.request(node, request)?, "{node} is awake");
-        Ok(())
-    }
-
-    /// Returns the namespace of a running master that has applied every committed entry, if there
-    /// is one.
-    pub(super) fn namespace(&self) -> Option<&Namespace> {
-        let committed = self.world.safety().committed();
-        let current = self.world.up().find(|replica| replica.applied().index >= committed);
+    /// Returns the namespace of any current master.
+    pub(super) fn namespace<'a>(&self, cluster: &'a Cluster) -> Option<&'a Namespace> {
+        let current = self.hosts.keys().find_map(|node| self.current_master(cluster, *node));
         current.map(|replica| replica.machine().namespace())
     }
 
-    pub(super) fn health(&self, node: NodeId) -> Option<Health> {
-        let replica = self.world.replica(node)?;
-        Some(replica.service().health(self.world.clock(node), replica.machine()))
+    pub(super) fn health(&self, cluster: &Cluster, node: NodeId) -> Option<Health> {
+        let replica = cluster.replica(&self.masters, node)?;
+        Some(replica.service().health(cluster.clock(node), replica.machine()))
     }
 
-    /// Calls a node's driver, unless the node is down. Then executes what the driver has asked for,
-    /// and schedules its next round.
+    /// Calls a node's driver, unless the node is down.
     pub(super) fn drive<T>(
         &mut self,
         node: NodeId,
         call: impl FnOnce(&mut DataDriver<SimIo>, &mut SimIo) -> T,
     ) -> Option<T> {
-        let mut io = SimIo { node, effects: Vec::new() };
-        let soon = self.world.now()
-            + Duration::from_micros(self.random.between(1, ROUND_DELAY_MICROS_MAX));
+        self.driven.push(node);
         let host = self.host(node);
-        let driver = host.driver.as_mut()?;
-        let result = call(driver, &mut io);
-        let due = driver.deadline().map(|due| due.max(soon));
-        if let Some(due) = due.filter(|due| host.round_at.is_none_or(|set| *due < set)) {
-            host.round_at = Some(due);
-            self.schedule(due, node, Event::Round);
-        }
-        io.effects.into_iter().for_each(|effect| self.perform(node, effect));
-        Some(result)
+        Some(call(host.driver.as_mut()?, &mut host.io))
     }
 
     /// Sends a request to a node's master on behalf of an operation.
@@ -258,152 +289,165 @@ impl Deployment {
         self.drive(node, |driver, _| driver.request(id, make));
     }
 
-    /// Returns the connections from and to a node.
-    pub(super) fn connections(&self, node: NodeId) -> Vec<Rc<Connection>> {
-        self.connections.iter().filter(|it| it.from == node || it.to == node).cloned().collect()
+    pub(super) fn input(&mut self, node: NodeId, input: Input) {
+        self.drive(node, |driver, _| driver.input(input));
     }
 
-    /// Tells the writer that its connection has failed, and possibly the reader too.
-    pub(super) fn reset(&mut self, connection: Rc<Connection>, tells_reader: bool) {
-        let at = self.after(3);
-        if tells_reader {
-            let at = at.max(connection.last_arrival.get());
-            self.schedule(at, connection.to, Event::ReaderClosed(connection.clone()));
-        }
-        self.schedule(at, connection.from, Event::WriterClosed(connection));
-    }
-
-    pub(super) fn schedule(&mut self, at: Time, node: NodeId, event: Event) {
-        self.serial += 1;
-        self.events.insert((at, self.serial), (node, self.hosts[&node].generation, event));
-    }
-
-    /// Runs until `end`, or until a client has a notification to handle.
-    pub(super) fn run_until(&mut self, end: Time) -> Result<(), Failure> {
-        loop {
-            self.follow_masters();
-            let now = self.world.now();
-            if !self.responses.is_empty() || now >= end {
-                return Ok(());
-            }
-            if let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
-                let (node, generation, event) = due.remove();
-                self.happen(node, generation, event)?;
-                if let Some(FalseAlarm { property, warning }) = self.false_alarm.take() {
-                    return Err(Failure::safety(property, warning));
-                }
-            } else {
-                let next = self.events.keys().next().map_or(end, |(at, _)| end.min(*at));
-                self.world.run_until_reply(next)?;
-            }
+    /// Schedules an event, unless the node is down.
+    pub(super) fn post(&self, cluster: &mut Cluster, at: Time, node: NodeId, event: Event) {
+        if self.is_running(cluster, node) {
+            cluster.post(at, node, &self.events, event);
         }
     }
 
-    /// Collects the masters' replies. If a master has crashed or started, this also crashes or
-    /// starts the data node on the same machine.
-    pub(super) fn follow_masters(&mut self) {
-        for (node, reply) in self.world.take_replies() {
+    pub(super) fn after(&mut self, cluster: &Cluster, ms_max: u64) -> Time {
+        cluster.now() + Duration::from_micros(self.random.between(50, ms_max * 1_000))
+    }
+
+    /// Handles all that has arrived, and executes what the drivers have asked for. Starts come after
+    /// the other events, so a new process gets nothing that was meant for its predecessor.
+    pub(super) fn poll(&mut self, cluster: &mut Cluster) -> Checked {
+        self.now = cluster.now();
+        for (node, reply) in self.masters.take_replies() {
             match reply {
-                Reply::Worker(worker, message) => self.send_to_worker(node, worker, &message),
+                _ if !self.is_running(cluster, node) => {}
+                Reply::Worker(worker, message) => {
+                    self.send_on_link(cluster, node, worker, &message)
+                }
                 reply => _ = self.drive(node, |driver, io| driver.master_replied(reply, io)),
             }
         }
-        let generation = |node| self.world.is_up(node).then(|| self.world.generation(node));
-        let members = self.hosts.iter().take_while(|(_, host)| !host.is_worker);
-        let changed = members
-            .filter(|(id, it)| it.driver.as_ref().map(|_| it.generation) != generation(**id));
-        for (node, generation) in
-            changed.map(|(node, _)| (*node, generation(*node))).collect::<Vec<_>>()
-        {
-            self.stop(node);
-            generation.into_iter().for_each(|generation| self.start(node, generation));
-        }
-        std::mem::take(&mut self.unstarted).into_iter().for_each(|worker| self.restart(worker));
-    }
-
-    fn stop(&mut self, node: NodeId) {
-        let mut random = Random::new(self.random.next_u64());
-        if self.host(node).driver.is_some() {
-            let connections = self.connections(node);
-            self.host(node).crash(&mut random);
-            self.crashed.push(node);
-            for connection in connections.into_iter().filter(|_| random.chance_ppm(500_000)) {
-                self.reset(connection, true);
+        while let Some((node, event)) = self.link_events.pop() {
+            if self.is_running(cluster, node) {
+                self.on_link(cluster, node, event)?;
             }
-            self.links_of(node).into_iter().for_each(|link| self.break_link(link));
+        }
+        while let Some((node, event)) = self.events.pop() {
+            if self.is_running(cluster, node) {
+                self.happen(cluster, node, event)?;
+            }
+        }
+        while let Some((node, event)) = self.host_events.pop() {
+            match event {
+                HostEvent::Started => self.start(cluster, node),
+                HostEvent::Stopped => self.stop(cluster, node),
+                HostEvent::Learned if self.fixed_topology.is_some() => {}
+                HostEvent::Learned if self.is_up(node) => self.learn_topology(cluster, node),
+                HostEvent::Learned => self.start(cluster, node),
+            }
+        }
+        while let Some(node) = self.driven.pop() {
+            for effect in std::mem::take(&mut self.host(node).io.effects) {
+                self.perform(cluster, node, effect)?;
+            }
+            self.schedule_round(cluster, node);
+        }
+        Ok(())
+    }
+
+    /// Runs a cluster that has no other workload until `end`, or until a client has a notification.
+    pub(super) fn run_until(&mut self, cluster: &mut Cluster, end: Time) -> Checked {
+        self.poll(cluster)?;
+        while self.responses.is_empty() && cluster.run_until_mail(end)? {
+            self.poll(cluster)?;
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self, cluster: &mut Cluster, node: NodeId) {
+        if !self.is_up(node) {
+            return;
+        }
+        let mut random = Random::new(self.random.next_u64());
+        let connections = self.connections(node);
+        self.host(node).crash(&mut random);
+        self.crashed.push(node);
+        for connection in connections {
+            if random.chance_ppm(500_000) {
+                self.reset(cluster, connection, true);
+            }
         }
     }
 
-    fn start(&mut self, node: NodeId, generation: u64) {
+    /// A member has a data node if its build has the masters' group. A worker has one once the
+    /// topology lists it.
+    fn start(&mut self, cluster: &mut Cluster, node: NodeId) {
+        let is_worker = cluster.is_worker(node);
+        let topology = self.topology(cluster, node);
+        let runs = match is_worker {
+            true => cluster.is_up(node) && topology.nodes.contains_key(&node),
+            false => cluster.replica(&self.masters, node).is_some(),
+        };
+        if !runs || self.is_up(node) {
+            return;
+        }
         let seed = self.random.next_u64();
-        let topology = self.topology.clone();
         let host = self.host(node);
+        host.mount(cluster.incarnation(node));
+        if let Some(info) = topology.nodes.get(&node).filter(|it| !it.rack.is_empty()) {
+            host.config.rack.clone_from(&info.rack);
+        }
         let mut data = DataNode::new(node, host.config.clone(), host.volumes.len(), seed);
         data.resume_scrub(host.scrub);
-        let driver =
-            if host.is_worker { DataDriver::on_worker(data) } else { DataDriver::new(data) };
-        host.generation = generation;
-        host.driver = Some(driver);
-        if host.is_worker {
-            self.dial_voters(node);
-        } else {
-            self.schedule(
-                self.world.now(),
-                node,
-                Event::Master(Request::Topology(topology.clone())),
-            );
+        host.driver =
+            Some(if is_worker { DataDriver::on_worker(data) } else { DataDriver::new(data) });
+        host.is_worker = is_worker;
+        host.generation = cluster.generation(node);
+        host.started = cluster.clock(node);
+        host.io.node = node;
+        self.learn_topology(cluster, node);
+        if is_worker {
+            for voter in cluster.link_peers(node) {
+                self.drive(node, |driver, _| driver.voter_connected(voter));
+            }
         }
-        self.drive(node, |driver, _| driver.set_topology(topology));
     }
 
-    fn happen(&mut self, node: NodeId, generation: u64, event: Event) -> Result<(), Failure> {
-        let now = self.world.now();
+    fn learn_topology(&mut self, cluster: &mut Cluster, node: NodeId) {
+        let topology = self.topology(cluster, node);
+        if self.drive(node, |driver, _| *driver.topology() != *topology) != Some(true) {
+            return;
+        }
+        self.drive(node, |driver, _| driver.set_topology(topology.clone()));
+        if !self.hosts[&node].is_worker {
+            let now = cluster.now();
+            self.post(cluster, now, node, Event::Master(Request::Topology(topology)));
+        }
+    }
+
+    fn schedule_round(&mut self, cluster: &mut Cluster, node: NodeId) {
+        let delay = Duration::from_micros(self.random.between(1, ROUND_DELAY_MICROS_MAX));
         let host = self.host(node);
-        let resumes = host.paused_until;
+        let Some(uptime) = host.driver.as_ref().and_then(DataDriver::deadline) else { return };
+        let due = cluster.true_time(node, host.started + uptime.since(Time::ZERO));
+        let due = due.max(cluster.now() + delay);
+        if host.round_at.is_none_or(|set| due < set) {
+            host.round_at = Some(due);
+            self.post(cluster, due, node, Event::Round);
+        }
+    }
+
+    fn happen(&mut self, cluster: &mut Cluster, node: NodeId, event: Event) -> Checked {
+        let now = cluster.now();
+        cluster.record_step(now.as_nanos() ^ node.0);
+        let host = self.host(node);
         match event {
-            _ if host.driver.is_none() || host.generation != generation => {}
-            _ if now < resumes => self.schedule(resumes, node, event),
-            Event::Master(request) => self.ask_master(node, request)?,
-            Event::Link(event) => self.on_link(node, event)?,
-            Event::Topology => {
-                let is_worker = host.is_worker;
-                let topology = self.topology.clone();
-                self.drive(node, |driver, _| driver.set_topology(topology.clone()));
-                if !is_worker {
-                    self.ask_master(node, Request::Topology(topology))?;
-                }
-            }
-            Event::Accept(it) => {
-                self.drive(node, |driver, _| driver.accept(it.from, || Reader::new(it)));
-            }
-            Event::Arrive(it, _) if !it.has_reader.get() => self.reset(it, false),
-            Event::Arrive(it, message) => {
-                let are_voters = [it.from, node].iter().all(|id| !self.hosts[id].is_worker);
-                if are_voters && !message.is_control() {
-                    self.world.trace_message(it.from, node, || chunk_message(&message));
-                }
-                self.input(node, Input::Received(it.from, message));
-            }
-            Event::Stray(from, message) => self.input(node, Input::Received(from, message)),
-            Event::ReaderClosed(it) if it.has_reader.get() => {
-                self.drive(node, |driver, _| driver.reader_closed(it.from));
-            }
-            Event::WriterClosed(it) if it.has_writer.get() => {
-                self.drive(node, |driver, _| driver.writer_closed(it.to));
-            }
+            Event::Connection(event) => self.on_connection(cluster, node, event),
+            Event::Master(request) => _ = cluster.request(&self.masters, node, request)?,
+            Event::Topology => self.learn_topology(cluster, node),
             Event::Round if host.round_at.is_some_and(|at| at <= now) => {
                 host.round_at = None;
-                self.drive(node, |driver, io| driver.round(now, io));
+                let uptime = Time::ZERO + cluster.clock(node).since(host.started);
+                self.drive(node, |driver, io| driver.round(uptime, io));
             }
-            Event::ReaderClosed(_) | Event::WriterClosed(_) | Event::Round => {}
+            Event::Round => {}
             Event::Disk(id) if host.holds_up(id) => {
-                self.schedule(now + Duration::from_millis(50), node, event)
+                self.post(cluster, now + Duration::from_millis(50), node, event);
             }
             Event::Disk(id) => {
                 let job = host.jobs.remove(&id).expect("a job completes once");
                 let disk = job.disk();
-                let stock = host.stock.as_mut();
-                let done = match stock {
+                let done = match host.stock.as_mut() {
                     Some(stock) => job.run(stock),
                     None => job.run(&mut host.volumes[disk]),
                 };
@@ -413,89 +457,76 @@ impl Deployment {
         Ok(())
     }
 
-    pub(super) fn input(&mut self, node: NodeId, input: Input) {
-        self.drive(node, |driver, _| driver.input(input));
+    fn on_link(&mut self, cluster: &mut Cluster, node: NodeId, event: LinkEvent) -> Checked {
+        if self.hosts[&node].is_worker {
+            self.drive(node, |driver, _| match event {
+                LinkEvent::Connected(voter) => driver.voter_connected(voter),
+                LinkEvent::Lost(voter) => driver.voter_lost(voter),
+                LinkEvent::Message(voter, bytes) => {
+                    driver.voter_sent(voter, FromVoter::from_bytes(&bytes).expect("it decodes"));
+                }
+            });
+            return Ok(());
+        }
+        let request = match event {
+            LinkEvent::Connected(_) => return Ok(()),
+            LinkEvent::Lost(worker) => Request::WorkerLost(worker),
+            LinkEvent::Message(worker, bytes) => {
+                Request::Worker(worker, ToVoter::from_bytes(&bytes).expect("it decodes"))
+            }
+        };
+        cluster.request(&self.masters, node, request)?;
+        Ok(())
     }
 
-    fn perform(&mut self, node: NodeId, effect: Effect) {
+    fn send_on_link(
+        &mut self,
+        cluster: &mut Cluster,
+        from: NodeId,
+        to: NodeId,
+        message: &impl WireFormat,
+    ) {
+        if self.random.chance_ppm(self.link_fault_ppm) {
+            self.break_link(cluster, from, to);
+        }
+        let bytes = message.to_bytes();
+        self.control.count(bytes.len());
+        cluster.send_on_link(from, to, self.masters.id(), bytes);
+    }
+
+    /// Breaks a link. Half of the time, both ends notice that at once.
+    pub(super) fn break_link(&mut self, cluster: &mut Cluster, a: NodeId, b: NodeId) {
+        match self.random.chance_ppm(500_000) {
+            true => cluster.reset_link(a, b),
+            false => cluster.break_link(a, b),
+        }
+    }
+
+    fn perform(&mut self, cluster: &mut Cluster, node: NodeId, effect: Effect) -> Checked {
         match effect {
             Effect::Connect { connection, address, delay } => {
-                self.connect(connection, &address, delay)
+                self.connect(cluster, connection, &address, delay);
             }
-            Effect::Write(connection, message) => self.send(connection, &message),
+            Effect::Write(connection, message) => self.send(cluster, connection, &message),
             Effect::Master(batch) => {
-                let now = self.world.now();
-                batch.into_iter().for_each(|it| self.schedule(now, node, Event::Master(it)));
+                let now = cluster.now();
+                batch.into_iter().for_each(|it| self.post(cluster, now, node, Event::Master(it)));
             }
-            Effect::Voter(voter, message) => self.send_to_voter(node, voter, &message),
+            Effect::Voter(voter, message) => self.send_on_link(cluster, node, voter, &message),
             Effect::Disk(job) => {
-                let end = self.after(if job.is_read() { 2 } else { 30 });
-                let id = self.serial;
-                let stalled = self.host(node).disks_stalled_until;
+                let end = self.after(cluster, if job.is_read() { 2 } else { 30 });
+                let end = end.max(self.hosts[&node].disks_stalled_until);
+                self.last_job += 1;
+                let id = self.last_job;
                 self.host(node).jobs.insert(id, job);
-                self.schedule(end.max(stalled), node, Event::Disk(id));
+                self.post(cluster, end, node, Event::Disk(id));
             }
             Effect::Respond(id, response) => self.responses.push((id, response)),
             Effect::Warn(text) => {
-                self.false_alarm = self.false_alarm.take().or(FalseAlarm::of(node, &text));
-                self.world.annotate(Some(node), || text);
+                cluster.annotate(Some(node), || text.clone());
+                check_warning(node, &text)?;
             }
         }
-    }
-
-    pub(super) fn after(&mut self, ms_max: u64) -> Time {
-        self.world.now() + Duration::from_micros(self.random.between(50, ms_max * 1_000))
-    }
-
-    pub(super) fn is_cut(&mut self, from: NodeId, to: NodeId) -> bool {
-        let is_isolated = self.hosts[&from].is_isolated || self.hosts[&to].is_isolated;
-        let are_members = !self.hosts[&from].is_worker && !self.hosts[&to].is_worker;
-        is_isolated || (are_members && self.world.network().is_cut(from, to))
-    }
-
-    /// Opens a connection. If the other node cannot be reached, the attempt fails within a second.
-    fn connect(&mut self, connection: Rc<Connection>, dialled: &str, delay: Duration) {
-        let Connection { from, to, .. } = *connection;
-        if self.connections.len() < 256 || self.connections.len() == self.connections.capacity() {
-            self.connections.retain(|it| it.has_writer.get() || it.has_reader.get());
-            self.connections.reserve(self.connections.len());
-        }
-        self.connections.push(connection.clone());
-        let fails = self.is_cut(from, to) || !self.is_up(to) || dialled != address(to);
-        let at = self.after(if fails { 1_000 } else { 3 }) + delay;
-        connection.last_arrival.set(at);
-        if fails {
-            self.schedule(at, from, Event::WriterClosed(connection));
-        } else {
-            self.schedule(at, to, Event::Accept(connection));
-        }
-    }
-
-    fn send(&mut self, connection: Rc<Connection>, message: &Message) {
-        let Connection { from, to, .. } = *connection;
-        let [is_lost, is_late, is_doubled, is_garbled] =
-            [(); 4].map(|()| self.random.chance_ppm(self.message_fault_ppm));
-        if is_lost || self.is_cut(from, to) {
-            return;
-        }
-        let (header, mut payload) = message.encode();
-        if message.is_control() {
-            self.control.count(header.len());
-        } else if !self.hosts[&from].is_worker && self.hosts[&to].is_worker {
-            self.relayed_bytes += payload.len();
-        }
-        if let Some((last, rest)) = payload.split_last().filter(|_| is_garbled) {
-            payload = [rest, &[last ^ 1]].concat().into();
-        }
-        let Ok(message) = Message::decode(&header, payload) else { return };
-        if is_late || is_doubled {
-            let at = self.after(3_000);
-            self.schedule(at, to, Event::Stray(from, message.clone()));
-        }
-        if !is_late {
-            let at = self.after(3).max(connection.last_arrival.get());
-            connection.last_arrival.set(at);
-            self.schedule(at, to, Event::Arrive(connection, message));
-        }
+        Ok(())
     }
 }

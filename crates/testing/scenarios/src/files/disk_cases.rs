@@ -8,7 +8,6 @@ use quorate_namespace::ChunkId;
 
 use super::cases::{Case, DONE, N1};
 use super::deployment::quick_config;
-use super::faults::reboot;
 use super::model::noise;
 use super::operation::{Ending, Operation, create};
 use super::volume::{Hang, SimVolume};
@@ -39,7 +38,7 @@ impl Case {
         readers.iter().for_each(|reader| reader.read(&mut self.site, "/a"));
         let mut endings = Vec::new();
         for _ in 0..100 {
-            let until = self.site.world.now() + Duration::from_millis(QUICK_MS + 1);
+            let until = self.cluster.now() + Duration::from_millis(QUICK_MS + 1);
             self.site.hosts.values_mut().for_each(|host| host.disks_stalled_until = until);
             endings.extend(self.drive(&mut readers, QUICK_MS));
         }
@@ -126,7 +125,7 @@ fn a_server_that_is_too_slow_to_answer_has_not_lost_its_chunk() {
     let mut case = cluster(0, 1, 1, &with_long_timeouts());
     case.put("/a", 10_000);
     case.wait(1_000);
-    case.site.host(NodeId(4)).paused_until = case.site.world.now() + Duration::from_secs(600);
+    case.cluster.pause(NodeId(4), Duration::from_secs(600));
     assert_eq!(case.get("/a"), Ending::Failed(Error::Shortage));
 }
 
@@ -138,7 +137,7 @@ fn a_silent_server_does_not_hide_a_lost_chunk() {
     case.wait(1_000);
     case.volume(1, 0).rot(&file_name(ChunkId(1)), HEADER_BYTES);
     case.volume(2, 0).rot(&file_name(ChunkId(1)), HEADER_BYTES);
-    case.site.host(NodeId(3)).paused_until = case.site.world.now() + Duration::from_secs(600);
+    case.cluster.pause(NodeId(3), Duration::from_secs(600));
     assert_eq!(case.get("/a"), Ending::Failed(Error::Unreadable(ChunkId(1))));
 }
 
@@ -148,7 +147,7 @@ fn a_disk_that_is_slow_takes_writes_if_there_is_no_other() {
     let mut upload = [case.begin(1, "/a", create(true), noise(10_000))];
     let mut endings = Vec::new();
     for _ in 0..10 {
-        case.site.host(N1).disks_stalled_until = case.site.world.now() + Duration::from_millis(700);
+        case.site.host(N1).disks_stalled_until = case.cluster.now() + Duration::from_millis(700);
         endings.extend(case.drive(&mut upload, 650));
         endings.extend(case.drive(&mut upload, 50));
     }
@@ -206,7 +205,7 @@ fn the_chunks_of_a_disk_that_keeps_hanging_move_to_another_disk() {
 fn a_node_that_starts_with_a_hanging_disk_uses_its_other_disk() {
     let mut case = Case::with(&[1, 2, 1], &quick_config());
     case.volume(2, 0).hang = Some(Hang::Everything);
-    reboot(&mut case.site, NodeId(2));
+    case.reboot(NodeId(2));
     case.wait(5_000);
     case.put("/a", 10_000);
     case.wait(1_000);
@@ -223,7 +222,7 @@ fn a_paused_process_does_not_blame_its_disk() {
     while case.site.host(NodeId(2)).jobs.is_empty() {
         case.wait(10);
     }
-    case.site.host(NodeId(2)).paused_until = case.site.world.now() + Duration::from_secs(5);
+    case.cluster.pause(NodeId(2), Duration::from_secs(5));
     case.wait(5_200);
     let node = case.site.host(NodeId(2)).driver.as_ref().unwrap().node();
     assert_eq!(node.disk_problems(), [""; 0]);

@@ -78,7 +78,7 @@ fn a_draining_server_takes_chunks_only_while_writes_need_it() {
         let mut case = with_long_timeouts(3);
         case.set_draining(N4);
         if is_other_down {
-            case.site.crash(NodeId(6));
+            case.cluster.crash(NodeId(6), true);
         }
         case.wait(6_000);
         assert_eq!(case.write(5, "/a", create(true), LARGE), DONE);

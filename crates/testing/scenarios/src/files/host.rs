@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{NodeId, Random, Time};
+use quorate_contracts::{Incarnation, NodeId, Random, Time};
 use quorate_files::{
     Config, DataDriver, DataNode, DiskJob, HEADER_BYTES, Input, Output, ScrubProgress, Transfer,
     file_name,
@@ -19,7 +19,12 @@ pub(super) struct Host {
     pub(super) driver: Option<DataDriver<SimIo>>,
     /// The generation of the process that `driver` belongs to.
     pub(super) generation: u64,
+    pub(super) io: SimIo,
+    /// The host's clock at the start of that process.
+    pub(super) started: Time,
     pub(super) is_worker: bool,
+    /// The incarnation of the host that has last used the volumes.
+    incarnation: Option<Incarnation>,
     pub(super) volumes: Vec<SimVolume>,
     /// If set, it takes the place of the only volume.
     pub(super) stock: Option<Stock>,
@@ -29,7 +34,6 @@ pub(super) struct Host {
     /// The scrub's progress when the last process ended.
     pub(super) scrub: ScrubProgress,
     pub(super) round_at: Option<Time>,
-    pub(super) paused_until: Time,
     pub(super) disks_stalled_until: Time,
     /// Whether the data node is cut off from all other nodes. The master on this machine stays
     /// connected.
@@ -49,10 +53,19 @@ impl Host {
         Self { is_worker: true, ..Self::new(config, disks) }
     }
 
+    /// Empties the disks if the host has been replaced since its last start.
+    pub(super) fn mount(&mut self, incarnation: Incarnation) {
+        if self.incarnation.replace(incarnation).is_some_and(|last| last != incarnation) {
+            self.volumes.fill_with(SimVolume::default);
+            self.scrub = ScrubProgress::default();
+        }
+    }
+
     /// Stops each running job at a random point. Most crashes also lose the page cache.
     pub(super) fn crash(&mut self, random: &mut Random) {
         self.scrub = self.driver.as_ref().map_or(self.scrub, |it| it.node().scrub_progress());
         self.driver = None;
+        self.io.effects.clear();
         self.round_at = None;
         for job in std::mem::take(&mut self.jobs).into_values() {
             let volume = &mut self.volumes[job.disk()];

@@ -67,6 +67,7 @@ pub(super) enum Effect {
     Warn(String),
 }
 
+#[derive(Default)]
 pub(super) struct SimIo {
     pub(super) node: NodeId,
     pub(super) effects: Vec<Effect>,

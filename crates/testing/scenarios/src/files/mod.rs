@@ -5,12 +5,13 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | `deployment`, `host`, `io`, `volume` | masters and data drivers, with their network and disks |
-//! | `links` | the links between workers and voters |
+//! | `connections` | the data connections between them |
 //! | `clients`, `operation` | the workload |
 //! | `objects` | the workload of S3, and its history |
 //! | `model` | what reads may return |
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
+//! | `for_cluster` | a light workload for a cluster whose nodes change |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
 //! | `case` | a healthy cluster and a client, for scripted runs |
 //! | `cases`, `compaction_cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
@@ -22,15 +23,17 @@ mod cases;
 mod clients;
 #[cfg(test)]
 mod compaction_cases;
+mod connections;
 mod deployment;
 #[cfg(test)]
 mod disk_cases;
 #[cfg(test)]
 mod drain_cases;
 mod faults;
+#[cfg_attr(not(test), expect(dead_code, reason = "no scenario combines it with others yet"))]
+pub(crate) mod for_cluster;
 mod host;
 mod io;
-mod links;
 mod model;
 mod objects;
 mod operation;
@@ -45,9 +48,7 @@ mod worker_cases;
 
 pub use case::Case;
 
-use crate::faults::fault_profile::FaultProfile;
-use crate::script::{self, Script};
-use crate::{Report, RunOptions, Summary};
+use crate::{Report, RunOptions, Summary, script};
 
 /// The scenario's name.
 pub const NAME: &str = "files";
@@ -58,7 +59,7 @@ pub const WORKERS: &str = "files-workers";
 /// The name of the scenario that adds conditional writes of objects.
 pub const OBJECTS: &str = "s3";
 
-/// Runs the scenario with one seed. When a failure is shrunk, only Raft faults are removed.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_as(NAME, seed, options)
 }
@@ -74,6 +75,5 @@ pub fn run_with_objects(seed: u64, options: &RunOptions) -> Result<Summary, Box<
 }
 
 fn run_as(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::of_seed(seed).without_ledger();
-    script::run(Script::draw(name.to_string(), seed, profile), options, run::Run::new)
+    script::run(run::script(name, seed), options, run::simulation)
 }

@@ -13,6 +13,7 @@ use quorate_namespace::objects::{
 };
 use quorate_namespace::{Change, Done, ErrorKind, QueryKind};
 
+use super::clients::ANSWERED;
 use super::deployment::Deployment;
 use super::operation::{Ending, Operation};
 use crate::Failure;
@@ -83,7 +84,7 @@ fn body(number: u64) -> Bytes {
 }
 
 fn nanos(site: &Deployment) -> Nanos {
-    Nanos(site.world.now().since(Time::ZERO).as_nanos() as u64)
+    Nanos(site.now.since(Time::ZERO).as_nanos() as u64)
 }
 
 impl Running {
@@ -180,8 +181,9 @@ impl Objects {
         Self { random, history, running, seen, has_bucket, unread, last_id: FIRST_ID }
     }
 
-    pub(super) fn are_idle(&self) -> bool {
-        self.running.is_empty() && self.unread.is_empty()
+    pub(super) fn awaited(&self) -> Option<Failure> {
+        let waits = !self.running.is_empty() || !self.unread.is_empty();
+        waits.then(|| Failure::liveness(ANSWERED, "a client of S3 still waits".into()))
     }
 
     pub(super) fn read_everything(&mut self) {
@@ -194,11 +196,9 @@ impl Objects {
         gateways: &[NodeId],
         start_ppm: u32,
     ) -> Result<(), Failure> {
-        let is_cut = |site: &Deployment, it: &Running| {
-            !site.is_up(it.operation.node)
-                || site.hosts[&it.operation.node].generation != it.generation
-        };
-        while let Some(at) = self.running.iter().position(|it| is_cut(site, it)) {
+        while let Some(at) =
+            self.running.iter().position(|it| site.has_ended(it.operation.node, it.generation))
+        {
             self.advance(site, at, Ending::Failed(Error::Unknown))?;
         }
         let node = gateways[self.random.below(gateways.len() as u64) as usize];

@@ -11,29 +11,35 @@ use quorate_sim::{Cluster, CoveragePoint};
 use super::audit;
 use super::clients::Clients;
 use super::deployment::{Deployment, quick_config};
-use super::faults::Faults;
+use super::faults::Losses;
 use super::host::Host;
+use super::model::BODY_BYTES_MAX;
 use super::objects::Objects;
-use crate::faults::plan::{Action, Planned, TICK};
+use crate::faults::data_path::{self, Targets};
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{Action, TICK};
+use crate::faults::workers::WorkerFault;
 use crate::namespace::disks::Disks;
 use crate::raft::STORM;
-use crate::script::{Keep, Script, Scripted};
+use crate::script::{Keep, Script};
+use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
 use crate::{Failure, check_history};
 
-/// How long each step of recovery may take.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
+const PHASES: Phases = Phases { tick: TICK, storm: STORM, recovery: Duration::from_secs(150) };
 /// The master that provides the health report for the checks.
 const OBSERVER: NodeId = NodeId(1);
 /// The chunkserver that fails after recovery.
 const VICTIM: NodeId = NodeId(3);
 
-pub(super) struct Run {
-    script: Script,
+pub(super) struct FileSystem {
     site: Deployment,
     clients: Clients,
     objects: Option<Objects>,
-    faults: Faults,
+    losses: Losses,
+    /// When the last pause ends.
+    awake_at: Time,
     ticks: u32,
+    checker_steps: u64,
 }
 
 /// Generates a random configuration. Leases are short, so that a fault can make one expire at any
@@ -48,194 +54,200 @@ fn draw_config(random: &mut Random) -> Config {
     }
 }
 
-impl Run {
-    pub(super) fn new(script: Script, keep: Keep) -> Self {
-        let mut random = Random::new(script.seed).derive("files");
-        let config = draw_config(&mut random);
-        let racks = 1 + random.below(3);
-        let members = script.profile.nodes;
-        let has_objects = script.name == super::OBJECTS;
-        let has_workers = script.name == super::WORKERS || (has_objects && script.seed % 2 == 1);
-        let (chunkservers, workers) = match has_workers {
-            true => (random.below(3), random.between(3, 6)),
-            false => (members.min(5 + random.below(2)), 0),
-        };
-        let hosts = (0..members + workers).map(|index| {
-            let config = Config { rack: format!("r{}", index % racks), ..config.clone() };
-            let disks =
-                if index < chunkservers || index >= members { 1 + random.below(2) } else { 0 };
-            if index < members { Host::new(config, disks) } else { Host::worker(config, disks) }
-        });
-        let mut options = script.profile.world(keep.trace);
-        // Use larger snapshot pieces than the ledger scenario does. Otherwise, sending a namespace
-        // would take too long.
-        options.limits.snapshot_piece_bytes *= 16;
-        options.wall_clock = true;
-        options.contains_panics = script.profile.loss_of_file_ppm() > 0;
-        let hosts = hosts.collect();
-        let mut pages = random.derive("pages");
-        let disks = Disks::new(&mut pages, members);
-        let state = move |node, seed| disks.start(node, seed);
-        let mut site = Deployment::with_states(script.seed, options, hosts, state);
-        site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
-        let mut gateways = site.ids();
-        if workers > 0 {
-            site.link_fault_ppm = (random.below(3) * random.below(10_000)) as u32;
-            gateways.drain(1..members as usize);
-        }
-        script.prepare(keep, &mut site.world);
-        let clients = Clients::new(random.derive("clients"), gateways);
-        let faults = Faults::draw(random.derive("faults"), &site);
-        let objects = has_objects.then(|| Objects::new(random.derive("objects")));
-        Self { script, site, clients, objects, faults, ticks: 0 }
-    }
+fn draw_hosts(script: &Script) -> (Vec<Host>, Targets) {
+    let mut random = Random::new(script.seed).derive("files");
+    let config = draw_config(&mut random);
+    let racks = 1 + random.below(3);
+    let members = script.profile.nodes;
+    let has_workers =
+        script.name == super::WORKERS || (script.name == super::OBJECTS && script.seed % 2 == 1);
+    let (with_disks, workers) = match has_workers {
+        true => (random.below(3), random.between(3, 6)),
+        false => (members.min(5 + random.below(2)), 0),
+    };
+    let hosts = Vec::from_iter((0..members + workers).map(|index| {
+        let config = Config { rack: format!("r{}", index % racks), ..config.clone() };
+        let disks = if index < with_disks || index >= members { 1 + random.below(2) } else { 0 };
+        if index < members { Host::new(config, disks) } else { Host::worker(config, disks) }
+    }));
+    let chunkservers = (1..).map(NodeId).zip(&hosts).filter(|(_, host)| !host.volumes.is_empty());
+    let chunkservers = Vec::from_iter(chunkservers.map(|(node, _)| node));
+    let leaver = (chunkservers.len() > 3 && random.chance_ppm(400_000)).then(|| chunkservers[1]);
+    (hosts, Targets { workers: members + 1..members + workers + 1, chunkservers, leaver })
+}
 
-    fn run_until(&mut self, end: Time) -> Result<(), Failure> {
-        while self.now() < end {
-            let tick = Time::ZERO + TICK * self.ticks;
-            self.site.run_until(end.min(tick))?;
-            self.objects.iter_mut().try_for_each(|it| it.receive(&mut self.site))?;
-            self.clients.receive(&mut self.site)?;
-            if self.now() >= tick {
-                self.tick()?;
-            }
-        }
-        Ok(())
-    }
+/// Draws the faults. Raft's membership changes are left to the `roster` scenario.
+pub(super) fn script(name: &str, seed: u64) -> Script {
+    let profile = FaultProfile::of_seed(seed).without_ledger().with_workers_on_both_sides();
+    let script = Script::draw(name.into(), seed, profile).without(Action::changes_members);
+    let (_, targets) = draw_hosts(&script);
+    script.with(data_path::draw(&mut Random::new(seed).derive("data faults"), &targets, STORM))
+}
 
-    fn tick(&mut self) -> Result<(), Failure> {
-        self.ticks += 1;
-        self.check_masters()?;
-        if self.ticks.is_multiple_of(8) {
-            audit::check_durability(&self.site, &self.faults)?;
-        }
-        self.faults.tick(&mut self.site);
-        audit::check_crashed(&mut self.site, &self.faults)?;
-        let Clients { gateways, start_ppm, .. } = &self.clients;
-        self.objects.iter_mut().try_for_each(|it| it.tick(&mut self.site, gateways, *start_ppm))?;
-        self.clients.tick(&mut self.site)
+pub(super) fn simulation(script: Script, keep: Keep) -> Simulation<FileSystem> {
+    let (hosts, Targets { workers, chunkservers, leaver }) = draw_hosts(&script);
+    let mut random = Random::new(script.seed).derive("file clients");
+    let mut options = script.profile.world(keep.trace);
+    // Use larger snapshot pieces than the ledger scenario does. Otherwise, sending a namespace
+    // would take too long.
+    options.limits.snapshot_piece_bytes *= 16;
+    options.wall_clock = true;
+    options.contains_panics = script.profile.loss_of_file_ppm() > 0;
+    let disks = Disks::new(&mut random.derive("pages"), script.profile.nodes);
+    let state = move |node, seed| disks.start(node, seed);
+    let (mut cluster, mut site) = Deployment::alone(script.seed, options, hosts, state);
+    script.prepare(keep, &mut cluster);
+    site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
+    let mut gateways = cluster.ids();
+    if !workers.is_empty() {
+        site.link_fault_ppm = (random.below(3) * random.below(10_000)) as u32;
+        gateways.drain(1..script.profile.nodes as usize);
     }
+    let start_ppm = random.between(100_000, 500_000) as u32;
+    let replicas_min = if chunkservers.len() - usize::from(leaver.is_some()) >= 5 { 3 } else { 2 };
+    let files = FileSystem {
+        site,
+        clients: Clients::new(random.derive("clients"), gateways, start_ppm, BODY_BYTES_MAX),
+        objects: (script.name == super::OBJECTS).then(|| Objects::new(random.derive("objects"))),
+        losses: Losses { replicas_min, wipes: 0, rotten: Default::default() },
+        awake_at: Time::ZERO,
+        ticks: 0,
+        checker_steps: script.checker_steps,
+    };
+    Simulation::new(script, PHASES, cluster, files).with_epilogue(|run| {
+        lose_a_chunkserver(run)?;
+        run.heal_and_recover()?;
+        run.workload.clients.read_everything();
+        run.workload.objects.iter_mut().for_each(Objects::read_everything);
+        run.wait(PHASES.recovery, TICK, |run| Ok(run.workload.finish_operations()))
+    })
+}
 
+/// GFS-4: makes a chunkserver stop responding under load, and checks that clients of the other
+/// nodes see no errors. The failed node is never the leader, because a leader that receives no
+/// heartbeats would expire all leases. Before that, the workers' links break, which no client may notice.
+fn lose_a_chunkserver(run: &mut Simulation<FileSystem>) -> Checked {
+    let Simulation { cluster, workload: FileSystem { clients, .. }, .. } = run;
+    let victim = if cluster.leader() == Some(VICTIM) { NodeId(2) } else { VICTIM };
+    let victim = cluster.ids().into_iter().rfind(|it| cluster.is_worker(*it)).unwrap_or(victim);
+    clients.gateways.retain(|node| *node != victim);
+    clients.is_strict = true;
+    clients.start_ppm = 500_000;
+    for voter in cluster.member_ids() {
+        run.run_for(Duration::from_millis(100))?;
+        for worker in run.cluster.link_peers(voter) {
+            run.workload.site.break_link(&mut run.cluster, worker, voter);
+        }
+    }
+    run.workload.site.isolate(&mut run.cluster, victim);
+    run.run_for(Duration::from_secs(1))?;
+    run.wait(
+        PHASES.recovery,
+        Duration::from_millis(500),
+        |Simulation { cluster, workload, .. }| {
+            Ok(workload.finish_operations().or_else(|| {
+                let what = audit::replication(cluster, &workload.site, OBSERVER).err()?;
+                Some(Failure::liveness("lost replicas are replaced", what))
+            }))
+        },
+    )
+}
+
+impl FileSystem {
     /// After the loss of a snapshot file, a master may find an older one whose pages are gone. It then
     /// needs the leader's state. Nothing else may fail it.
-    fn check_masters(&self) -> Result<(), Failure> {
-        let world = &self.site.world;
+    fn check_masters(&self, cluster: &Cluster) -> Checked {
         let is_excused = |cause: &str| {
             cause.ends_with("is missing or too short")
-                && world.situations().count(CoveragePoint::SnapshotLost) > 0
+                && cluster.situations().count(CoveragePoint::SnapshotLost) > 0
         };
-        let failed =
-            world.up().map(|it| it.failures()).find(|it| it.count > 0 && !is_excused(&it.cause));
+        let mut failures = cluster.replicas(&self.site.masters).map(|it| it.failures());
+        let failed = failures.find(|it| it.count > 0 && !is_excused(&it.cause));
         failed.map_or(Ok(()), |it| Err(Failure::safety("no master fails", it.cause.clone())))
     }
 
-    fn inject_fault(&mut self, action: &Action) -> Result<(), Failure> {
-        if let Action::Stop { node, duration } = *action {
-            let end = self.now() + duration;
-            let host = self.site.host(node);
-            host.paused_until = host.paused_until.max(end);
-        }
-        // Skip Raft membership changes, which the `roster` scenario tests.
-        if !action.changes_members() {
-            action.inject_fault(&mut self.site.world, &self.script.profile)?;
-        }
-        self.site.follow_masters();
-        Ok(())
-    }
-
-    fn wait_for(
-        &mut self,
-        property: &str,
-        check: fn(&mut Self) -> Result<(), String>,
-    ) -> Result<(), Failure> {
-        let end = self.now() + RECOVERY_TIMEOUT;
-        while let Err(what) = check(self) {
-            if self.now() >= end {
-                return Err(Failure::liveness(property, what));
-            }
-            self.site.world.restore_refused();
-            self.site.ids().into_iter().for_each(|node| self.site.restart(node));
-            self.run_until(self.now() + Duration::from_millis(500))?;
-        }
-        Ok(())
-    }
-
-    fn finish_operations(&mut self) -> Result<(), Failure> {
-        self.clients.start_ppm = 0;
-        self.wait_for("every request is answered", |run| {
-            let are_idle = run.clients.are_idle() && run.objects.iter().all(Objects::are_idle);
-            are_idle.then_some(()).ok_or("a client still waits".to_owned())
-        })
-    }
-
-    fn recover(&mut self) -> Result<(), Failure> {
-        self.site.world.stop_faults();
-        self.faults.stop(&mut self.site);
-        self.finish_operations()?;
-        self.wait_for("repair and cleanup finish", |run| {
-            run.site.ids().into_iter().try_for_each(|node| run.sees_all(node))?;
-            audit::check_no_leftovers(&mut run.site, OBSERVER)
-        })
+    /// Begins no more operations, and awaits the running ones.
+    fn finish_operations(&mut self) -> Option<Failure> {
+        self.clients.finish().or_else(|| self.objects.as_ref()?.awaited())
     }
 
     /// Checks that a master is up to date and considers every disk healthy.
-    fn sees_all(&self, node: NodeId) -> Result<(), String> {
-        let world = &self.site.world;
-        let host = &self.site.hosts[&node];
+    fn sees_all(&self, cluster: &Cluster, node: NodeId) -> Result<(), String> {
+        let Self { site, awake_at, .. } = self;
+        let host = &site.hosts[&node];
         let master = if host.is_worker { OBSERVER } else { node };
-        let is_current = world
-            .replica(master)
-            .is_some_and(|it| it.applied().index >= world.safety().committed());
         let is_running =
-            host.paused_until.max(host.disks_stalled_until) + host.config.stale_after < self.now();
-        let health = self.site.health(master).filter(|it| is_current && is_running && !it.loading);
+            host.disks_stalled_until.max(*awake_at) + host.config.stale_after < cluster.now();
+        let health = site.current_master(cluster, master).and(site.health(cluster, master));
+        let health = health.filter(|it| is_running && !it.loading);
         let mut disks = health.iter().flat_map(|it| &it.servers).flat_map(|server| &server.disks);
         let servers = health.iter().flat_map(|it| &it.servers);
         let live = servers.filter(|it| it.liveness == Liveness::Live).count();
-        let is_well = live == self.site.hosts.values().filter(|it| !it.volumes.is_empty()).count()
+        let is_well = live == site.hosts.values().filter(|it| !it.volumes.is_empty()).count()
             && disks.all(|disk| !disk.failed && !disk.full && !disk.hangs);
         is_well.then_some(()).ok_or(format!("{node} has not recovered"))
     }
-
-    /// GFS-4: makes a chunkserver stop responding under load, and checks that clients of the other
-    /// nodes see no errors. The failed node is never the leader, because a leader that receives no
-    /// heartbeats would expire all leases. Before that, the workers' links break, which no client may notice.
-    fn lose_a_chunkserver(&mut self) -> Result<(), Failure> {
-        let victim = if self.site.world.leader() == Some(VICTIM) { NodeId(2) } else { VICTIM };
-        let worker = self.site.hosts.iter().rfind(|(_, host)| host.is_worker);
-        let victim = worker.map_or(victim, |(worker, _)| *worker);
-        self.clients.gateways.retain(|node| *node != victim);
-        self.clients.is_strict = true;
-        self.clients.start_ppm = 500_000;
-        for voter in self.site.world.ids() {
-            self.run_until(self.now() + Duration::from_millis(100))?;
-            self.site.links_of(voter).into_iter().for_each(|link| self.site.break_link(link));
-        }
-        self.site.host(victim).is_isolated = true;
-        self.run_until(self.now() + Duration::from_secs(1))?;
-        self.finish_operations()?;
-        self.wait_for("lost replicas are replaced", |run| audit::replication(&run.site, OBSERVER))
-    }
 }
 
-impl Scripted for Run {
-    fn run(&mut self) -> Result<(), Failure> {
-        for Planned { at, action } in std::mem::take(&mut self.script.plan) {
-            self.run_until(at)?;
-            self.inject_fault(&action)?;
+impl Workload for FileSystem {
+    fn poll(&mut self, cluster: &mut Cluster) -> Checked {
+        loop {
+            self.site.poll(cluster)?;
+            if self.site.responses.is_empty() {
+                return Ok(());
+            }
+            self.objects.iter_mut().try_for_each(|it| it.receive(&mut self.site))?;
+            self.clients.receive(&mut self.site)?;
         }
-        self.run_until(Time::ZERO + STORM)?;
-        self.recover()?;
-        self.lose_a_chunkserver()?;
-        self.recover()?;
-        self.clients.read_everything();
-        self.objects.iter_mut().for_each(Objects::read_everything);
-        self.finish_operations()?;
-        let Some(Objects { history, .. }) = &self.objects else { return Ok(()) };
-        check_history::linearizable(&Kv::default(), history, self.script.checker_steps)
     }
 
-    fn cluster(&self) -> &Cluster {
-        &self.site.world
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        self.poll(cluster)?;
+        self.ticks += 1;
+        self.check_masters(cluster)?;
+        if self.ticks.is_multiple_of(8) {
+            audit::check_durability(cluster, &self.site, &self.losses)?;
+        }
+        audit::check_crashed(cluster, &mut self.site, &self.losses)?;
+        let Clients { gateways, start_ppm, .. } = &self.clients;
+        self.objects.iter_mut().try_for_each(|it| it.tick(&mut self.site, gateways, *start_ppm))?;
+        self.clients.tick(&mut self.site)?;
+        self.poll(cluster)
+    }
+
+    fn perform(&mut self, cluster: &mut Cluster, action: &Action) -> Checked {
+        match *action {
+            Action::Stop { duration, .. } => {
+                self.awake_at = self.awake_at.max(cluster.now() + duration);
+            }
+            Action::Worker { node, fault: WorkerFault::Drain(is_draining) } => {
+                self.site.set_draining(cluster, node, is_draining);
+            }
+            Action::DataPath { node, fault, pick } => {
+                self.site.inject(cluster, &mut self.losses, node, fault, &mut Random::new(pick))?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn stop_faults(&mut self, cluster: &mut Cluster) {
+        self.site.message_fault_ppm = 0;
+        self.site.link_fault_ppm = 0;
+        cluster.ids().into_iter().for_each(|node| self.site.repair(cluster, node));
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
+        Ok(self.finish_operations().or_else(|| {
+            let seen = cluster.ids().into_iter().try_for_each(|node| self.sees_all(cluster, node));
+            let tidy =
+                seen.and_then(|()| audit::check_no_leftovers(cluster, &mut self.site, OBSERVER));
+            Some(Failure::liveness("repair and cleanup finish", tidy.err()?))
+        }))
+    }
+
+    fn check(&mut self, _: &mut Cluster) -> Checked {
+        let Some(Objects { history, .. }) = &self.objects else { return Ok(()) };
+        check_history::linearizable(&Kv::default(), history, self.checker_steps)
     }
 }

@@ -11,13 +11,11 @@ use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::{Config, Health, Reply, Request, Volume, file_name};
 use quorate_namespace::{Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent};
-use quorate_sim::WorldOptions;
+use quorate_sim::{Cluster, WorldOptions};
 
-use super::deployment::Deployment;
+use super::case::Case;
+use super::deployment::{Deployment, Traffic};
 use super::host::Host;
-use super::links::Traffic;
-use super::model::noise;
-use super::operation::{Operation, create};
 use super::stock::Stock;
 use crate::report::ensure;
 use crate::{Failure, guarded};
@@ -131,19 +129,16 @@ fn config(rack: String) -> Config {
 }
 
 /// The file of a chunk, as a chunkserver writes it.
-fn model_file() -> Result<Bytes, Failure> {
-    let mut site =
-        Deployment::new(0, WorldOptions::production(), vec![Host::new(Config::default(), 1)]);
-    site.run_until(Time::from_millis(3_000))?;
-    Operation::new(1, NodeId(1)).write(&mut site, "/a", create(true), noise(CHUNK_BYTES as usize));
-    site.run_until(Time::from_millis(6_000))?;
-    let volume = &mut site.host(NodeId(1)).volumes[0];
-    Ok(volume.read(&file_name(ChunkId(1)), 0, 1 << 20).expect("the upload has made a chunk"))
+fn model_file() -> Bytes {
+    let mut case = Case::start(vec![Host::new(Config::default(), 1)], WorldOptions::production());
+    case.put("/a", CHUNK_BYTES as usize);
+    let volume = &mut case.site.host(NodeId(1)).volumes[0];
+    volume.read(&file_name(ChunkId(1)), 0, 1 << 20).expect("the upload has made a chunk")
 }
 
 /// Worker `i` is in rack `i % racks`. A chunk has one replica in one rack, and two in another.
-fn hosts(size: Size, random: &mut Random) -> Result<Vec<Host>, Failure> {
-    let model = model_file()?;
+fn hosts(size: Size, random: &mut Random) -> Vec<Host> {
+    let model = model_file();
     let mut stocks: Vec<Stock> = (0..size.workers).map(|_| Stock::new(model.clone())).collect();
     for chunk in 1..=size.chunks {
         let first = chunk % size.workers;
@@ -161,12 +156,12 @@ fn hosts(size: Size, random: &mut Random) -> Result<Vec<Host>, Failure> {
         host.stock = Some(stock);
         host
     });
-    Ok(voters.chain(workers).collect())
+    voters.chain(workers).collect()
 }
 
 /// Creates the files through the log, before any data path has started.
-fn create_files(site: &mut Deployment, chunks: u64) -> Result<(), Failure> {
-    site.world.run_until(Time::from_millis(3_000))?;
+fn create_files(run: &mut Run, chunks: u64) -> Result<(), Failure> {
+    run.cluster.run_until(Time::from_millis(3_000))?;
     for first in (1..=chunks).step_by(CHUNKS_PER_FILE as usize) {
         let ids: Vec<ChunkId> =
             (first..=chunks).take(CHUNKS_PER_FILE as usize).map(ChunkId).collect();
@@ -175,23 +170,22 @@ fn create_files(site: &mut Deployment, chunks: u64) -> Result<(), Failure> {
         let change = Change::Create { options: CreateOptions::default(), extents };
         let caller = Caller::superuser("u");
         let path = format!("/{first}");
-        apply(site, vec![Command::Allocate { replication: 3 }; ids.len()])?;
-        apply(site, vec![Edit { id: None, unix_ms: 0, caller, path, change }.into()])?;
-        apply(site, vec![Command::Seal { chunks: ids }])?;
+        apply(run, vec![Command::Allocate { replication: 3 }; ids.len()])?;
+        apply(run, vec![Edit { id: None, unix_ms: 0, caller, path, change }.into()])?;
+        apply(run, vec![Command::Seal { chunks: ids }])?;
     }
     Ok(())
 }
 
-fn apply(site: &mut Deployment, commands: Vec<Command>) -> Result<(), Failure> {
+fn apply(Run { cluster, site, .. }: &mut Run, commands: Vec<Command>) -> Result<(), Failure> {
     let mut left = commands.len();
-    let world = &mut site.world;
-    let leader = world.leader().unwrap_or(NodeId(1));
+    let leader = cluster.leader().unwrap_or(NodeId(1));
     for command in commands {
-        world.request(leader, Request::Change(0, command))?;
+        cluster.request(&site.masters, leader, Request::Change(0, command))?;
     }
     while left > 0 {
-        world.run_until_reply(world.now() + STEP_MAX)?;
-        for (_, reply) in world.take_replies() {
+        cluster.run_until_mail(cluster.now() + STEP_MAX)?;
+        for (_, reply) in site.masters.take_replies() {
             ensure(matches!(reply, Reply::Changed(_, Ok(_))), "files are created", || {
                 format!("{reply:?}")
             })?;
@@ -202,13 +196,14 @@ fn apply(site: &mut Deployment, commands: Vec<Command>) -> Result<(), Failure> {
 }
 
 struct Run {
+    cluster: Cluster,
     site: Deployment,
     connections: usize,
 }
 
 impl Run {
     fn health(&self) -> Option<Health> {
-        self.site.health(self.site.world.leader()?).filter(|health| !health.loading)
+        self.site.health(&self.cluster, self.cluster.leader()?).filter(|health| !health.loading)
     }
 
     fn workers(&self) -> impl Iterator<Item = &Host> {
@@ -222,26 +217,25 @@ impl Run {
     }
 
     fn wait_for(&mut self, property: &str, holds: impl Fn(&Self) -> bool) -> Result<Time, Failure> {
-        let end = self.site.world.now() + STEP_MAX;
+        let end = self.cluster.now() + STEP_MAX;
         while !holds(self) {
-            let now = self.site.world.now();
+            let now = self.cluster.now();
             if now >= end {
                 return Err(Failure::liveness(
                     property,
                     format!("{:?}", self.health().map(|it| it.census)),
                 ));
             }
-            self.site.run_until(now + Duration::from_millis(500))?;
+            self.site.run_until(&mut self.cluster, now + Duration::from_millis(500))?;
             let counts =
                 self.workers().flat_map(|host| &host.driver).map(|it| it.connection_count());
             self.connections = counts.fold(self.connections, usize::max);
         }
-        Ok(self.site.world.now())
+        Ok(self.cluster.now())
     }
 
     fn rate(&self, (began, before): (Time, Traffic)) -> Rate {
-        let seconds =
-            self.site.world.now().since(began).as_secs_f64() * self.workers().count() as f64;
+        let seconds = self.cluster.now().since(began).as_secs_f64() * self.workers().count() as f64;
         let Traffic { messages, bytes } = self.site.control;
         Rate {
             messages: (messages - before.messages) as f64 / seconds,
@@ -266,44 +260,42 @@ impl Run {
 }
 
 fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
-    let hosts = hosts(size, &mut Random::new(seed).derive("stock"))?;
-    let mut run =
-        Run { site: Deployment::new(seed, WorldOptions::production(), hosts), connections: 0 };
-    create_files(&mut run.site, size.chunks)?;
+    let hosts = hosts(size, &mut Random::new(seed).derive("stock"));
+    let Case { cluster, site, .. } = Case::create(seed, hosts, WorldOptions::production());
+    let mut run = Run { cluster, site, connections: 0 };
+    create_files(&mut run, size.chunks)?;
 
-    let started = run.site.world.now();
+    let started = run.cluster.now();
     let is_counted =
         |health: Health| (health.census.chunks, health.census.under_replicated) == (size.chunks, 0);
     let loaded =
         run.wait_for("all chunks are reported", |run| run.health().is_some_and(is_counted))?;
-    let leader =
-        run.site.world.leader().and_then(|it| run.site.world.replica(it)).expect("it has counted");
+    let leader = run.cluster.leader().and_then(|it| run.cluster.replica(&run.site.masters, it));
+    let leader = leader.expect("it has counted");
     let namespace_bytes = leader.machine().namespace().memory_bytes() / size.chunks;
     let location_bytes = leader.service().location_bytes() / size.chunks;
-    let before = (
-        run.wait_for("time passes", |run| run.site.world.now() >= loaded + IDLE)?,
-        run.site.control,
-    );
-    run.wait_for("time passes", |run| run.site.world.now() >= before.0 + IDLE)?;
+    let before =
+        (run.wait_for("time passes", |run| run.cluster.now() >= loaded + IDLE)?, run.site.control);
+    run.wait_for("time passes", |run| run.cluster.now() >= before.0 + IDLE)?;
     let idle = run.rate(before);
 
     let mut lost = 0;
     for worker in (VOTERS + 1..=VOTERS + size.workers).step_by(size.racks as usize).map(NodeId) {
         lost += run.site.host(worker).stock.take().map_or(0, |stock| stock.chunks.len() as u64);
-        run.site.crash(worker);
+        run.cluster.crash(worker, true);
     }
-    let failed = run.site.world.now();
+    let failed = run.cluster.now();
     run.wait_for("time passes", |run| {
-        run.site.world.now() >= failed + Config::default().dead_after * 9 / 10
+        run.cluster.now() >= failed + Config::default().dead_after * 9 / 10
     })?;
     let earlier: u64 = run.copies().sum();
     let has_copied = |count| move |run: &Run| run.copies().sum::<u64>() > earlier + count;
     let before = (run.wait_for("repair starts", has_copied(0))?, run.site.control);
     run.wait_for("repair goes on", has_copied(lost / 3))?;
-    let old_leader = run.site.world.leader().unwrap_or(NodeId(1));
-    run.site.crash(old_leader);
-    run.wait_for("a new leader is elected", |run| run.site.world.leader().is_some())?;
-    run.site.restart(old_leader);
+    let old_leader = run.cluster.leader().unwrap_or(NodeId(1));
+    run.cluster.crash(old_leader, true);
+    run.wait_for("a new leader is elected", |run| run.cluster.leader().is_some())?;
+    run.cluster.restart(old_leader);
     // The count only saves time. A lost replica needs no copy if it was surplus after a move.
     let is_nearly_done = has_copied(lost - lost / 100 - 1);
     let is_repaired = |run: &Run| is_nearly_done(run) && run.unsafe_chunks(size.chunks) == 0;

@@ -7,7 +7,6 @@ use quorate_namespace::ChunkId;
 
 use super::cases::{Case, N1};
 use super::deployment::quick_config;
-use super::faults::reboot;
 
 impl Case {
     fn scrub(&self) -> ScrubProgress {
@@ -35,7 +34,7 @@ fn the_scrub_continues_after_a_restart() {
     case.put("/a", 2_000_000);
     case.damage(10);
     let is_found = (0..5).any(|_| {
-        reboot(&mut case.site, N1);
+        case.reboot(N1);
         case.wait(3_000);
         case.has_found_damage()
     });

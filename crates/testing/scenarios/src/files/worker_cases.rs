@@ -6,6 +6,7 @@ use quorate_contracts::NodeId;
 use quorate_files::{Config, Error, Liveness, Role};
 use quorate_namespace::{CallId, Change, Done, Slice};
 use quorate_raft::Members;
+use quorate_sim::WorldOptions;
 
 use super::audit;
 use super::cases::{Case, DONE, N1};
@@ -18,9 +19,13 @@ const N4: NodeId = NodeId(4);
 
 /// Three voters with this many disks each, and workers from n4 on, spread over the racks.
 pub(super) fn cluster(voter_disks: u64, workers: u64, racks: u64, config: &Config) -> Case {
+    Case::of(hosts(voter_disks, workers, racks, config))
+}
+
+fn hosts(voter_disks: u64, workers: u64, racks: u64, config: &Config) -> Vec<Host> {
     let config = |at: u64| Config { rack: format!("r{}", at % racks), ..config.clone() };
     let voters = (0..3).map(|at| Host::new(config(at), voter_disks));
-    Case::of(voters.chain((0..workers).map(|at| Host::worker(config(at), 1))).collect())
+    voters.chain((0..workers).map(|at| Host::worker(config(at), 1))).collect()
 }
 
 impl Case {
@@ -29,12 +34,12 @@ impl Case {
     }
 
     pub(super) fn holdings(&self, node: NodeId) -> Option<u64> {
-        let master = self.site.world.replica(N1).unwrap();
-        master.service().holdings(self.site.world.clock(N1), master.machine(), node)
+        let master = self.cluster.replica(&self.site.masters, N1).unwrap();
+        master.service().holdings(self.cluster.clock(N1), master.machine(), node)
     }
 
     pub(super) fn set_draining(&mut self, node: NodeId) {
-        self.site.change_topology(|it| it.nodes.get_mut(&node).unwrap().is_draining = true);
+        self.site.set_draining(&mut self.cluster, node, true);
     }
 }
 
@@ -52,10 +57,10 @@ fn an_append_that_is_retried_at_another_voter_applies_once() {
         let append = Change::Append { record: None, extents: Vec::new() };
         let mut upload = [case.begin(4, "/log", append, noise(10))];
         let mut endings = case.drive(&mut upload, ms);
-        let leader = case.site.world.leader().unwrap();
-        case.site.break_link((N4, leader));
+        let leader = case.cluster.leader().unwrap();
+        case.site.break_link(&mut case.cluster, N4, leader);
         if count % 5 == 0 {
-            super::faults::reboot(&mut case.site, leader);
+            case.reboot(leader);
         }
         endings.extend(case.drive(&mut upload[endings.len()..], 4_000));
         assert_eq!(
@@ -72,10 +77,10 @@ fn a_failed_lookup_reports_the_masters_and_not_a_lost_chunk() {
     let mut case = cluster(0, 4, 1, &quick_config());
     case.put("/a", 10_000);
     case.wait(1_000);
-    let extents = audit::committed(&case.site);
+    let extents = case.committed();
     let holders = audit::holders(&case.site, extents[0]);
     let node = (4..8).map(NodeId).find(|node| !holders.contains(node)).unwrap();
-    (1..=3).for_each(|voter| case.site.crash(NodeId(voter)));
+    (1..=3).for_each(|voter| case.cluster.crash(NodeId(voter), true));
     let slice = Slice {
         file_id: 0,
         file_length: 10_000,
@@ -142,7 +147,7 @@ fn a_lost_rack_loses_nothing_and_redundancy_returns() {
     for racks in [2, 3] {
         let mut case = cluster(0, 6, racks, &Config { chunk_bytes: 5_000, ..quick_config() });
         assert_eq!(case.write(4, "/a", create(true), 200_000), DONE);
-        (4..10).step_by(racks as usize).for_each(|node| case.site.crash(NodeId(node)));
+        (4..10).step_by(racks as usize).for_each(|node| case.cluster.crash(NodeId(node), true));
         assert!(case.has("/a", 200_000));
         case.wait(15_000);
         assert_eq!((case.chunks_with(3), case.health().census.misplaced), (40, 0));
@@ -159,8 +164,8 @@ fn a_draining_worker_empties_and_is_forgotten_after_its_removal() {
     case.set_draining(N4);
     case.run_until_idle();
     assert_eq!((case.holdings(N4), case.chunks_with(3)), (Some(0), 5));
-    case.site.change_topology(|topology| _ = topology.nodes.remove(&N4));
-    case.site.crash(N4);
+    case.site.change_topology(&mut case.cluster, |topology| _ = topology.nodes.remove(&N4));
+    case.cluster.crash(N4, true);
     case.wait(3_000);
     assert!(case.health().servers.iter().all(|server| server.node != N4));
 }
@@ -170,12 +175,10 @@ fn a_dead_worker_holds_its_chunks_until_they_are_copied() {
     let mut case = cluster(0, 5, 1, &quick_config());
     assert_eq!(case.write(4, "/a", create(true), 1_000_000), DONE);
     case.run_until_idle();
-    case.site.crash(N4);
+    case.cluster.crash(N4, true);
     case.set_draining(N4);
     while case.holdings(N4) != Some(0) {
-        assert!(
-            case.site.world.now().since(quorate_contracts::Time::ZERO) < Duration::from_secs(60)
-        );
+        assert!(case.cluster.now().since(quorate_contracts::Time::ZERO) < Duration::from_secs(60));
         case.wait(20);
     }
     assert_eq!(case.chunks_with(3), 5);
@@ -184,14 +187,17 @@ fn a_dead_worker_holds_its_chunks_until_they_are_copied() {
 #[test]
 fn new_workers_receive_their_share_at_the_limited_rate_and_then_balancing_stops() {
     let config = Config { chunk_bytes: 5_000, balance_rate: 10_000, ..quick_config() };
-    let mut case = cluster(0, 4, 2, &config);
+    let mut case = Case::create(1, hosts(0, 6, 2, &config), WorldOptions::production());
+    let late = [8, 9].map(NodeId);
+    late.into_iter().for_each(|node| case.cluster.crash(node, true));
+    case.site.change_topology(&mut case.cluster, |it| it.nodes.retain(|id, _| !late.contains(id)));
+    case.wait(3_000);
     assert_eq!(case.write(4, "/a", create(true), 400_000), DONE);
-    for node in [8, 9].map(NodeId) {
-        let host = Host::worker(Config { rack: format!("r{}", node.0 % 2), ..config.clone() }, 1);
-        let info = describe(node, &host);
-        case.site.hosts.insert(node, host);
-        case.site.change_topology(|topology| _ = topology.nodes.insert(node, info));
-        case.site.restart(node);
+    for node in late {
+        let info = describe(node, case.site.host(node));
+        case.site
+            .change_topology(&mut case.cluster, |topology| _ = topology.nodes.insert(node, info));
+        case.cluster.restart(node);
     }
     case.wait(10_000);
     let counts = case.replica_counts();
@@ -208,12 +214,14 @@ fn new_workers_receive_their_share_at_the_limited_rate_and_then_balancing_stops(
 fn a_learner_gets_no_reports_until_it_is_promoted() {
     let mut case = Case::of((0..4).map(|_| Host::new(quick_config(), 1)).collect());
     let set_role = |case: &mut Case, role| {
-        let leader = case.site.world.leader().unwrap();
+        let leader = case.cluster.leader().unwrap();
         let other = NodeId(if leader == N4 { 3 } else { 4 });
         let (learners, voters) =
             (1..=4).map(NodeId).partition(|it| *it == other && role == Role::Learner);
-        case.site.world.change_members(leader, Members { voters, learners }).unwrap();
-        case.site.change_topology(|topology| topology.nodes.get_mut(&other).unwrap().role = role);
+        case.cluster.change_members(leader, Members { voters, learners }).unwrap();
+        case.site.change_topology(&mut case.cluster, |topology| {
+            topology.nodes.get_mut(&other).unwrap().role = role
+        });
         case.wait(2_000);
         other
     };
@@ -223,13 +231,13 @@ fn a_learner_gets_no_reports_until_it_is_promoted() {
     let mut read = [Operation::new(99, learner)];
     read[0].read(&mut case.site, "/b");
     assert_eq!(case.drive(&mut read, 2_000), [Ending::Read(noise(1_000_000).into())]);
-    assert!(case.site.health(learner).unwrap().servers.is_empty());
+    assert!(case.site.health(&case.cluster, learner).unwrap().servers.is_empty());
     set_role(&mut case, Role::Voter);
     case.run_until_idle();
-    let servers = case.site.health(learner).unwrap().servers;
+    let servers = case.site.health(&case.cluster, learner).unwrap().servers;
     assert!(servers.iter().all(|server| server.liveness == Liveness::Live));
     assert_eq!(
         servers.iter().map(|server| server.chunks).sum::<u64>(),
-        3 * audit::committed(&case.site).len() as u64
+        3 * case.committed().len() as u64
     );
 }

@@ -71,7 +71,7 @@ pub(super) struct Hosts {
     pub(super) deferral_ppm: u32,
     /// The peak number of concurrent processes of each kind.
     pub(super) peaks: BTreeMap<Kind, usize>,
-    slots: Vec<u32>,
+    pub(super) slots: Vec<u32>,
     started: BTreeSet<AttemptId>,
     /// The content of each map output, or `None` if it is damaged.
     contents: BTreeMap<AttemptId, Option<Pairs>>,
@@ -118,11 +118,13 @@ impl Hosts {
         processes.for_each(|process| process.ends = now);
     }
 
-    pub(super) fn deadline(&self) -> Option<Time> {
-        let hosts = self.nodes.iter().filter(|(node, _)| self.hanging != Some(**node));
-        let processes = hosts.clone().flat_map(|(_, host)| host.processes.values());
-        let fetches = hosts.flat_map(|(_, host)| &host.fetches);
-        processes.map(|it| it.ends.min(it.reports)).chain(fetches.map(|it| it.ends)).min()
+    pub(super) fn deadline(&self, node: NodeId) -> Option<Time> {
+        if self.hanging == Some(node) {
+            return None;
+        }
+        let Host { processes, fetches, .. } = self.nodes.get(&node)?;
+        let processes = processes.values().map(|it| it.ends.min(it.reports));
+        processes.chain(fetches.iter().map(|it| it.ends)).min()
     }
 
     fn program(&self, work: &Assignment) -> Program {

@@ -1,26 +1,29 @@
 //! Runs the tests of MIT 6.824 lab 1 and the experiments from section 5 of the MapReduce paper in
-//! virtual time. The tests keep their original names. `harness` checks the output and the counters of
+//! virtual time. The tests keep their original names. `workload` checks the output and the counters of
 //! every job, and the measurements are recorded in the trace.
 
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus, Policy};
-use quorate_jobs::{Kind, Request};
+use quorate_jobs::{JobId, Kind, Request};
 use quorate_sim::WorldOptions;
 
-use super::harness::Harness;
 use super::program::Program;
 use super::worker_labs as many;
+use super::workload::{self, JobService, PHASES};
+use crate::script::Script;
+use crate::simulation::{Checked, Simulation, Workload};
 use crate::{Failure, Report, RunOptions, Summary, Test, guarded};
 
 /// The catalogue's name.
 pub const NAME: &str = "jobs-lab";
 
-pub(super) type Outcome = Result<(), Failure>;
+/// A test injects its own faults.
+pub(super) type Harness = Simulation<JobService>;
 
 /// A test: its name, its nodes, and its body. Node 1 is the initial leader.
-pub struct Lab(&'static str, Nodes, fn(&mut Harness) -> Outcome);
+pub struct Lab(&'static str, Nodes, fn(&mut Harness) -> Checked);
 
 #[derive(Debug)]
 enum Nodes {
@@ -79,7 +82,7 @@ impl Test for Lab {
             Workers(count) => (vec![0; 3], vec![2; *count]),
         };
         let options = WorldOptions { trace: options.trace, ..WorldOptions::production() };
-        let mut harness = Harness::new(seed, options, slots, &workers);
+        let mut harness = workload::simulation(Script::empty(seed), options, &slots, &workers);
         guarded(|| harness.let_first_lead().and_then(|()| test(&mut harness))).map_err(
             |failure| {
                 Report::of(
@@ -87,11 +90,11 @@ impl Test for Lab {
                     seed,
                     format!("{nodes:?}"),
                     failure,
-                    &harness.world,
+                    &harness.cluster,
                 )
             },
         )?;
-        Ok(Summary::of(seed, &harness.world))
+        Ok(Summary::of(seed, &harness.cluster))
     }
 }
 
@@ -102,25 +105,57 @@ pub fn map_attempts(
     slow: NodeId,
     policy: Policy,
 ) -> Result<Vec<AttemptStatus>, Failure> {
-    let slots = (0..=maps).map(|node| node.min(1)).collect();
-    let mut harness = Harness::new(1, WorldOptions::production(), slots, &[]);
+    let slots = Vec::from_iter((0..=maps).map(|node| node.min(1)));
+    let mut harness =
+        workload::simulation(Script::empty(1), WorldOptions::production(), &slots, &[]);
     harness.let_first_lead()?;
-    harness.hosts.slow = Some(slow);
+    harness.workload.hosts.slow = Some(slow);
     let job = harness.job(Program { policy, ..Program::new(maps, 0, (1_000, 1_000)) })?;
     Ok(harness.attempts(job.id).into_iter().filter(|it| it.id.kind == Kind::Map).collect())
 }
 
 impl Harness {
-    fn let_first_lead(&mut self) -> Outcome {
-        self.run_for(3_000)?;
-        if let Some(leader) = self.world.leader().filter(|leader| *leader != NodeId(1)) {
-            self.world.transfer(leader, Some(NodeId(1)))?;
+    pub(super) fn run_ms(&mut self, ms: u64) -> Checked {
+        self.run_for(Duration::from_millis(ms))
+    }
+
+    /// Checks a condition after every millisecond. Nodes that are down stay down.
+    pub(super) fn wait_until(&mut self, property: &str, holds: impl Fn(&Self) -> bool) -> Checked {
+        let end = self.cluster.now() + PHASES.recovery;
+        while !holds(self) {
+            if self.cluster.now() >= end {
+                return Err(self.workload.overdue(property));
+            }
+            self.run_ms(1)?;
         }
-        self.wait("the first node leads", |harness| harness.world.leader() == Some(NodeId(1)))
+        Ok(())
+    }
+
+    /// Waits until all jobs have ended and the workers have cleaned up. Returns the status of the
+    /// last job.
+    pub(super) fn finish(&mut self) -> Result<JobStatus, Failure> {
+        self.wait_until("every job ends", |harness| harness.workload.is_done())?;
+        self.wait_until("nothing is left behind", |harness| harness.workload.is_clean())?;
+        self.workload.check(&mut self.cluster)?;
+        Ok(self.workload.last_result())
+    }
+
+    fn attempts(&self, job: JobId) -> Vec<AttemptStatus> {
+        self.workload.attempts(&self.cluster, job)
+    }
+
+    fn let_first_lead(&mut self) -> Checked {
+        self.run_ms(3_000)?;
+        if let Some(leader) = self.cluster.leader().filter(|leader| *leader != NodeId(1)) {
+            self.cluster.transfer(leader, Some(NodeId(1)))?;
+        }
+        self.wait_until("the first node leads", |harness| {
+            harness.cluster.leader() == Some(NodeId(1))
+        })
     }
 
     pub(super) fn begin(&mut self, program: Program) {
-        self.submit(program, self.world.now(), None);
+        self.workload.submit(program, self.cluster.now(), None);
     }
 
     pub(super) fn job(&mut self, program: Program) -> Result<JobStatus, Failure> {
@@ -128,15 +163,15 @@ impl Harness {
         self.finish()
     }
 
-    pub(super) fn reach(&mut self, kind: Kind) -> Outcome {
-        self.wait("every job ends", |harness| harness.hosts.running(kind) > 0)
+    pub(super) fn reach(&mut self, kind: Kind) -> Checked {
+        self.wait_until("every job ends", |harness| harness.workload.hosts.running(kind) > 0)
     }
 
     /// Kills a node, and restarts it a second later.
-    fn bounce(&mut self, node: NodeId) -> Outcome {
-        self.world.crash(node, true);
-        self.run_for(1_000)?;
-        self.world.restart(node);
+    fn bounce(&mut self, node: NodeId) -> Checked {
+        self.cluster.crash(node, true);
+        self.run_ms(1_000)?;
+        self.cluster.restart(node);
         Ok(())
     }
 
@@ -145,8 +180,8 @@ impl Harness {
     }
 
     /// Records a measurement in the trace, and fails if the property does not hold.
-    pub(super) fn expect(&mut self, property: &str, holds: bool, figure: String) -> Outcome {
-        self.world.annotate(None, || format!("{property}: {figure}"));
+    pub(super) fn expect(&mut self, property: &str, holds: bool, figure: String) -> Checked {
+        self.cluster.annotate(None, || format!("{property}: {figure}"));
         if holds { Ok(()) } else { Err(Failure::safety(property, figure)) }
     }
 
@@ -157,7 +192,7 @@ impl Harness {
         job: &JobStatus,
         base_ms: u64,
         holds: fn(f64) -> bool,
-    ) -> Outcome {
+    ) -> Checked {
         let cost = 100.0 * (job.elapsed_ms as f64 / base_ms as f64 - 1.0);
         self.expect(
             property,
@@ -166,7 +201,7 @@ impl Harness {
         )
     }
 
-    pub(super) fn expect_single_attempts(&mut self, job: &JobStatus) -> Outcome {
+    pub(super) fn expect_single_attempts(&mut self, job: &JobStatus) -> Checked {
         let again = self.count(job, |attempt| attempt.id.number > 0);
         self.expect("no task runs twice", again == 0, format!("{again} further attempts"))
     }
@@ -184,45 +219,45 @@ fn sort() -> Program {
     Program::new(72, 108, (800, 1_200))
 }
 
-fn parallelism(harness: &mut Harness, kind: Kind) -> Outcome {
+fn parallelism(harness: &mut Harness, kind: Kind) -> Checked {
     harness.job(lab((1_000, 1_000)))?;
-    let peak = harness.hosts.peaks[&kind];
+    let peak = harness.workload.hosts.peaks[&kind];
     harness.expect("workers run in parallel", peak == 2, format!("{peak} at once"))
 }
 
-fn job_count(harness: &mut Harness) -> Outcome {
+fn job_count(harness: &mut Harness) -> Checked {
     let late = [NodeId(4), NodeId(5)];
-    late.into_iter().for_each(|node| harness.world.crash(node, true));
+    late.into_iter().for_each(|node| harness.cluster.crash(node, true));
     harness.begin(lab((2_000, 5_000)));
-    harness.run_for(4_000)?;
-    late.into_iter().for_each(|node| harness.world.restart(node));
+    harness.run_ms(4_000)?;
+    late.into_iter().for_each(|node| harness.cluster.restart(node));
     let job = harness.finish()?;
     harness.expect_single_attempts(&job)
 }
 
 /// The output must be complete when the client learns that the job has finished, and must not
 /// change afterwards.
-fn early_exit(harness: &mut Harness) -> Outcome {
+fn early_exit(harness: &mut Harness) -> Checked {
     harness.begin(lab((10, 3_000)));
-    harness.wait("every job ends", |harness| harness.is_done())?;
-    let first = harness.hosts.folders[&1].published.clone();
-    harness.run_for(5_000)?;
-    let folder = &harness.hosts.folders[&1];
+    harness.wait_until("every job ends", |harness| harness.workload.is_done())?;
+    let first = harness.workload.hosts.folders[&1].published.clone();
+    harness.run_ms(5_000)?;
+    let folder = &harness.workload.hosts.folders[&1];
     let is_same = folder.published == first && folder.temporary.is_empty();
     harness.expect("exact output", is_same, "compared five seconds after the end".into())
 }
 
-fn crash(harness: &mut Harness) -> Outcome {
+fn crash(harness: &mut Harness) -> Checked {
     harness.begin(lab((50, 300)).unreliable(333_000));
     for _ in 0..10 {
-        let node = harness.any_node();
-        harness.run_for(1_500)?;
+        let node = harness.workload.any_member();
+        harness.run_ms(1_500)?;
         harness.bounce(node)?;
     }
     harness.finish().map(drop)
 }
 
-fn locality(harness: &mut Harness) -> Outcome {
+fn locality(harness: &mut Harness) -> Checked {
     let job = harness.job(Program::new(200, 0, (50, 150)))?;
     let local = harness.count(&job, |attempt| attempt.is_local);
     harness.expect("maps run near their input", local >= 180, format!("{local} of 200"))
@@ -230,11 +265,11 @@ fn locality(harness: &mut Harness) -> Outcome {
 
 /// As in the paper, the worker's process is killed and restarted. The seed determines when this
 /// happens.
-fn killed_worker(harness: &mut Harness) -> Outcome {
+fn killed_worker(harness: &mut Harness) -> Checked {
     let base_ms = harness.job(sort())?.elapsed_ms;
     harness.begin(sort());
-    let moment = harness.random.below(base_ms * 9 / 10);
-    harness.run_for(moment)?;
+    let moment = harness.workload.random.below(base_ms * 9 / 10);
+    harness.run_ms(moment)?;
     harness.bounce(NodeId(5))?;
     let job = harness.finish()?;
     harness.expect_cost("a killed worker costs little", &job, base_ms, |cost| cost <= 10.0)
@@ -242,10 +277,10 @@ fn killed_worker(harness: &mut Harness) -> Outcome {
 
 /// The slow worker starts a task shortly before each phase would end. Backup tasks are designed for
 /// this case.
-fn slow_worker(harness: &mut Harness) -> Outcome {
+fn slow_worker(harness: &mut Harness) -> Checked {
     let mut program = Program::new(96, 96, (1_000, 1_000));
     let base_ms = harness.job(program.clone())?.elapsed_ms;
-    harness.hosts.slow = Some(NodeId(5));
+    harness.workload.hosts.slow = Some(NodeId(5));
     let with = harness.job(program.clone())?;
     harness.expect_cost("a slow worker costs little", &with, base_ms, |cost| cost <= 25.0)?;
     program.policy.map.backups = false;
@@ -255,23 +290,26 @@ fn slow_worker(harness: &mut Harness) -> Outcome {
         .expect_cost("backups make the difference", &without, with.elapsed_ms, |cost| cost >= 30.0)
 }
 
-fn killed_leader(harness: &mut Harness) -> Outcome {
+fn killed_leader(harness: &mut Harness) -> Checked {
     let program = Program::new(16, 8, (500, 500));
     let base_ms = harness.job(program.clone())?.elapsed_ms;
     for (kind, within_ms) in [(Kind::Map, 2_000), (Kind::Reduce, 1_000), (Kind::Commit, 2)] {
-        let began = harness.world.now();
+        let began = harness.cluster.now();
         harness.begin(program.clone());
         harness.reach(kind)?;
-        let moment = harness.random.below(within_ms);
-        harness.run_for(moment)?;
-        harness.world.crash(NodeId(1), true);
-        harness.wait("every job ends", |harness| {
-            harness.world.up().all(|it| it.machine().unfinished() == 0)
+        let moment = harness.workload.random.below(within_ms);
+        harness.run_ms(moment)?;
+        harness.cluster.crash(NodeId(1), true);
+        harness.wait_until("every job ends", |harness| {
+            harness
+                .cluster
+                .replicas(&harness.workload.group)
+                .all(|it| it.machine().unfinished() == 0)
         })?;
         // Measure the delay in simulation time. The job's reported duration is unreliable, because
         // the leaders' clocks differ.
-        let lost = (harness.world.now().since(began).as_millis() as u64).saturating_sub(base_ms);
-        harness.world.restart(NodeId(1));
+        let lost = (harness.cluster.now().since(began).as_millis() as u64).saturating_sub(base_ms);
+        harness.cluster.restart(NodeId(1));
         let job = harness.finish()?;
         harness.expect_single_attempts(&job)?;
         harness.expect(
@@ -286,27 +324,27 @@ fn killed_leader(harness: &mut Harness) -> Outcome {
 
 /// The job completes while a worker is paused. That worker's attempt finishes during the pause and
 /// is reported too late.
-fn paused_worker(harness: &mut Harness) -> Outcome {
+fn paused_worker(harness: &mut Harness) -> Checked {
     harness.begin(lab((300, 600)));
-    harness.run_for(800)?;
-    harness.world.pause(NodeId(2), Duration::from_secs(30));
+    harness.run_ms(800)?;
+    harness.cluster.pause(NodeId(2), Duration::from_secs(30));
     let ms = harness.finish()?.elapsed_ms;
     harness.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
 }
 
 /// A disk hang blocks the tasks of a reachable node: first the leader, then a follower.
-fn hanging_disk(harness: &mut Harness) -> Outcome {
+fn hanging_disk(harness: &mut Harness) -> Checked {
     let mut program = Program::new(16, 8, (500, 500));
     program.policy.timeout_ms = 0;
     program.policy.reduce.backups = false;
     for node in [NodeId(1), NodeId(2)] {
         harness.begin(program.clone());
         harness.reach(Kind::Reduce)?;
-        harness.hosts.hanging = Some(node);
-        harness.world.request(node, Request::DiskHangs(true))?;
-        harness.wait("every job ends", |harness| harness.is_done())?;
-        harness.hosts.hanging = None;
-        harness.world.request(node, Request::DiskHangs(false))?;
+        harness.workload.hosts.hanging = Some(node);
+        harness.cluster.request(&harness.workload.group, node, Request::DiskHangs(true))?;
+        harness.wait_until("every job ends", |harness| harness.workload.is_done())?;
+        harness.workload.hosts.hanging = None;
+        harness.cluster.request(&harness.workload.group, node, Request::DiskHangs(false))?;
         harness.finish()?;
 
         let job = harness.job(program.clone())?;
@@ -317,14 +355,14 @@ fn hanging_disk(harness: &mut Harness) -> Outcome {
 }
 
 /// A slow map task and its backup finish at the same instant.
-fn photo_finish(harness: &mut Harness) -> Outcome {
-    harness.hosts.slow = Some(NodeId(2));
+fn photo_finish(harness: &mut Harness) -> Checked {
+    harness.workload.hosts.slow = Some(NodeId(2));
     harness.begin(Program::new(3, 1, (1_000, 1_000)));
-    harness.wait("a straggler gets a backup", |harness| {
+    harness.wait_until("a straggler gets a backup", |harness| {
         harness.attempts(1).iter().any(|it| it.is_backup)
     })?;
-    harness.run_for(200)?;
-    harness.hosts.finish_all(harness.world.now());
+    harness.run_ms(200)?;
+    harness.workload.hosts.finish_all(harness.cluster.now());
     let job = harness.finish()?;
     let losers =
         harness.count(&job, |it| it.id.kind == Kind::Map && it.state == AttemptState::Stopped);
@@ -332,10 +370,10 @@ fn photo_finish(harness: &mut Harness) -> Outcome {
 }
 
 /// A running worker loses its map output while reduce tasks occupy all slots.
-fn lost_map_output(harness: &mut Harness) -> Outcome {
+fn lost_map_output(harness: &mut Harness) -> Checked {
     harness.begin(lab((300, 300)));
     harness.reach(Kind::Reduce)?;
-    let deleted = std::mem::take(&mut harness.hosts.host(NodeId(2)).outputs).len() as u64;
+    let deleted = std::mem::take(&mut harness.workload.hosts.host(NodeId(2)).outputs).len() as u64;
     let job = harness.finish()?;
     let again = harness.count(&job, |attempt| attempt.id.number > 0);
     harness.expect(
@@ -345,8 +383,8 @@ fn lost_map_output(harness: &mut Harness) -> Outcome {
     )
 }
 
-fn failing_node(harness: &mut Harness) -> Outcome {
-    harness.hosts.broken = Some(NodeId(2));
+fn failing_node(harness: &mut Harness) -> Checked {
+    harness.workload.hosts.broken = Some(NodeId(2));
     let job = harness.job(Program::new(30, 4, (200, 400)))?;
     let failed = harness.count(&job, |attempt| attempt.state == AttemptState::Failed);
     harness.expect("a failing node is left out", failed == 3, format!("{failed} failures"))
@@ -354,14 +392,14 @@ fn failing_node(harness: &mut Harness) -> Outcome {
 
 /// One node cannot fetch map output, so its reduce tasks wrongly report every other node's output
 /// as faulty.
-fn blocked_shuffle(harness: &mut Harness) -> Outcome {
-    harness.hosts.shuffle_blocked = Some(NodeId(2));
+fn blocked_shuffle(harness: &mut Harness) -> Checked {
+    harness.workload.hosts.shuffle_blocked = Some(NodeId(2));
     harness.job(lab((50, 300))).map(drop)
 }
 
-fn fair_share(harness: &mut Harness) -> Outcome {
+fn fair_share(harness: &mut Harness) -> Checked {
     harness.begin(Program::new(100, 0, (400, 600)));
-    harness.run_for(1_000)?;
+    harness.run_ms(1_000)?;
     let ms = harness.job(Program::new(2, 1, (50, 50)))?.elapsed_ms;
     harness.expect(
         "a small job does not wait for a large one",
@@ -372,7 +410,7 @@ fn fair_share(harness: &mut Harness) -> Outcome {
 
 /// Compares the job's duration with that of an ideal run in which workers never wait for the
 /// coordinator.
-fn ten_thousand_maps(harness: &mut Harness) -> Outcome {
+fn ten_thousand_maps(harness: &mut Harness) -> Checked {
     let job = harness.job(Program { is_silent: true, ..Program::new(10_000, 4, (800, 1_200)) })?;
     let ideal_ms = 10_000 * 1_000 / 96 + 1_000;
     harness.expect_cost("the coordinator keeps up", &job, ideal_ms, |cost| cost <= 5.0)

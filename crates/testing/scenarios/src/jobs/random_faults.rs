@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
-use quorate_sim::Cluster;
 
-use super::harness::Harness;
 use super::program::{Program, RECORDS};
-use super::worker_faults::WorkerFaults;
+use super::workload::{self, JobService};
 use crate::faults::fault_profile::FaultProfile;
-use crate::faults::plan::Planned;
+use crate::faults::plan::Action;
+use crate::faults::workers::{self, RACKS};
 use crate::raft::STORM;
-use crate::script::{self, Keep, Script, Scripted};
-use crate::{Failure, Report, RunOptions, Summary};
+use crate::script::{self, Keep, Script};
+use crate::simulation::Simulation;
+use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "jobs";
@@ -35,14 +35,12 @@ pub fn run_on_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<Re
 }
 
 fn run_named(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let profile = FaultProfile::of_seed(seed).without_ledger();
-    script::run(Script::draw(name.to_string(), seed, profile), options, RandomFaults::new)
-}
-
-struct RandomFaults {
-    script: Script,
-    harness: Harness,
-    worker_faults: WorkerFaults,
+    let profile = FaultProfile::of_seed(seed).without_ledger().with_workers_on_both_sides();
+    let script = Script::draw(name.to_string(), seed, profile).without(Action::changes_members);
+    let first = profile.nodes + 1;
+    let workers = first..first + draw_slots(&script).1.len() as u64;
+    let faults = workers::draw(&mut Random::new(seed).derive("worker faults"), workers, STORM);
+    script::run(script.with(faults), options, simulation)
 }
 
 /// Returns `ppm` with a probability of one in three, and 0 otherwise.
@@ -70,53 +68,39 @@ fn draw_program(random: &mut Random) -> Program {
     program
 }
 
-impl RandomFaults {
-    fn new(script: Script, keep: Keep) -> Self {
-        let mut random = Random::new(script.seed).derive("programs");
-        let slots = (0..script.profile.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
-        let mut slots: Vec<_> = slots.collect();
-        let mut workers = Vec::new();
-        if script.name == ON_WORKERS {
-            let on_members = random.below(2) as u32;
-            slots.iter_mut().for_each(|slots| *slots = on_members.min(*slots));
-            workers.extend((0..random.between(2, 9)).map(|_| random.between(1, 3) as u32));
-        }
-        let mut harness =
-            Harness::new(script.seed, script.profile.world(keep.trace), slots, &workers);
-        let worker_faults = WorkerFaults::draw(&mut harness);
-        script.prepare(keep, &mut harness.world);
-        harness.hosts.fetch_failure_ppm = sometimes(&mut random, 200_000);
-        for _ in 0..JOBS {
-            let at = Time::from_millis(random.below(STORM.as_millis() as u64 * 3 / 4));
-            let kill_at =
-                (random.below(5) == 0).then(|| at + Duration::from_millis(random.below(3_000)));
-            harness.submit(draw_program(&mut random), at, kill_at);
-        }
-        Self { script, harness, worker_faults }
+/// Draws the number of task slots on each member, and on each worker.
+fn draw_slots(script: &Script) -> (Vec<u32>, Vec<u32>) {
+    let mut random = Random::new(script.seed).derive("slots");
+    let members = (0..script.profile.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
+    let mut members = Vec::from_iter(members);
+    let mut workers = Vec::new();
+    if script.name == ON_WORKERS {
+        let on_members = random.below(2) as u32;
+        members.iter_mut().for_each(|slots| *slots = on_members.min(*slots));
+        workers.extend((0..random.between(2, 9)).map(|_| random.between(1, 3) as u32));
     }
+    (members, workers)
 }
 
-impl Scripted for RandomFaults {
-    fn run(&mut self) -> Result<(), Failure> {
-        let is_fault = |it: &Planned| !it.action.changes_members();
-        for planned in self.script.plan.drain(..).filter(is_fault) {
-            self.worker_faults.run_until(&mut self.harness, planned.at)?;
-            planned.action.inject_fault(&mut self.harness.world, &self.script.profile)?;
-        }
-        self.worker_faults.run_until(&mut self.harness, Time::ZERO + STORM)?;
-        self.worker_faults.stop(&mut self.harness);
-        self.harness.world.stop_faults();
-        self.harness.wait("every job ends", |harness| {
-            harness.world.restore_refused();
-            harness.world.restart_all();
-            harness.is_done()
-        })?;
-        self.harness.finish().map(drop)
+fn simulation(script: Script, keep: Keep) -> Simulation<JobService> {
+    let mut random = Random::new(script.seed).derive("programs");
+    let (members, workers) = draw_slots(&script);
+    let options = script.profile.world(keep.trace);
+    let mut run = workload::simulation(script, options, &members, &workers);
+    run.script.prepare(keep, &mut run.cluster);
+    let service = &mut run.workload;
+    for node in run.cluster.ids().split_off(members.len()) {
+        service.edit_table(node, |it| it.rack = format!("r{}", node.0 % RACKS));
+        service.hosts.deferral_ppm = 50_000;
     }
-
-    fn cluster(&self) -> &Cluster {
-        &self.harness.world
+    service.hosts.fetch_failure_ppm = sometimes(&mut random, 200_000);
+    for _ in 0..JOBS {
+        let at = Time::from_millis(random.below(STORM.as_millis() as u64 * 3 / 4));
+        let kill_at =
+            (random.below(5) == 0).then(|| at + Duration::from_millis(random.below(3_000)));
+        service.submit(draw_program(&mut random), at, kill_at);
     }
+    run
 }
 
 #[cfg(test)]

@@ -4,33 +4,41 @@ use quorate_contracts::NodeId;
 use quorate_jobs::api::{AttemptState, JOB_COUNTERS, LOCALITY_COUNTERS};
 use quorate_jobs::{Call, Kind, Request};
 
-use super::harness::Harness;
-use super::labs::Outcome;
+use super::labs::Harness;
 use super::program::Program;
 use crate::Failure;
+use crate::simulation::Checked;
 
 impl Harness {
+    fn workers(&self) -> Vec<NodeId> {
+        self.cluster.ids().into_iter().filter(|it| self.cluster.is_worker(*it)).collect()
+    }
+
     /// Keeps only the first `count` workers running.
-    fn use_workers(&mut self, count: usize) -> Outcome {
-        for (at, node) in self.workers.ids().into_iter().enumerate() {
+    fn use_workers(&mut self, count: usize) -> Checked {
+        for (at, node) in self.workers().into_iter().enumerate() {
             match at < count {
-                true => self.workers.restart(node),
-                false => self.workers.crash(self.world.now(), &mut self.hosts, node, true),
+                true => self.cluster.restart(node),
+                false => self.cluster.crash(node, true),
             }
         }
-        self.run_for(200)
+        self.run_ms(200)
     }
 
     /// Asks a follower for a node's running attempts and map outputs.
     fn ask_holdings(&mut self, node: NodeId) -> Result<(u64, u64), Failure> {
-        self.world.request(NodeId(2), Request::Call(0, Call::Holdings(node)))?;
-        self.wait("holdings are known", |harness| harness.holdings.is_some())?;
-        Ok(self.holdings.take().unwrap_or_default())
+        self.cluster.request(
+            &self.workload.group,
+            NodeId(2),
+            Request::Call(0, Call::Holdings(node)),
+        )?;
+        self.wait_until("holdings are known", |harness| harness.workload.holdings.is_some())?;
+        Ok(self.workload.holdings.take().unwrap_or_default())
     }
 }
 
 /// The tasks only wait, so nothing but the coordinator can limit the speed-up.
-pub(super) fn speed_up(harness: &mut Harness) -> Outcome {
+pub(super) fn speed_up(harness: &mut Harness) -> Checked {
     let program = Program::new(96, 32, (1_000, 1_000));
     let many = harness.job(program.clone())?.elapsed_ms;
     harness.use_workers(4)?;
@@ -40,9 +48,9 @@ pub(super) fn speed_up(harness: &mut Harness) -> Outcome {
 }
 
 /// Only a third of the nodes that store the input run tasks.
-pub(super) fn rack_locality(harness: &mut Harness) -> Outcome {
+pub(super) fn rack_locality(harness: &mut Harness) -> Checked {
     for node in (1..=33).map(NodeId) {
-        harness.edit_table(node, |it| it.rack = format!("r{}", node.0 % 5));
+        harness.workload.edit_table(node, |it| it.rack = format!("r{}", node.0 % 5));
     }
     harness.use_workers(10)?;
     let job = harness.job(Program::new(100, 0, (50, 150)))?;
@@ -55,13 +63,13 @@ pub(super) fn rack_locality(harness: &mut Harness) -> Outcome {
 }
 
 /// A worker begins to drain while it runs its first two maps.
-pub(super) fn draining(harness: &mut Harness) -> Outcome {
+pub(super) fn draining(harness: &mut Harness) -> Checked {
     let node = NodeId(4);
     harness.begin(Program::new(16, 4, (1_000, 1_000)));
     harness.reach(Kind::Map)?;
-    harness.edit_table(node, |it| it.is_draining = true);
+    harness.workload.edit_table(node, |it| it.is_draining = true);
     let running = harness.ask_holdings(node)?;
-    harness.run_for(1_500)?;
+    harness.run_ms(1_500)?;
     let stored = harness.ask_holdings(node)?;
     let job = harness.finish()?;
     let holdings = [running, stored, harness.ask_holdings(node)?];
@@ -72,36 +80,36 @@ pub(super) fn draining(harness: &mut Harness) -> Outcome {
     harness.expect_single_attempts(&job)
 }
 
-pub(super) fn idle(harness: &mut Harness) -> Outcome {
+pub(super) fn idle(harness: &mut Harness) -> Checked {
     harness.job(Program::new(20, 4, (50, 150)))?;
-    harness.run_for(100)?;
-    let before = harness.workers.messages;
-    harness.run_for(10_000)?;
-    let sent = harness.workers.messages - before;
+    harness.run_ms(100)?;
+    let before = harness.workload.messages;
+    harness.run_ms(10_000)?;
+    let sent = harness.workload.messages - before;
     harness.expect("an idle cluster sends nothing", sent == 0, format!("{sent} messages"))
 }
 
 /// A sort outlasts a hundred restarts of workers, three of the leader, and the loss of a rack. Each
 /// task may fail only once.
-pub(super) fn hundred_kills(harness: &mut Harness) -> Outcome {
+pub(super) fn hundred_kills(harness: &mut Harness) -> Checked {
     let mut program = Program::new(600, 240, (1_000, 3_000));
     program.policy.map.failures_max = 1;
     program.policy.reduce.failures_max = 1;
     harness.begin(program);
-    let mut workers = harness.workers.ids();
+    let mut workers = harness.workers();
     for kill in 0..100 {
-        let node = workers[harness.random.below(workers.len() as u64) as usize];
-        let leader = harness.world.leader().filter(|_| kill % 30 == 15);
+        let node = workers[harness.workload.random.below(workers.len() as u64) as usize];
+        let leader = harness.cluster.leader().filter(|_| kill % 30 == 15);
         let lost = if kill == 50 { workers.split_off(20) } else { vec![node] };
         for node in lost {
-            harness.workers.crash(harness.world.now(), &mut harness.hosts, node, kill != 50);
+            harness.cluster.crash(node, kill != 50);
         }
-        leader.into_iter().for_each(|leader| harness.world.crash(leader, true));
-        harness.run_for(400)?;
-        leader.into_iter().for_each(|leader| harness.world.restart(leader));
-        workers.iter().for_each(|node| harness.workers.restart(*node));
+        leader.into_iter().for_each(|leader| harness.cluster.crash(leader, true));
+        harness.run_ms(400)?;
+        leader.into_iter().for_each(|leader| harness.cluster.restart(leader));
+        workers.iter().for_each(|node| harness.cluster.restart(*node));
     }
-    let was_running = !harness.is_done();
+    let was_running = !harness.workload.is_done();
     let job = harness.finish()?;
     let lost = harness.count(&job, |it| it.state == AttemptState::Lost);
     let figure = format!("{lost} attempts lost; the job took {} ms", job.elapsed_ms);
@@ -109,15 +117,15 @@ pub(super) fn hundred_kills(harness: &mut Harness) -> Outcome {
 }
 
 /// Each worker runs the same work in a cluster of 100 and in one of 1,000.
-pub(super) fn thousand_workers(harness: &mut Harness) -> Outcome {
+pub(super) fn thousand_workers(harness: &mut Harness) -> Checked {
     let mut messages = Vec::new();
     for count in [100, 1_000] {
         harness.use_workers(count)?;
-        let before = harness.workers.messages;
+        let before = harness.workload.messages;
         let program = Program::new(8 * count as u32, 10, (5_000, 5_000));
         let job = harness.job(Program { is_silent: true, ..program })?;
         harness.expect_cost("the coordinator keeps up", &job, 25_000, |cost| cost <= 25.0)?;
-        messages.push((harness.workers.messages - before) * 1_000 / job.elapsed_ms / count as u64);
+        messages.push((harness.workload.messages - before) * 1_000 / job.elapsed_ms / count as u64);
     }
     let figure =
         format!("{} a second for each of 100 workers, {} of 1,000", messages[0], messages[1]);

@@ -3,7 +3,7 @@
 use quorate_contracts::{NodeId, Random};
 use quorate_files::State;
 
-use crate::pages::volume::SimVolume;
+use crate::pages::volume::{Faults, SimVolume};
 use crate::pages::{draw_options, open_pool};
 
 /// The node with a cache of four pages. Each further node has four times as many.
@@ -19,6 +19,10 @@ impl Disks {
 
     pub(super) fn of(&self, node: NodeId) -> &SimVolume {
         &self.0[node.0 as usize - 1]
+    }
+
+    pub(super) fn clear_faults(&self) {
+        self.0.iter().for_each(|volume| volume.lock().faults = Faults::default());
     }
 
     /// The empty state of a node that starts after a power loss, with a new size of pages.

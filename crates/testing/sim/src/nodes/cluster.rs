@@ -241,6 +241,12 @@ impl Cluster {
         machine.map_or(Time::ZERO, |machine| machine.clock.local(self.env.now))
     }
 
+    /// The earliest true time, from now on, at which a server's clock shows at least `local`.
+    pub fn true_time(&self, id: NodeId, local: Time) -> Time {
+        let machine = self.env.machines.get(id);
+        machine.map_or(local, |machine| machine.clock.global(local)).max(self.env.now)
+    }
+
     /// The number of steps so far.
     pub fn events(&self) -> u64 {
         self.env.events

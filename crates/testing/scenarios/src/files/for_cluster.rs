@@ -1,0 +1,215 @@
+//! The file system with a few slow clients, for a cluster that runs other workloads too, and whose
+//! nodes change. Every member is a chunkserver, and so is every worker that has registered the
+//! service [`quorate_files::SERVICE`].
+//!
+//! An acknowledged write may have only two replicas, or one if there is only one chunkserver. So
+//! the scenario must not destroy a second disk before the first one's chunks have been copied.
+
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, NodeId, Random, RequestId};
+use quorate_files::{Config, HOLDINGS, Master, State, describe_loss, describe_shortfall};
+use quorate_raft::Replica;
+use quorate_roster::Departure;
+use quorate_sim::{Cluster, Groups, Handle};
+
+use super::audit;
+use super::clients::Clients;
+use super::deployment::{Deployment, topology_of};
+use super::host::Host;
+use crate::Failure;
+use crate::simulation::{Awaited, Checked, Workload};
+
+/// The masters' group, as in a real node.
+const GROUP: GroupId = GroupId(5);
+/// With a tick of 20 ms, the clients begin two operations per second.
+const START_PPM: u32 = 40_000;
+const BODY_BYTES_MAX: u64 = 20_000;
+
+pub(crate) type Handles = Handle<Master>;
+
+/// Small chunks, so that every server has some. Repair and cleanup begin within ten seconds.
+fn config() -> Config {
+    Config {
+        chunk_bytes: 8_000,
+        small_bytes: 2_000,
+        dead_after: Duration::from_secs(10),
+        lease: Duration::from_secs(10),
+        timeout: Duration::from_secs(10),
+        collect_after: Duration::from_secs(10),
+        ..Config::default()
+    }
+}
+
+/// Adds the masters' group. It begins once all members are [upgraded](Cluster::upgrade).
+pub(crate) fn add_groups(groups: &mut Groups) -> Handles {
+    groups.add(GROUP, |node, seed| {
+        (State::default(), Master::new(node, config(), RequestId::first(seed)))
+    })
+}
+
+/// Call it before the cluster runs. The cluster must have the system group.
+pub(crate) fn new(masters: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn Workload> {
+    let hosts = cluster.ids().iter().map(|_| Host::new(config(), 1)).collect();
+    let random = Random::new(seed).derive("file clients");
+    Box::new(Files {
+        site: Deployment::new(cluster, masters, hosts, seed),
+        clients: Clients::new(random, Vec::new(), START_PPM, BODY_BYTES_MAX),
+        is_reading_back: false,
+    })
+}
+
+struct Files {
+    site: Deployment,
+    clients: Clients,
+    is_reading_back: bool,
+}
+
+impl Files {
+    /// A master in an outage answers nothing, because its state is incomplete.
+    fn master<'a>(&self, cluster: &'a Cluster, node: NodeId) -> Option<&'a Replica<Master>> {
+        cluster.replica(&self.site.masters, node).filter(|it| it.outage().is_none())
+    }
+
+    /// Checks on the disks that every chunk is on three of the running nodes that stay, or on all.
+    fn check_replication(&self, cluster: &Cluster) -> Result<(), String> {
+        let leader = cluster.leader_of(GROUP);
+        let leader = leader.filter(|it| self.site.current_master(cluster, *it).is_some());
+        let mut staying = topology_of(cluster.placement(leader.ok_or("no master leads")?)).nodes;
+        staying.retain(|node, info| !info.is_draining && self.site.serves(*node));
+        for range in audit::committed(cluster, &self.site) {
+            let mut holders = audit::holders(&self.site, range);
+            holders.retain(|node| staying.contains_key(node));
+            if holders.len() < staying.len().min(3) {
+                return Err(format!("{range:?} is only on {holders:?} of {:?}", staying.keys()));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Workload for Files {
+    fn poll(&mut self, cluster: &mut Cluster) -> Checked {
+        loop {
+            self.site.poll(cluster)?;
+            if self.site.responses.is_empty() {
+                return Ok(());
+            }
+            self.clients.receive(&mut self.site)?;
+        }
+    }
+
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        self.poll(cluster)?;
+        self.site.crashed.clear();
+        self.clients.gateways.clear();
+        self.clients.gateways.extend(self.site.hosts.keys().filter(|it| self.site.serves(**it)));
+        self.clients.tick(&mut self.site)?;
+        self.poll(cluster)
+    }
+
+    /// The files are read back after the repair, so that a drained or removed node cannot serve them.
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
+        if let Some(awaited) = self.clients.finish() {
+            return Ok(Some(awaited));
+        }
+        if let Err(what) = self.check_replication(cluster) {
+            return Ok(Some(Failure::liveness("lost replicas are replaced", what)));
+        }
+        if !std::mem::replace(&mut self.is_reading_back, true) {
+            self.clients.read_everything();
+        }
+        Ok(self.clients.finish())
+    }
+
+    fn holdings(
+        &self,
+        cluster: &Cluster,
+        voter: NodeId,
+        node: NodeId,
+    ) -> Vec<(&'static str, Option<u64>)> {
+        let master = self.master(cluster, voter);
+        let now = cluster.clock(voter);
+        vec![(HOLDINGS, master.and_then(|it| it.service().holdings(now, it.machine(), node)))]
+    }
+
+    /// A real node waits at a read barrier. Here, a master that lags behind gives no answer.
+    fn loss_by(&self, cluster: &Cluster, voter: NodeId, departure: &Departure) -> Option<String> {
+        let leaving = Vec::from_iter(departure.leaving.iter().copied());
+        let master = self.site.current_master(cluster, voter).and(self.master(cluster, voter));
+        describe_loss(master.map(|it| it.service().would_lose_data(it.machine(), &leaving)))
+    }
+
+    fn shortfall(&self, cluster: &Cluster, node: NodeId) -> Option<String> {
+        let master = self.master(cluster, node).filter(|it| it.machine().is_used())?;
+        let census = master.service().health(cluster.clock(node), master.machine()).census;
+        describe_shortfall(census.missing, census.under_replicated)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Time;
+    use quorate_roster::{Change, Edit, Registration, TableEdit};
+    use quorate_sim::WorldOptions;
+
+    use super::*;
+    use crate::faults::plan::{TICK, restart_upgraded};
+    use crate::roster::member;
+    use crate::script::Script;
+    use crate::simulation::{Phases, Simulation};
+
+    type Run = Simulation<Vec<Box<dyn Workload>>>;
+
+    const VOTER: NodeId = NodeId(1);
+
+    fn edit(run: &mut Run, edit: TableEdit) {
+        let change = Change { from: None, edit: Edit::Table(edit) };
+        run.cluster.propose(VOTER, change, |_, outcome| assert!(outcome.is_ok())).unwrap();
+        run.run_for(Duration::from_secs(20)).unwrap();
+    }
+
+    #[test]
+    fn chunks_follow_the_placement_and_outlast_a_drain_and_a_lost_disk() {
+        let mut groups = Groups::default();
+        let founder = |id: NodeId| (id, member(id, true));
+        groups.add_registry((1..=3).map(NodeId).map(founder).collect());
+        let masters = add_groups(&mut groups);
+        let options = WorldOptions { nodes: 6, workers: 3, ..WorldOptions::default() };
+        let mut cluster = Cluster::new(1, options, groups);
+        (1..=3).for_each(|node| restart_upgraded(&mut cluster, NodeId(node)));
+        let workloads = vec![new(masters, &mut cluster, 1)];
+        let phases =
+            Phases { tick: TICK, storm: Duration::ZERO, recovery: Duration::from_secs(60) };
+        let mut run = Simulation::new(Script::empty(1), phases, cluster, workloads);
+        run.run_until(Time::from_millis(5_000)).unwrap();
+
+        let [drained, replaced, other] = [4, 5, 6].map(NodeId);
+        let register = |node: NodeId| {
+            let services = (node != other).then(|| quorate_files::SERVICE.into());
+            let services = services.into_iter().collect();
+            (node, Registration { address: node.to_string(), services, ..Registration::default() })
+        };
+        edit(&mut run, TableEdit::RegisterWorkers([drained, replaced, other].map(register).into()));
+        let held = |run: &Run, node| run.workload.holdings(&run.cluster, VOTER, node)[0].1;
+        assert!(held(&run, drained) > Some(0) && held(&run, other) == Some(0));
+        let loss = |run: &Run, nodes: &[u64]| {
+            let leaving = nodes.iter().copied().map(NodeId).collect();
+            let (down, staying) = Default::default();
+            run.workload.loss_by(&run.cluster, VOTER, &Departure { leaving, down, staying })
+        };
+        assert!(loss(&run, &[1, 2, 3, 4, 5]).is_some());
+
+        edit(&mut run, TableEdit::Drain(drained, true));
+        assert_eq!(held(&run, drained), Some(0));
+        run.cluster.switch_off(drained);
+        edit(&mut run, TableEdit::RemoveWorker(drained));
+
+        run.cluster.crash(replaced, false);
+        run.cluster.replace(replaced);
+        let lacks = |run: &Run| run.workload.shortfall(&run.cluster, VOTER).is_some();
+        assert!((0..1_000).any(|_| run.run_for(TICK).is_ok() && lacks(&run)));
+        run.heal_and_recover().unwrap();
+        assert_eq!(loss(&run, &[5]), None);
+    }
+}
