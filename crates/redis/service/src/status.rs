@@ -357,9 +357,13 @@ impl ServiceStatus for Status {
 
     fn shortfall(&self) -> Option<String> {
         // Before the chain's first use, no replica serves.
-        let lacks_replica = |state, row: &RowStatus| match state {
-            State::Serving => !row.missing.is_empty(),
-            _ => matches!(state, State::Joining | State::NoLease | State::Failed),
+        let lacks_replica = |state, row: &RowStatus| {
+            let is_serving = match state {
+                State::Serving => Some(true),
+                State::Joining | State::NoLease | State::Failed => Some(false),
+                _ => None,
+            };
+            quorate_chain::lacks_replica(is_serving, &row.missing)
         };
         let named = self.instances.iter().find(|it| lacks_replica(it.state, &it.row));
         let named = named

@@ -102,5 +102,5 @@ pub use restoring::Recovery;
 pub use slow_links::ARRIVAL_INTERVAL;
 pub use supervision::{
     ChainRoute, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, SupervisorAction,
-    Verdict, ViewKnowledge,
+    Verdict, ViewKnowledge, lacks_replica, loss_by,
 };

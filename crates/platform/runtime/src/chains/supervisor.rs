@@ -359,13 +359,10 @@ impl Supervisor {
         }
         status.cpu_ms += state.cpu_ms.0 + state.cpu_ms.1;
         status.resident_bytes += state.process.resident_bytes;
-        let is_missing = |node: &&NodeId| {
-            view.as_ref().is_some_and(|it| it.serving().all(|it| it.node != **node))
-        };
-        let row = state.assignment.as_ref().map(|Assignment { nodes, length, .. }| RowStatus {
-            replicas: *length,
-            placed: nodes.iter().copied().collect(),
-            missing: nodes.iter().filter(is_missing).copied().collect(),
+        let row = state.assignment.as_ref().map(|row| RowStatus {
+            replicas: row.length,
+            placed: row.nodes.iter().copied().collect(),
+            missing: view.map(|view| row.missing_from(&view)).unwrap_or_default(),
         });
         self.observer.report(&state.process, &row.unwrap_or_default(), status);
     }

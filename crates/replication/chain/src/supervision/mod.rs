@@ -5,15 +5,18 @@
 //! | `placer` | whether a replica must run here, where clients go, and which node plans |
 //! | `supervisor` | when the process is started and killed, and when its files are deleted |
 //! | `notices` | the way of a notice to the chain's other nodes |
+//! | `holdings` | whether the chains still need a node |
 //!
 //! A directory has at most one process, and is deleted only while it has none.
 
+mod holdings;
 mod notices;
 mod placer;
 mod supervisor;
 #[cfg(test)]
 mod tests;
 
+pub use holdings::{lacks_replica, loss_by};
 pub use notices::Path;
 pub use placer::{ChainRoute, Placer, PlacerConfig, ViewKnowledge};
 pub use supervisor::{Deletion, Exit, Needs, Supervisor, SupervisorAction, Verdict};
