@@ -27,9 +27,8 @@
 //! | [`kv::labs`] | every test of MIT 6.824 lab 3, under its own name |
 //!
 //! A run is fully determined by its seed. A failure produces a [`Report`] with a command that replays it. Scenarios
-//! that plan their faults in advance ([`raft`], [`roster`], [`views`], [`zk`], [`kv`], [`all_services`]) first shrink the
-//! failure, within the budget of [`RunOptions::shrink_runs`]. The short catalogue tests and [`chain`] runs are not
-//! shrunk.
+//! that plan their faults in advance first shrink the failure, within the budget of [`RunOptions::shrink_runs`]. The
+//! short catalogue tests and the scripted scenarios of [`chain`] are not shrunk.
 //!
 //! If the checker cannot decide a history, the run does not pass. It produces a [`Report`] of kind
 //! [`FailureKind::Undecided`], unless another check finds a violation.

@@ -80,20 +80,6 @@ impl Summary {
         }
     }
 
-    /// Ends a run without a [`Cluster`] at the time `now`. A failure turns the summary into a report.
-    pub(crate) fn conclude(
-        mut self,
-        scenario: &str,
-        setting: String,
-        outcome: Result<(), Failure>,
-        now: Time,
-    ) -> Result<Self, Box<Report>> {
-        self.virtual_ms = now.as_nanos() / 1_000_000;
-        let Err(failure) = outcome else { return Ok(self) };
-        failure.end_trace(&mut self.trace, now);
-        Err(Box::new(self.into_report(scenario.into(), setting, failure)))
-    }
-
     /// Turns the summary of a failed run into its report.
     pub(crate) fn into_report(self, scenario: String, setting: String, failure: Failure) -> Report {
         Report {

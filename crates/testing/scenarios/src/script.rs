@@ -143,6 +143,9 @@ pub(crate) trait Scripted {
     fn setting(&self, profile: String) -> String {
         profile
     }
+
+    /// Adds the scenario's own numbers to the summary of a run that has passed.
+    fn summarize(&self, _: &mut Summary) {}
 }
 
 /// Runs a script, shrinking any violation if `options` allows it. An undecided run is not shrunk,
@@ -157,7 +160,11 @@ pub(crate) fn run<R: Scripted>(
     let outcome = guarded(|| run.run());
     let history = if options.history { run.history() } else { None };
     match outcome {
-        Ok(()) => Ok(Summary { history, ..Summary::of(script.seed, run.cluster()) }),
+        Ok(()) => {
+            let mut summary = Summary { history, ..Summary::of(script.seed, run.cluster()) };
+            run.summarize(&mut summary);
+            Ok(summary)
+        }
         Err(failure) if options.shrink_runs > 0 && !failure.is_undecided() => {
             let report = shrink(script, &failure, options.shrink_runs, &make);
             Err(Box::new(Report { history, ..report }))

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_roster::Departure;
+use quorate_roster::{Departure, Registration};
 use quorate_sim::Cluster;
 
-use crate::Failure;
 use crate::faults::plan::{self, Action, Planned};
 use crate::raft::STORM;
 use crate::script::{Script, Scripted};
+use crate::{Failure, Summary};
 
 pub(crate) type Checked = Result<(), Failure>;
 
@@ -61,6 +61,12 @@ pub(crate) trait Workload {
     fn setting(&self, profile: String) -> String {
         profile
     }
+
+    /// Replaces the Raft groups' numbers in the summary with its own.
+    fn summarize(&self, _: &mut Summary) {}
+
+    /// Adds its service, and what that publishes, to a node's registration. The result changes when the node starts.
+    fn register(&self, _node: NodeId, _: &mut Registration) {}
 
     /// What has yet to move off a node, as a voter knows it: a plural noun, and the count if that is known.
     fn holdings(
@@ -117,6 +123,10 @@ impl Workload for Vec<Box<dyn Workload>> {
 
     fn setting(&self, profile: String) -> String {
         self.iter().fold(profile, |text, it| it.setting(text))
+    }
+
+    fn register(&self, node: NodeId, registration: &mut Registration) {
+        self.iter().for_each(|it| it.register(node, registration));
     }
 
     fn holdings(
@@ -269,5 +279,9 @@ impl<W: Workload> Scripted for Simulation<W> {
 
     fn setting(&self, profile: String) -> String {
         self.workload.setting(profile)
+    }
+
+    fn summarize(&self, summary: &mut Summary) {
+        self.workload.summarize(summary);
     }
 }

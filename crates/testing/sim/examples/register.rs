@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{Input, NodeId, Output, Process, Random, Time, When, WriteMark};
-use quorate_sim::{LinkProfile, NetworkOptions, Peers};
+use quorate_sim::{Cluster, Groups, LinkProfile, NetworkOptions, Processes, WorldOptions};
 
 const PRIMARY: NodeId = NodeId(1);
 const BACKUP: NodeId = NodeId(2);
@@ -98,21 +98,28 @@ impl Process for Register {
 /// Runs writes under faults. Returns the number acknowledged, or an error describing a lost write.
 fn storm(seed: u64) -> Result<usize, String> {
     let bad = LinkProfile { loss_ppm: 100_000, duplicate_ppm: 100_000, ..LinkProfile::default() };
-    let mut peers = Peers::new(seed, 2, NetworkOptions::both(bad), Register::recover);
+    let options =
+        WorldOptions { nodes: 2, network: NetworkOptions::both(bad), ..Default::default() };
+    let mut cluster = Cluster::new(seed, options, Groups::default());
+    let mut registers = Processes::new(seed, &mut cluster);
     let mut random = Random::new(seed).derive("crashes");
     let mut acknowledged = Vec::new();
     for value in 0..2_000 {
-        peers.request(PRIMARY, value);
-        peers.run_for(Duration::from_millis(5));
-        acknowledged.extend(peers.take_replies().into_iter().map(|(_, version)| version));
+        registers.request(&mut cluster, PRIMARY, value);
+        let until = cluster.now() + Duration::from_millis(5);
+        while cluster.run_until_mail(until).map_err(|violation| violation.to_string())? {
+            registers.poll(&mut cluster, |_, node, records| Register::recover(node, records));
+        }
+        acknowledged.extend(registers.take_replies().into_iter().map(|(_, version)| version));
         let victim = NodeId(1 + random.below(2));
         if random.chance_ppm(50_000) {
-            peers.crash(victim);
+            cluster.crash(victim, false);
         }
-        peers.restart(victim);
+        cluster.restart(victim);
     }
     for id in [PRIMARY, BACKUP] {
-        if let Some(lost) = acknowledged.iter().find(|version| !peers.records(id).contains(version))
+        if let Some(lost) =
+            acknowledged.iter().find(|version| !registers.records(id).contains(version))
         {
             return Err(format!("write {} was acknowledged, and {id} does not have it", lost.0));
         }

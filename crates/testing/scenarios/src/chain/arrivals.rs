@@ -1,9 +1,7 @@
 //! Slow links between replicas. The messages of one sender arrive in order, and a long one is
 //! reported while it arrives. Only entries, snapshots and padding take time.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_chain::{ARRIVAL_INTERVAL, Body, Message};
@@ -16,9 +14,6 @@ pub(super) struct SlowLinks {
     pub(super) of: Option<NodeId>,
     pub(super) bytes_per_second: u64,
 }
-
-/// The network outlives the nodes that crash.
-pub(super) type SharedSlowLinks = Rc<Cell<Option<SlowLinks>>>;
 
 impl SlowLinks {
     /// The speed between two nodes, if it is limited.

@@ -1,5 +1,5 @@
-//! Simulated clients that send each request to a random node. After a timeout, they retry on
-//! another node with the same sequence number.
+//! The interface of a chain's clients, and the clients of the registers. Those send each request to
+//! a random node. After a timeout, they retry on another node with the same sequence number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,16 +9,70 @@ use quorate_checker::models::Kv;
 use quorate_checker::models::kv;
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{History, HistoryOf, Nanos, OpId, Value};
-use quorate_contracts::{LogIndex, NodeId, Random, Time};
+use quorate_contracts::{ChainService, LogIndex, NodeId, Random, Service, Time};
 
 use super::exactly_once::{CallResult, ClientId};
-use super::fault_profile::FaultProfile;
+use super::hosts::Hosts;
 use super::register::{
     Answer, Key, Op, RegisterRequest, RegisterService, Reply, Ticket, WriteResult,
 };
-use super::server::Setting;
-use super::workload::Workload;
+use super::setting::Setting;
 use crate::Failure;
+use crate::simulation::Checked;
+
+pub(super) type RequestOf<C> = <<C as ChainClients>::Service as Service>::Request;
+pub(super) type MessageOf<C> =
+    quorate_chain::Message<<<C as ChainClients>::Service as Service>::Message>;
+pub(super) type ReplyOf<C> = <<C as ChainClients>::Service as Service>::Reply;
+
+/// Draws a node to which a client is sent.
+pub(super) type Route<'a> = &'a mut dyn FnMut() -> NodeId;
+
+/// A service, and the clients of one chain that runs it.
+pub(super) trait ChainClients: Sized + 'static {
+    type Service: ChainService<Message: Clone + std::fmt::Debug>;
+
+    /// Whether the scenario makes the replicas' states differ on purpose.
+    const DIVERGES: bool = false;
+
+    fn new(random: Random, setting: &Setting) -> Self;
+
+    /// Builds a node's service. `generation` has a different value each time the node starts.
+    fn service(config: &Config, generation: u64) -> Self::Service;
+
+    /// Whether the service has writes that a graceful shutdown waits for.
+    fn is_busy(service: &Self::Service) -> bool;
+
+    /// The request that changes a replica's state silently.
+    fn corrupt(_error: u64) -> RequestOf<Self> {
+        unreachable!("only a service that diverges is corrupted")
+    }
+
+    /// Returns the requests to send and their destinations.
+    fn act(&mut self, now: Time, route: Route<'_>) -> Vec<(NodeId, RequestOf<Self>)>;
+
+    /// Records and checks a reply.
+    fn receive(&mut self, now: Time, reply: ReplyOf<Self>) -> Checked;
+
+    /// Checks the replicas' states in each tick.
+    fn observe(&mut self, _: &Hosts<Self>) -> Checked {
+        Ok(())
+    }
+
+    /// Notifies the clients that a node's replica has started or ended.
+    fn set_running(&mut self, _node: NodeId, _is_running: bool) {}
+
+    /// Clients that are stopped make no new calls, but let pending calls finish.
+    fn set_stopped(&mut self, is_stopped: bool);
+
+    /// Whether the clients have received all outstanding replies and messages.
+    fn are_idle(&self) -> bool;
+
+    /// The number of acknowledged writes.
+    fn writes(&self) -> u64;
+
+    fn history(&self) -> &HistoryOf<Kv>;
+}
 
 /// Keys below this number are registers, and the remaining keys are lists.
 const REGISTERS: u64 = 3;
@@ -28,6 +82,9 @@ const KEYS: u64 = 5;
 const AGAIN: Duration = Duration::from_millis(700);
 /// How long a client waits before it gives up on a request and records the outcome as unknown.
 const TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The maximum pause between a client's calls.
+const REST_MAX: Duration = Duration::from_millis(30);
 
 /// A client's pending call.
 #[derive(Clone, Copy)]
@@ -51,37 +108,32 @@ struct Client {
 pub(super) struct Clients {
     random: Random,
     clients: Vec<Client>,
-    setting: Setting,
     next: u64,
     tickets: BTreeMap<Ticket, usize>,
     history: HistoryOf<Kv>,
     /// The write acknowledgements for each key. Each element holds the time of an acknowledgement
     /// and the highest log index acknowledged up to then.
     acknowledged: BTreeMap<Key, Vec<(Time, LogIndex)>>,
-    /// The maximum pause between a client's calls.
-    rest_max: Duration,
+    is_stopped: bool,
     /// The number of acknowledged writes.
     writes: u64,
     /// The fraction of reads that allow staleness, in parts per million.
     stale_ppm: u32,
 }
 
-impl Workload for Clients {
+impl ChainClients for Clients {
     type Service = RegisterService;
 
-    const NAME: &str = super::NAME;
-
-    fn new(random: Random, profile: &FaultProfile) -> Self {
+    fn new(random: Random, setting: &Setting) -> Self {
         let client = || Client { id: None, number: 0, calling: None, rest_until: Time::ZERO };
         Self {
             random,
-            clients: std::iter::repeat_with(client).take(profile.clients).collect(),
-            setting: profile.setting(),
+            clients: std::iter::repeat_with(client).take(setting.clients).collect(),
             next: 1,
             tickets: BTreeMap::new(),
             history: History::new(),
             acknowledged: BTreeMap::new(),
-            rest_max: Duration::from_millis(30),
+            is_stopped: false,
             writes: 0,
             stale_ppm: 200_000,
         }
@@ -95,8 +147,9 @@ impl Workload for Clients {
         service.has_writes_in_flight()
     }
 
-    fn act(&mut self, now: Time) -> Vec<(NodeId, (Ticket, RegisterRequest))> {
-        (0..self.clients.len()).filter_map(|client| self.act_one(now, client)).collect()
+    fn act(&mut self, now: Time, route: Route<'_>) -> Vec<(NodeId, (Ticket, RegisterRequest))> {
+        let calls = (0..self.clients.len()).filter_map(|client| self.act_one(now, client));
+        calls.map(|call| (route(), call)).collect()
     }
 
     /// Handles a reply. If the call was retried, a reply to any of its attempts is accepted.
@@ -134,14 +187,14 @@ impl Workload for Clients {
         if let (Some(op), Some(output)) = (calling.op, done) {
             self.history.returned(op, Nanos(now.as_nanos()), output);
         }
-        let rest = Duration::from_nanos(self.random.below(self.rest_max.as_nanos() as u64 + 1));
+        let rest = Duration::from_nanos(self.random.below(REST_MAX.as_nanos() as u64 + 1));
         self.clients[client].rest_until = now + rest;
         self.clients[client].calling = None;
         Ok(())
     }
 
-    fn stop(&mut self) {
-        self.rest_max = Duration::from_secs(3_600);
+    fn set_stopped(&mut self, is_stopped: bool) {
+        self.is_stopped = is_stopped;
     }
 
     fn are_idle(&self) -> bool {
@@ -158,7 +211,7 @@ impl Workload for Clients {
 }
 
 impl Clients {
-    fn act_one(&mut self, now: Time, client: usize) -> Option<(NodeId, (Ticket, RegisterRequest))> {
+    fn act_one(&mut self, now: Time, client: usize) -> Option<(Ticket, RegisterRequest)> {
         let mut calling = match self.clients[client].calling {
             Some(calling) if now.since(calling.since) >= TIMEOUT => {
                 self.give_up(now, client);
@@ -166,15 +219,14 @@ impl Clients {
             }
             Some(calling) if now.since(calling.asked_at) < AGAIN => return None,
             Some(calling) => calling,
-            None if now < self.clients[client].rest_until => return None,
+            None if self.is_stopped || now < self.clients[client].rest_until => return None,
             None => self.begin(now, client),
         };
         calling.ticket = self.next_number();
         calling.asked_at = now;
         self.clients[client].calling = Some(calling);
         self.tickets.insert(calling.ticket, client);
-        let node = self.setting.any_member(&mut self.random);
-        Some((node, (calling.ticket, calling.ask)))
+        Some((calling.ticket, calling.ask))
     }
 
     fn next_number(&mut self) -> u64 {

@@ -10,11 +10,10 @@ use quorate_contracts::{NodeId, Time};
 use quorate_sim::{StoreOptions, TraceEvent, TraceEventKind, World, WorldOptions};
 
 use super::exactly_once::{CallResult, ClientId, ExactlyOnce};
-use super::fault_profile::FaultProfile;
+use super::fixture::Fixture;
 use super::node::Command;
 use super::register::{Answer, Key, Op, RegisterRequest, RegisterService, Reply, Ticket};
-use super::run::Run;
-use super::traces::merge;
+use super::setting::{MAIN, Setting};
 
 const TICK: Duration = Duration::from_micros(100);
 /// The number of calls over which each measurement is averaged.
@@ -63,11 +62,15 @@ pub fn trace_raft(seed: u64) -> Vec<TraceEvent> {
 
 /// Traces the same calls on a chain, before and after the head's machine dies.
 pub fn trace_chain(seed: u64) -> Vec<TraceEvent> {
-    let mut chain = OnChain::new(seed);
-    chain.0.start_trace();
-    let mut client = Client::new(chain);
+    let mut client = Client::new(OnChain(Fixture::of(seed, Setting::quiet(3), true)));
     let notes = client.demonstrate();
-    merge(&notes, &client.carrier.0.trace())
+    merge(&notes, client.carrier.0.cluster().trace())
+}
+
+fn merge(first: &[TraceEvent], second: &[TraceEvent]) -> Vec<TraceEvent> {
+    let mut events = [first, second].concat();
+    events.sort_by_key(|event| event.at);
+    events
 }
 
 /// A protocol that replicates the registers.
@@ -139,26 +142,26 @@ impl Protocol for OnRaft {
     }
 }
 
-struct OnChain(Run);
+struct OnChain(Fixture);
 
 impl OnChain {
     fn new(seed: u64) -> Self {
-        Self(Run::new(seed, FaultProfile::quiet(3, Duration::from_secs(1))))
+        Self(Fixture::of(seed, Setting::quiet(3), false))
     }
 }
 
 impl Protocol for OnChain {
     fn nodes(&self) -> Vec<NodeId> {
-        self.0.setting.members().filter(|id| self.0.status(*id).is_some()).collect()
+        self.0.setting().members().filter(|id| self.0.status(*id).is_some()).collect()
     }
 
     fn orders(&self) -> Option<NodeId> {
         let head = |id: &NodeId| self.0.status(*id).is_some_and(|status| status.head);
-        self.nodes().into_iter().find(head).filter(|_| self.0.is_whole())
+        self.nodes().into_iter().find(head).filter(|_| self.0.is_whole(MAIN))
     }
 
     fn now(&self) -> Time {
-        self.0.peers.now()
+        self.0.now()
     }
 
     fn request(&mut self, node: NodeId, question: (Ticket, RegisterRequest)) {
@@ -166,16 +169,15 @@ impl Protocol for OnChain {
     }
 
     fn pass(&mut self) -> Vec<Reply> {
-        self.0.step(TICK).expect("no property is violated");
-        std::mem::take(&mut self.0.replies)
+        self.0.step(TICK)
     }
 
     fn messages(&self) -> u64 {
-        self.0.peers.messages()
+        self.0.hosts().sent
     }
 
     fn syncs(&self) -> u64 {
-        self.0.setting.members().map(|id| self.0.volume(id).syncs).sum()
+        self.0.setting().members().map(|id| self.0.volume(id).syncs).sum()
     }
 
     fn kill(&mut self, node: NodeId, _: bool) {

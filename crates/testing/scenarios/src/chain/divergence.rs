@@ -10,54 +10,55 @@ use quorate_checker::HistoryOf;
 use quorate_checker::models::Kv;
 use quorate_contracts::{Incarnation, NodeId, Random, Time};
 
-use super::fault_profile::FaultProfile;
-use super::node::Command;
-use super::run::Run;
-use super::workload::Workload;
+use super::clients::{ChainClients, Route};
+use super::hosts::Hosts;
+use super::run::{Run, start};
+use super::setting::{MAIN, Setting};
 use crate::divergence::tally::{self, INTERVAL, Request, TallyServer, Witness};
-use crate::{Failure, Report, RunOptions, Summary, guarded};
+use crate::faults::chains::ChainAction;
+use crate::faults::plan::Action;
+use crate::simulation::Checked;
+use crate::{Failure, Report, RunOptions, Summary, script};
 
 /// The scenario's name.
 pub const NAME: &str = "chain-divergence";
 
-const STORM: Duration = Duration::from_secs(8);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut profile = FaultProfile::of_seed(seed);
-    profile.digest_interval = Some(INTERVAL);
-    profile.reports_intact = true;
-    let mut script = Script {
-        run: Run::new(seed, profile),
-        random: Random::new(seed).derive("divergence"),
-        witness: Witness::default(),
-    };
-    if options.trace {
-        script.run.start_trace();
-    }
-    let outcome = guarded(|| script.run());
-    super::conclude(NAME, seed, &script.run, options, outcome)
+    let mut setting = Setting { reports_intact: true, ..Setting::of_seed(seed) };
+    setting.config.digest_interval = Some(INTERVAL);
+    setting.rates.corrupt = 2_000;
+    let mut script = setting.script(NAME, seed);
+    let changes = Random::new(seed).derive("changes").below(3);
+    let mut count = 0..;
+    script.plan.retain(|planned| match planned.action {
+        Action::Chain { action: ChainAction::Corrupt(_), .. } => count.next() < Some(changes),
+        _ => true,
+    });
+    script::run(script, options, |script, keep| {
+        start(setting, script, keep).with_epilogue(final_round)
+    })
 }
 
 /// Clients that write at random nodes, and never retry.
 struct Adders {
     random: Random,
-    nodes: Vec<NodeId>,
+    witness: Witness,
     is_stopped: bool,
     writes: u64,
     history: HistoryOf<Kv>,
 }
 
-impl Workload for Adders {
+impl ChainClients for Adders {
     type Service = TallyServer;
 
-    const NAME: &str = NAME;
     const DIVERGES: bool = true;
 
-    fn new(random: Random, profile: &FaultProfile) -> Self {
-        let nodes = profile.setting().members().collect();
-        Self { random, nodes, is_stopped: false, writes: 0, history: HistoryOf::<Kv>::default() }
+    fn new(random: Random, _: &Setting) -> Self {
+        let (witness, history) = Default::default();
+        Self { random, witness, is_stopped: false, writes: 0, history }
     }
 
     fn service(config: &Config, generation: u64) -> TallyServer {
@@ -68,10 +69,13 @@ impl Workload for Adders {
         false
     }
 
-    fn act(&mut self, _: Time) -> Vec<(NodeId, Request)> {
-        let node = self.nodes[self.random.below(self.nodes.len() as u64) as usize];
+    fn corrupt(error: u64) -> Request {
+        Request::Corrupt(error)
+    }
+
+    fn act(&mut self, _: Time, route: Route<'_>) -> Vec<(NodeId, Request)> {
         let writes = !self.is_stopped && self.random.chance_ppm(300_000);
-        Vec::from_iter(writes.then(|| (node, Request::Add(self.random.next_u64()))))
+        Vec::from_iter(writes.then(|| (route(), Request::Add(self.random.next_u64()))))
     }
 
     fn receive(&mut self, _: Time, (): ()) -> Result<(), Failure> {
@@ -79,8 +83,13 @@ impl Workload for Adders {
         Ok(())
     }
 
-    fn stop(&mut self) {
-        self.is_stopped = true;
+    fn observe(&mut self, hosts: &Hosts<Self>) -> Checked {
+        hosts.replicas(MAIN).for_each(|(id, replica)| self.witness.record(id, replica.machine()));
+        hosts.replicas(MAIN).try_for_each(|(id, it)| self.witness.check(id, it.findings(), 2))
+    }
+
+    fn set_stopped(&mut self, is_stopped: bool) {
+        self.is_stopped = is_stopped;
     }
 
     fn are_idle(&self) -> bool {
@@ -96,95 +105,59 @@ impl Workload for Adders {
     }
 }
 
-struct Script {
-    run: Run<Adders>,
-    random: Random,
-    witness: Witness,
+fn errors(hosts: &Hosts<Adders>) -> Vec<u64> {
+    hosts.replicas(MAIN).map(|(_, replica)| replica.machine().error()).collect()
 }
 
-impl Script {
-    fn run(&mut self) -> Result<(), Failure> {
-        let mut changes_left = self.random.below(3);
-        while self.run.peers.now() < Time::ZERO + STORM {
-            if changes_left > 0 && self.random.chance_ppm(2_000) {
-                changes_left -= 1;
-                let node = self.run.setting.any_member(&mut self.random);
-                self.run.command(node, Command::Client(Request::Corrupt(self.random.next_u64())));
-            }
-            self.tick()?;
-            self.run.inject_faults();
-        }
-        self.run.heal_and_recover()?;
-        self.converge()?;
-        self.final_round()
-    }
+fn incarnations(hosts: &Hosts<Adders>) -> Vec<Incarnation> {
+    hosts.setting.members().map(|id| hosts.volume(id, MAIN).incarnation).collect()
+}
 
-    fn tick(&mut self) -> Result<(), Failure> {
-        self.run.tick()?;
-        let replicas =
-            self.run.setting.members().filter_map(|id| Some((id, self.run.replica(id)?)));
-        let replicas: Vec<_> = replicas.collect();
-        replicas.iter().for_each(|(id, replica)| self.witness.record(*id, replica.machine()));
-        replicas.iter().try_for_each(|(id, replica)| self.witness.check(*id, replica.findings(), 2))
-    }
-
-    fn errors(&self) -> Vec<u64> {
-        let replicas = self.run.setting.members().filter_map(|id| self.run.replica(id));
-        replicas.map(|replica| replica.machine().error()).collect()
-    }
-
-    fn incarnations(&self) -> Vec<Incarnation> {
-        self.run.setting.members().map(|id| self.run.volume(id).incarnation).collect()
-    }
-
-    fn is_settled(&self) -> bool {
-        let errors = self.errors();
-        let mut replicas = self.run.setting.members().filter_map(|id| self.run.replica(id));
-        self.run.is_whole()
+/// Writes for a while, and then waits until the chain has settled.
+fn converge(run: &mut Run<Adders>) -> Checked {
+    let began = run.cluster.now();
+    let adders = &mut run.workload.chains.clients[MAIN];
+    adders.is_stopped = false;
+    let writes = adders.writes;
+    run.wait(RECOVERY_TIMEOUT, Duration::from_millis(5), |run| {
+        let adders = &mut run.workload.chains.clients[MAIN];
+        adders.is_stopped = run.cluster.now().since(began) >= INTERVAL && adders.writes > writes;
+        let hosts = &run.workload.chains.hosts;
+        let errors = errors(hosts);
+        let mut replicas = hosts.replicas(MAIN).map(|(_, replica)| replica);
+        if adders.is_stopped
+            && hosts.serve(MAIN, hosts.setting.members())
             && replicas.all(|it| tally::is_settled(it.findings(), it.status().last.index, &errors))
-    }
+        {
+            return Ok(None);
+        }
+        let findings = Vec::from_iter(hosts.replicas(MAIN).map(|(_, it)| it.findings()));
+        let what = format!("errors {errors:x?}, {findings:?}");
+        Ok(Some(Failure::liveness("divergence is noticed", what)))
+    })
+}
 
-    /// Writes for a while, and then waits until the chain has settled.
-    fn converge(&mut self) -> Result<(), Failure> {
-        let began = self.run.peers.now();
-        let writes = self.run.clients.writes;
-        self.run.clients.is_stopped = false;
-        while !self.run.clients.is_stopped || !self.is_settled() {
-            let waited = self.run.peers.now().since(began);
-            if waited >= RECOVERY_TIMEOUT {
-                let findings = self.run.setting.members().filter_map(|id| self.run.replica(id));
-                let findings: Vec<_> = findings.map(|replica| replica.findings()).collect();
-                let what = format!("errors {:x?}, {findings:?}", self.errors());
-                return Err(Failure::liveness("divergence is noticed", what));
-            }
-            self.tick()?;
-            self.run.clients.is_stopped = waited >= INTERVAL && self.run.clients.writes > writes;
-        }
-        Ok(())
+fn final_round(run: &mut Run<Adders>) -> Checked {
+    converge(run)?;
+    let hosts = &run.workload.chains.hosts;
+    let nodes: Vec<NodeId> = hosts.setting.members().collect();
+    let mut planted = errors(hosts);
+    let before = incarnations(hosts);
+    let random = &mut Random::new(run.script.seed).derive("divergence");
+    for (node, error) in tally::draw_errors(random, &nodes) {
+        run.perform(&Action::Chain { node, chain: MAIN, action: ChainAction::Corrupt(error) })?;
+        nodes.iter().zip(&mut planted).filter(|(id, _)| **id == node).for_each(|it| *it.1 = error);
     }
-
-    fn final_round(&mut self) -> Result<(), Failure> {
-        let nodes: Vec<NodeId> = self.run.setting.members().collect();
-        let mut errors = self.errors();
-        let before = self.incarnations();
-        for (node, error) in tally::draw_errors(&mut self.random, &nodes) {
-            self.run.command(node, Command::Client(Request::Corrupt(error)));
-            nodes
-                .iter()
-                .zip(&mut errors)
-                .filter(|(id, _)| **id == node)
-                .for_each(|it| *it.1 = error);
-        }
-        let expected = tally::after_rebuilds(&errors);
-        self.converge()?;
-        let were_wrong = errors.iter().zip(&expected).map(|(was, is)| was != is);
-        let were_rebuilt = before.into_iter().zip(self.incarnations()).map(|(was, is)| was != is);
-        if self.errors() == expected && were_wrong.eq(were_rebuilt) {
-            return Ok(());
-        }
-        let what = format!("errors {errors:x?} became {:x?}", self.errors());
-        Err(Failure::safety("only a majority stops a replica", what))
+    let expected = tally::after_rebuilds(&planted);
+    converge(run)?;
+    let hosts = &run.workload.chains.hosts;
+    let were_wrong = planted.iter().zip(&expected).map(|(was, is)| was != is);
+    let were_rebuilt = before.into_iter().zip(incarnations(hosts)).map(|(was, is)| was != is);
+    if errors(hosts) == expected && were_wrong.eq(were_rebuilt) {
+        return Ok(());
     }
+    let what = format!("errors {planted:x?} became {:x?}", errors(hosts));
+    Err(Failure::safety("only a majority stops a replica", what))
 }
 
 #[cfg(test)]

@@ -13,10 +13,10 @@ use quorate_chain::Durability;
 use quorate_contracts::{NodeId, Random, Time};
 
 use super::exactly_once::CallResult;
-use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, LIST};
 use super::node::Command;
 use super::register::Answer;
+use super::setting::Setting;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
@@ -30,16 +30,16 @@ const EVERYSEC_LOSS_MAX: Duration = Duration::from_millis(2_100);
 /// How long writes may pause when a replica leaves gracefully.
 const LEAVING_MAX: Duration = Duration::from_millis(300);
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     use Durability::{Always, Everysec, Memory};
     let mut random = Random::new(seed).derive("script");
-    let mut profile = FaultProfile::quiet(random.between(3, 5), LEASE);
-    profile.durability = [Always, Everysec, Everysec, Memory][random.below(4) as usize];
-    profile.snapshot_log_bytes = 1 << random.between(10, 16);
+    let mut setting = Setting::quiet(random.between(3, 5));
+    setting.durability = [Always, Everysec, Everysec, Memory][random.below(4) as usize];
+    setting.config.snapshot_log_bytes = 1 << random.between(10, 16);
     // The chain must often be restored before its last node returns.
-    profile.restore_wait = LEASE;
-    super::run_script(NAME, seed, profile, options, |fixture| {
+    setting.config.restore_wait = LEASE;
+    super::fixture::run_script(NAME, seed, setting, options, |fixture| {
         let mut script = Script { fixture, random, acknowledged: Vec::new() };
         (0..EVENTS).for_each(|_| script.event());
     })
@@ -60,11 +60,11 @@ impl Script<'_> {
         let other = line[(at + 1) % line.len()];
         let load = self.random_pause(3_000);
         self.write_for(other, load);
-        let durability = self.fixture.run.profile.durability;
+        let durability = self.fixture.setting().durability;
         let loss_max = match (self.random.below(6), durability) {
             (0, _) => return self.back_up(node),
             (1, _) => {
-                self.fixture.run.crash(node);
+                self.fixture.crash(node);
                 self.write_for(other, 2 * LEASE);
                 None
             }
@@ -116,14 +116,14 @@ impl Script<'_> {
     /// As in the server, the replica first catches up with a read.
     fn back_up(&mut self, node: NodeId) {
         self.fixture.list(node);
-        self.fixture.run.command(node, Command::BackUp);
-        self.fixture.until("a backup finishes", LEASE, |fixture| fixture.run.backup.is_some());
-        let state = self.fixture.run.backup.take().expect("it has finished");
+        self.fixture.command(node, Command::BackUp);
+        self.fixture.until("a backup finishes", LEASE, |fixture| fixture.hosts().backup.is_some());
+        let state = self.fixture.hosts_mut().backup.take().expect("it has finished");
         self.check("a backup is complete", &state.inner().values(LIST), None);
     }
 
     fn stop_one(&mut self, node: NodeId, other: NodeId) {
-        self.fixture.run.command(node, Command::Stop);
+        self.fixture.command(node, Command::Stop);
         let pause = self.write_for(other, LEASE / 2);
         assert!(pause < LEAVING_MAX, "a graceful stop is quick: writes paused for {pause:?}");
         self.power_off_once_stopped(node);
@@ -131,7 +131,7 @@ impl Script<'_> {
 
     fn stop_all(&mut self, nodes: &[NodeId], writes_at: NodeId) {
         for node in nodes {
-            self.fixture.run.command(*node, Command::Stop);
+            self.fixture.command(*node, Command::Stop);
             let pause = self.random_pause(50);
             self.write_for(writes_at, pause);
         }
@@ -139,19 +139,19 @@ impl Script<'_> {
     }
 
     fn power_off_once_stopped(&mut self, node: NodeId) {
-        let has_stopped = |fixture: &Fixture| fixture.run.replica(node).is_none();
+        let has_stopped = |fixture: &Fixture| fixture.replica(node).is_none();
         self.fixture.until("a graceful stop ends", 2 * LEASE, has_stopped);
-        self.fixture.run.crash(node);
+        self.fixture.crash(node);
     }
 
     fn black_out(&mut self, nodes: &[NodeId], writes_at: NodeId, disks_stall: bool) {
         if disks_stall {
-            nodes.iter().for_each(|node| self.fixture.run.volume(*node).slower_by = 60 * LEASE);
+            nodes.iter().for_each(|node| self.fixture.volume(*node).slower_by = 60 * LEASE);
             self.write_for(writes_at, 4 * LEASE);
         }
         for node in nodes {
-            self.fixture.run.crash(*node);
-            self.fixture.run.volume(*node).slower_by = Duration::ZERO;
+            self.fixture.crash(*node);
+            self.fixture.volume(*node).slower_by = Duration::ZERO;
         }
     }
 
@@ -159,7 +159,7 @@ impl Script<'_> {
     fn restart(&mut self, nodes: &[NodeId]) {
         let first = self.random.below(nodes.len() as u64) as usize;
         for node in nodes.iter().cycle().skip(first).take(nodes.len()) {
-            self.fixture.run.restart(*node);
+            self.fixture.restart(*node);
             let pause = self.random_pause(1_500);
             self.fixture.pass(pause);
         }

@@ -12,12 +12,10 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 
-use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, TICK};
 use super::node::Command;
 use super::register::{Key, Op, RegisterRequest, Ticket};
-use super::run::Run;
-use super::server::{MAIN, VIEW_SERVER};
+use super::setting::{MAIN, Setting, VIEW_SERVER};
 
 /// The time allowed for recovery in addition to one lease period.
 const MORE: Duration = Duration::from_millis(500);
@@ -26,11 +24,11 @@ const QUIET: Key = 9;
 
 impl Fixture {
     fn new(seed: u64) -> Self {
-        Self::start(seed, FaultProfile::quiet(3, LEASE))
+        Self::start(seed, Setting::quiet(3))
     }
 
-    fn start(seed: u64, profile: FaultProfile) -> Self {
-        let mut fixture = Self::on(Run::new(seed, profile));
+    fn start(seed: u64, setting: Setting) -> Self {
+        let mut fixture = Self::of(seed, setting, false);
         fixture.open();
         fixture
     }
@@ -38,9 +36,9 @@ impl Fixture {
     /// Injects a failure under load and returns two durations. The first is how long writes were
     /// unavailable. The second is the longest time that a surviving node took to read an object
     /// that is never written.
-    fn outage(&mut self, fail: impl Fn(&mut Run, NodeId), victim: NodeId) -> (Duration, Duration) {
+    fn outage(&mut self, fail: impl Fn(&mut Self, NodeId), victim: NodeId) -> (Duration, Duration) {
         let others: Vec<NodeId> = self.line().into_iter().filter(|node| *node != victim).collect();
-        fail(&mut self.run, victim);
+        fail(self, victim);
         let began = self.now();
         let mut reads = Vec::new();
         let write = self.write(others[0]);
@@ -67,10 +65,10 @@ impl Fixture {
 fn lost_entries_are_sent_again_while_reads_keep_the_link_busy() {
     let mut fixture = Fixture::new(1);
     let [head, middle, tail] = fixture.line()[..] else { panic!("three replicas serve") };
-    fixture.run.peers.network().cut_one_way(middle, tail);
+    fixture.network().cut_one_way(middle, tail);
     let write = fixture.write(head);
     fixture.pass(20 * TICK);
-    fixture.run.peers.network().heal();
+    fixture.network().heal();
     for _ in 0..50 {
         fixture.read(middle, 1);
         fixture.pass(5 * TICK);
@@ -87,7 +85,7 @@ fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
         for place in 0..3 {
             let mut fixture = Fixture::new(seed);
             let victim = fixture.line()[place];
-            let (writes, reads) = fixture.outage(Run::crash, victim);
+            let (writes, reads) = fixture.outage(Fixture::crash, victim);
             assert!(writes <= LEASE + MORE, "seed {seed}, place {place}: {writes:?}");
             assert!(reads <= 2 * TICK, "seed {seed}, place {place}: a clean read took {reads:?}");
             let left = fixture.line()[0];
@@ -103,9 +101,9 @@ fn a_partitioned_replica_stops_serving_reads_before_writes_resume() {
     for place in 0..3 {
         let mut fixture = Fixture::new(7);
         let victim = fixture.line()[place];
-        let cut_off = |run: &mut Run, victim: NodeId| {
+        let cut_off = |it: &mut Fixture, victim: NodeId| {
             let others = (1..=4).map(NodeId).filter(|node| *node != victim);
-            others.for_each(|node| run.peers.network().cut(victim, node));
+            others.for_each(|node| it.network().cut(victim, node));
         };
         let before = fixture.read(victim, QUIET);
         let (writes, _) = fixture.outage(cut_off, victim);
@@ -124,7 +122,7 @@ fn writes_resume_after_the_link_between_two_neighbours_fails() {
         let mut fixture = Fixture::new(3);
         let line = fixture.line();
         let above = line[place];
-        let cut = |run: &mut Run, below: NodeId| run.peers.network().cut_one_way(above, below);
+        let cut = |it: &mut Fixture, below: NodeId| it.network().cut_one_way(above, below);
         let (writes, _) = fixture.outage(cut, line[place + 1]);
         assert!(writes <= LEASE + MORE, "place {place}: {writes:?}");
     }
@@ -136,7 +134,7 @@ fn writes_resume_after_the_link_between_two_neighbours_fails() {
 fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     let mut fixture = Fixture::new(4);
     let line = fixture.line();
-    fixture.run.crash(VIEW_SERVER);
+    fixture.crash(VIEW_SERVER);
     let write = fixture.write(line[1]);
     let read = fixture.read(line[1], QUIET);
     fixture.pass(LEASE / 2);
@@ -146,7 +144,7 @@ fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     let read = fixture.read(line[1], QUIET);
     fixture.pass(LEASE);
     assert!(!fixture.is_answered(write) && !fixture.is_answered(read));
-    fixture.run.restart(VIEW_SERVER);
+    fixture.restart(VIEW_SERVER);
     fixture.until("writes resume", LEASE, |fixture| fixture.is_answered(write));
     assert_eq!(fixture.line(), line, "nobody was removed");
 }
@@ -158,7 +156,7 @@ fn a_replica_with_a_slow_disk_leaves() {
     for place in 0..3 {
         let mut fixture = Fixture::new(5);
         let victim = fixture.line()[place];
-        let slow = |run: &mut Run, node| run.volume(node).slower_by = Duration::from_secs(20);
+        let slow = |it: &mut Fixture, node| it.volume(node).slower_by = Duration::from_secs(20);
         let (writes, _) = fixture.outage(slow, victim);
         assert!(writes <= LEASE + MORE, "place {place}: {writes:?}");
         let left = fixture.line();
@@ -180,12 +178,12 @@ fn no_replica_leaves_if_all_disks_are_slow() {
         let mut fixture = Fixture::new(5);
         let line = fixture.line();
         for (node, ms) in line.iter().zip(syncs_ms) {
-            fixture.run.volume(*node).slower_by = Duration::from_millis(ms);
+            fixture.volume(*node).slower_by = Duration::from_millis(ms);
         }
         let epoch = fixture.view(MAIN).epoch;
         fixture.write(line[0]);
         fixture.pass(slow_for);
-        line.iter().for_each(|node| fixture.run.volume(*node).slower_by = Duration::ZERO);
+        line.iter().for_each(|node| fixture.volume(*node).slower_by = Duration::ZERO);
         fixture.pass(5 * LEASE);
         assert_eq!(fixture.view(MAIN).epoch, epoch, "syncs of {syncs_ms:?} ms");
         assert_eq!(fixture.list(line[2]), [1], "syncs of {syncs_ms:?} ms");
@@ -199,8 +197,8 @@ fn a_replica_whose_disk_hangs_leaves_although_the_others_stay_slow() {
         let mut fixture = Fixture::new(5);
         let mut others = fixture.line();
         let victim = others.remove(place);
-        fixture.run.volume(victim).slower_by = 20 * LEASE;
-        others.iter().for_each(|node| fixture.run.volume(*node).slower_by = LEASE);
+        fixture.volume(victim).slower_by = 20 * LEASE;
+        others.iter().for_each(|node| fixture.volume(*node).slower_by = LEASE);
         for _ in 0..30 {
             fixture.write(others[0]);
             fixture.pass(LEASE / 10);
@@ -214,9 +212,9 @@ fn a_replica_whose_disk_hangs_leaves_although_the_others_stay_slow() {
 fn a_replica_with_a_slow_disk_stays_if_all_other_replicas_are_down() {
     let mut fixture = Fixture::new(12);
     let line = fixture.line();
-    fixture.run.volume(line[0]).slower_by = Duration::from_secs(3);
+    fixture.volume(line[0]).slower_by = Duration::from_secs(3);
     fixture.write(line[0]);
-    line[1..].iter().for_each(|node| fixture.run.crash(*node));
+    line[1..].iter().for_each(|node| fixture.crash(*node));
     fixture.pass(2 * LEASE);
     assert_eq!(fixture.line(), line[..1]);
 }
@@ -228,15 +226,15 @@ fn any_replica_of_the_last_view_brings_the_chain_back() {
     for place in 0..2 {
         let mut fixture = Fixture::new(6);
         let removed = fixture.line()[2];
-        let (writes, _) = fixture.outage(Run::crash, removed);
+        let (writes, _) = fixture.outage(Fixture::crash, removed);
         assert!(writes <= LEASE + MORE);
         let last_view = fixture.line();
-        last_view.iter().for_each(|node| fixture.run.crash(*node));
-        fixture.run.restart(removed);
+        last_view.iter().for_each(|node| fixture.crash(*node));
+        fixture.restart(removed);
         fixture.pass(5 * LEASE);
         assert_eq!(fixture.line(), last_view, "{removed} misses what was written");
-        fixture.run.restart(last_view[place]);
-        let limit = fixture.run.setting.config.restore_wait + MORE;
+        fixture.restart(last_view[place]);
+        let limit = fixture.setting().config.restore_wait + MORE;
         fixture.until("the chain serves", limit, |fixture| fixture.line() == [last_view[place]]);
         fixture.pass(LEASE);
         assert_eq!(fixture.list(last_view[place]), [1]);
@@ -248,8 +246,8 @@ fn any_replica_of_the_last_view_brings_the_chain_back() {
 fn a_newcomer_joins_without_stopping_writes() {
     let mut fixture = Fixture::new(8);
     let victim = fixture.line()[0];
-    fixture.outage(Run::crash, victim);
-    fixture.run.restart(victim);
+    fixture.outage(Fixture::crash, victim);
+    fixture.restart(victim);
     let mut longest = Duration::ZERO;
     let began = fixture.now();
     while fixture.line().len() < 3 || fixture.now().since(began) < LEASE {
@@ -299,7 +297,7 @@ fn an_orderly_removal_stops_writes_for_milliseconds() {
     for place in 0..3 {
         let mut fixture = Fixture::new(10);
         let victim = fixture.line()[place];
-        let remove = |run: &mut Run, node| run.command(node, Command::Remove(node));
+        let remove = |it: &mut Fixture, node| it.command(node, Command::Remove(node));
         let (writes, _) = fixture.outage(remove, victim);
         assert!(writes < Duration::from_millis(300), "place {place}: {writes:?}");
     }
@@ -310,23 +308,23 @@ fn an_orderly_removal_stops_writes_for_milliseconds() {
 #[test]
 fn a_damaged_log_is_set_aside_only_if_other_replicas_have_its_writes() {
     for writes_min in [1, 2] {
-        let mut profile = FaultProfile::quiet(3, LEASE);
-        profile.writes_min = writes_min;
-        let mut fixture = Fixture::start(13, profile);
+        let mut setting = Setting::quiet(3);
+        setting.config.writes_min = writes_min;
+        let mut fixture = Fixture::start(13, setting);
         let victim = fixture.line()[0];
         for _ in 0..5 {
             fixture.write(victim);
             fixture.pass(20 * TICK);
         }
-        fixture.outage(Run::crash, victim);
-        let disk = fixture.run.volume(victim).disk.clone();
+        fixture.outage(Fixture::crash, victim);
+        let disk = fixture.volume(victim).disk.clone();
         let (file, batches) = disk.batches().remove(0);
         assert!(disk.rot(&file, batches[batches.len() - 3] + 8, 0));
-        fixture.run.restart(victim);
-        let error = fixture.run.node(victim).and_then(|node| node.error(MAIN));
+        fixture.restart(victim);
+        let error = fixture.hosts().node(victim).and_then(|node| node.error(MAIN));
         assert_eq!(error.is_some(), writes_min == 1, "{error:?}");
         if writes_min == 2 {
-            fixture.until("it serves", 2 * LEASE, |fixture| fixture.run.is_whole());
+            fixture.until("it serves", 2 * LEASE, |fixture| fixture.is_whole(MAIN));
             assert_eq!(fixture.list(victim), [1, 2, 3, 4, 5, 6]);
         }
     }

@@ -1,17 +1,28 @@
 //! A healthy chain and a client that appends numbers to a list, for scripted runs. A violation is
 //! reported by a panic whose message starts with the property's name.
 
+use std::cell::RefMut;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_chain::{Replica, Status};
 use quorate_contracts::{NodeId, Time};
+use quorate_sim::{Cluster, Network};
 use quorate_views::View;
 
+use super::clients::Clients;
 use super::exactly_once::{CallResult, ClientId};
+use super::hosts::{ClientEvent, Hosts};
+use super::machine::Volume;
 use super::node::Command;
-use super::register::{Answer, Key, Op, RegisterRequest, Ticket};
-use super::run::Run;
-use super::server::{MAIN, Request};
+use super::register::{Answer, Key, Op, RegisterRequest, RegisterService, Reply, Ticket};
+use super::run::start_hosts;
+use super::setting::{MAIN, Setting};
+use super::workload::order_recovery;
+use crate::faults::plan::Action;
+use crate::script::Keep;
+use crate::simulation::{Checked, Phases, Simulation};
+use crate::{Report, RunOptions, Summary, guarded};
 
 pub(super) const TICK: Duration = Duration::from_millis(1);
 pub(super) const LEASE: Duration = Duration::from_millis(1_000);
@@ -19,7 +30,7 @@ pub(super) const LEASE: Duration = Duration::from_millis(1_000);
 pub(super) const LIST: Key = 1;
 
 pub(super) struct Fixture {
-    pub(super) run: Run,
+    simulation: Simulation<Hosts<Clients>>,
     /// The client's id on each chain.
     pub(super) clients: Vec<ClientId>,
     /// The last number that was appended.
@@ -28,15 +39,100 @@ pub(super) struct Fixture {
     pub(super) answers: BTreeMap<Ticket, (Time, Answer)>,
 }
 
+/// Runs a script on a healthy chain. Its faults depend on what the chain does, so a failure is not shrunk.
+pub(super) fn run_script(
+    name: &str,
+    seed: u64,
+    setting: Setting,
+    options: &RunOptions,
+    script: impl FnOnce(&mut Fixture),
+) -> Result<Summary, Box<Report>> {
+    let mut fixture = Fixture::of(seed, setting, options.trace);
+    let outcome = guarded(|| {
+        fixture.open();
+        script(&mut fixture);
+        Ok(())
+    });
+    let cluster = fixture.cluster();
+    let elections = fixture.hosts().invariants.epoch(MAIN).0;
+    match outcome {
+        Ok(()) => {
+            Ok(Summary { elections, committed: fixture.number, ..Summary::of(seed, cluster) })
+        }
+        Err(it) => {
+            Err(Box::new(Report::of(name.into(), seed, format!("{setting:?}"), it, cluster)))
+        }
+    }
+}
+
+fn must_hold(checked: Checked) {
+    checked.unwrap_or_else(|it| panic!("{}: {}", it.property, it.what));
+}
+
 impl Fixture {
-    pub(super) fn on(run: Run) -> Self {
-        Self { run, clients: Vec::new(), number: 0, ticket: 0, answers: BTreeMap::new() }
+    pub(super) fn of(seed: u64, setting: Setting, trace: bool) -> Self {
+        let script = setting.script("", seed);
+        let (cluster, hosts) = start_hosts(setting, &script, Keep { trace, ..Keep::default() });
+        let phases = Phases { tick: TICK, ..setting.phases };
+        let simulation = Simulation::new(script, phases, cluster, hosts);
+        Self { simulation, clients: Vec::new(), number: 0, ticket: 0, answers: BTreeMap::new() }
+    }
+
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.simulation.cluster
+    }
+
+    pub(super) fn network(&mut self) -> &mut Network {
+        self.simulation.cluster.network()
+    }
+
+    pub(super) fn hosts(&self) -> &Hosts<Clients> {
+        &self.simulation.workload
+    }
+
+    pub(super) fn hosts_mut(&mut self) -> &mut Hosts<Clients> {
+        &mut self.simulation.workload
+    }
+
+    pub(super) fn setting(&self) -> &Setting {
+        &self.hosts().setting
+    }
+
+    /// A node's replica of the main chain, if it is running.
+    pub(super) fn replica(&self, node: NodeId) -> Option<&Replica<RegisterService>> {
+        self.hosts().replica(node, MAIN)
+    }
+
+    pub(super) fn status(&self, node: NodeId) -> Option<Status> {
+        self.hosts().status(node, MAIN)
+    }
+
+    pub(super) fn volume(&self, node: NodeId) -> RefMut<'_, Volume> {
+        self.hosts().volume(node, MAIN)
+    }
+
+    pub(super) fn crash(&mut self, node: NodeId) {
+        must_hold(self.simulation.perform(&Action::Crash { node, noticed: false }));
+    }
+
+    pub(super) fn restart(&mut self, node: NodeId) {
+        must_hold(self.simulation.perform(&Action::Restart { node }));
+    }
+
+    /// Passes an input to a node's replica of the main chain.
+    pub(super) fn command(&mut self, node: NodeId, command: Command<(Ticket, RegisterRequest)>) {
+        let Simulation { cluster, workload, .. } = &mut self.simulation;
+        workload.command(cluster, node, MAIN, command);
+    }
+
+    pub(super) fn recover(&mut self) {
+        order_recovery(&mut self.simulation.workload, &mut self.simulation.cluster);
     }
 
     /// Waits until all nodes serve all chains, and registers the client anew.
     pub(super) fn open(&mut self) {
         self.clients.clear();
-        for chain in 0..self.run.profile.chains {
+        for chain in 0..self.setting().names.len() {
             self.until("the chain heals", 20 * LEASE, |fixture| fixture.is_whole(chain));
             let open = self.ask(chain, NodeId(2), RegisterRequest::Open);
             match self.answer(open) {
@@ -48,21 +144,18 @@ impl Fixture {
 
     /// The newest view of a chain that any replica has.
     pub(super) fn view(&self, chain: usize) -> &View {
-        let replicas =
-            self.run.setting.members().filter_map(|id| self.run.node(id)?.replica(chain));
-        replicas.map(|it| it.view()).max_by_key(|view| view.epoch).expect("some node is up")
+        let views = self.hosts().replicas(chain).map(|(_, replica)| replica.view());
+        views.max_by_key(|view| view.epoch).expect("some node is up")
     }
 
     /// Whether all nodes serve a chain in its newest view.
     pub(super) fn is_whole(&self, chain: usize) -> bool {
-        let status = |id| Some(self.run.node(id)?.replica(chain)?.status());
-        let mut statuses = self.run.setting.members().map(status);
-        statuses.all(|it| it.is_some_and(|it| it.serving && it.epoch == self.view(chain).epoch))
+        self.hosts().serve(chain, self.setting().members())
     }
 
     /// Whether any replica of the main chain serves.
     pub(super) fn serves(&self) -> bool {
-        self.run.setting.members().filter_map(|id| self.run.status(id)).any(|it| it.serving)
+        self.hosts().replicas(MAIN).any(|(_, replica)| replica.status().serving)
     }
 
     /// Returns the serving nodes of the main chain, from head to tail.
@@ -71,15 +164,21 @@ impl Fixture {
     }
 
     pub(super) fn now(&self) -> Time {
-        self.run.peers.now()
+        self.cluster().now()
+    }
+
+    /// Lets time pass, and returns the replies.
+    pub(super) fn step(&mut self, duration: Duration) -> Vec<Reply> {
+        must_hold(self.simulation.run_for(duration));
+        let reply = |(_, event)| if let ClientEvent::Reply(it) = event { Some(it) } else { None };
+        self.hosts_mut().events.drain(..).filter_map(reply).collect()
     }
 
     pub(super) fn pass(&mut self, duration: Duration) {
         let end = self.now() + duration;
         while self.now() < end {
-            self.run.step(TICK).unwrap_or_else(|it| panic!("{}: {}", it.property, it.what));
+            let replies = self.step(TICK);
             let now = self.now();
-            let replies = std::mem::take(&mut self.run.replies);
             self.answers
                 .extend(replies.into_iter().map(|(ticket, _, answer)| (ticket, (now, answer))));
         }
@@ -101,7 +200,8 @@ impl Fixture {
 
     pub(super) fn ask(&mut self, chain: usize, node: NodeId, ask: RegisterRequest) -> Ticket {
         self.ticket += 1;
-        self.run.peers.request(node, Request::Replica(chain, Command::Client((self.ticket, ask))));
+        let Simulation { cluster, workload, .. } = &mut self.simulation;
+        workload.command(cluster, node, chain, Command::Client((self.ticket, ask)));
         self.ticket
     }
 

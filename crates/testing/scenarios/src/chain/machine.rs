@@ -11,7 +11,7 @@ use quorate_sim::{DiskFaults, Lane, SimDisk};
 use quorate_storage::{Completion, Disk, Identity, Operation};
 use quorate_views::{Epoch, Nonce, ViewServerRequest};
 
-use super::workload::{MessageOf, ReplyOf, RequestOf, Workload};
+use super::clients::{ChainClients, MessageOf, ReplyOf, RequestOf};
 
 /// The maximum latency of an operation that syncs, and of one that does not.
 const SYNC_MAX: Duration = Duration::from_millis(4);
@@ -25,6 +25,8 @@ pub(super) struct Volume {
     /// Whether a replica has created the directory, and whether the last one has left for good.
     pub(super) has_files: bool,
     pub(super) has_retired: bool,
+    /// Whether a deletion of the directory may fail.
+    pub(super) deletions_fail: bool,
     /// Extra latency for each sync.
     pub(super) slower_by: Duration,
     /// The number of syncs of the log.
@@ -49,6 +51,7 @@ impl Volume {
             incarnation: Incarnation::FOUNDER,
             has_files: false,
             has_retired: false,
+            deletions_fail: false,
             slower_by: Duration::ZERO,
             syncs: 0,
             reasons: Vec::new(),
@@ -99,16 +102,18 @@ pub(super) struct Backup {
     pub(super) file: io::Result<Vec<u8>>,
 }
 
-/// An output of a driver.
-pub(super) enum Effect<W: Workload> {
-    Send(NodeId, MessageOf<W>),
-    Reply(ReplyOf<W>),
+/// An output of a replica.
+pub(super) enum Effect<C: ChainClients> {
+    Send(NodeId, MessageOf<C>),
+    Reply(ReplyOf<C>),
     Views(ViewServerRequest),
     Backup(Backup),
+    /// The replica has started or ended.
+    Running(bool),
 }
 
 /// The environment of one driver.
-pub(super) struct Machine<W: Workload> {
+pub(super) struct Machine<C: ChainClients> {
     config: quorate_chain::Config,
     /// Keeps nonces apart from those of the node's other replicas.
     chain: u64,
@@ -117,20 +122,25 @@ pub(super) struct Machine<W: Workload> {
     busy_until: [Option<Time>; 2],
     completions: Vec<Completion>,
     /// The time of day minus the local time, in milliseconds.
-    pub(super) wall_offset_ms: i64,
-    pub(super) requests: Vec<RequestOf<W>>,
-    pub(super) effects: Vec<Effect<W>>,
+    wall_offset_ms: i64,
+    pub(super) requests: Vec<RequestOf<C>>,
+    pub(super) effects: Vec<Effect<C>>,
 }
 
-impl<W: Workload> Machine<W> {
-    pub(super) fn new(config: quorate_chain::Config, chain: usize, volume: SharedVolume) -> Self {
+impl<C: ChainClients> Machine<C> {
+    pub(super) fn new(
+        config: quorate_chain::Config,
+        chain: usize,
+        volume: SharedVolume,
+        wall_offset_ms: i64,
+    ) -> Self {
         Self {
             config,
             chain: chain as u64,
             volume,
             busy_until: [None; 2],
             completions: Vec::new(),
-            wall_offset_ms: 0,
+            wall_offset_ms,
             requests: Vec::new(),
             effects: Vec::new(),
         }
@@ -161,10 +171,10 @@ impl<W: Workload> Machine<W> {
     }
 }
 
-impl<W: Workload> ChainEnvironment for Machine<W> {
-    type Service = W::Service;
+impl<C: ChainClients> ChainEnvironment for Machine<C> {
+    type Service = C::Service;
     type Disk = SimDisk;
-    type Requests = Vec<RequestOf<W>>;
+    type Requests = Vec<RequestOf<C>>;
     type Backup = LogIndex;
 
     fn open_directory(&mut self) -> io::Result<LogDirectory<SimDisk>> {
@@ -185,26 +195,26 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
         std::mem::take(&mut self.completions)
     }
 
-    fn start_service(&mut self) -> io::Result<(W::Service, Nonce)> {
+    fn start_service(&mut self) -> io::Result<(C::Service, Nonce)> {
         let mut volume = self.volume.borrow_mut();
         volume.starts += 1;
         let generation = volume.starts << 16 | self.config.node.0 << 8 | self.chain;
-        Ok((W::service(&self.config, generation), Nonce(generation << 32)))
+        Ok((C::service(&self.config, generation), Nonce(generation << 32)))
     }
 
-    fn is_busy(service: &W::Service) -> bool {
-        W::is_busy(service)
+    fn is_busy(service: &C::Service) -> bool {
+        C::is_busy(service)
     }
 
     fn take_requests(&mut self) -> Self::Requests {
         std::mem::take(&mut self.requests)
     }
 
-    fn reply(&mut self, reply: ReplyOf<W>) {
+    fn reply(&mut self, reply: ReplyOf<C>) {
         self.effects.push(Effect::Reply(reply));
     }
 
-    fn send(&mut self, to: NodeId, message: MessageOf<W>) {
+    fn send(&mut self, to: NodeId, message: MessageOf<C>) {
         self.effects.push(Effect::Send(to, message));
     }
 

@@ -2,17 +2,16 @@
 //! each can stall or end alone.
 
 use std::io;
+use std::time::Duration;
 
 use quorate_chain::{Assignment, Driver, End, Recovery, Replica};
-use quorate_contracts::{Input, NodeId, Output, Time, When};
-use quorate_views::{
-    Message as ViewsMessage, SharedLease, ViewServerInput, ViewServerRequest, ViewUpdate,
-};
+use quorate_contracts::{NodeId, Time};
+use quorate_views::{SharedLease, ViewServerRequest, ViewUpdate};
 
-use super::arrivals::{Arrivals, SharedSlowLinks};
+use super::arrivals::{Arrivals, SlowLinks};
+use super::clients::{ChainClients, MessageOf, RequestOf};
 use super::machine::{Effect, Machine, SharedVolume};
-use super::server::{Message, Outputs, Reply, Request, Server, Setting, VIEW_SERVER, ViewStore};
-use super::workload::{MessageOf, RequestOf, Workload};
+use super::setting::{Layout, MAIN, Setting};
 
 /// An input for one replica.
 pub(super) enum Command<R> {
@@ -26,6 +25,8 @@ pub(super) enum Command<R> {
     Stop,
     /// Ends the replica at once, while its node keeps running.
     Kill,
+    /// Ends the replica of a deleted chain, and deletes its files.
+    Abandon,
     /// Starts the replica again after it has ended.
     Start,
     /// The replica's watchdog reports a long round.
@@ -41,6 +42,8 @@ pub(super) enum Command<R> {
     /// A measurement of the replica's process.
     #[cfg(test)]
     Measured(quorate_contracts::Memory),
+    /// Moves the clock of all the node's replicas forward, as if they had been suspended.
+    Jump(Duration),
     /// Sets what the replica is kept from.
     Hold(Hold),
 }
@@ -55,76 +58,82 @@ pub(super) enum Hold {
     Everything,
 }
 
-pub(super) struct Node<W: Workload> {
+pub(super) struct Node<C: ChainClients> {
     id: NodeId,
     setting: Setting,
     lease: SharedLease,
-    slow_links: SharedSlowLinks,
-    slots: Vec<Slot<W>>,
+    /// The time of day minus the local time, in milliseconds.
+    wall_offset_ms: i64,
+    /// How far the replicas' clock is ahead of the host's.
+    jumped: Duration,
+    /// The inputs that wait for the next wake-up, and the outputs, each with its chain.
+    pub(super) commands: Vec<(usize, Command<RequestOf<C>>)>,
+    pub(super) effects: Vec<(usize, Effect<C>)>,
+    slots: Vec<Slot<C>>,
     /// What each chain's row assigns.
     assignments: Vec<Option<Assignment>>,
 }
 
 /// A replica and its pending inputs.
-struct Slot<W: Workload> {
+struct Slot<C: ChainClients> {
     volume: SharedVolume,
     /// The driver, or the error that ended it, if any.
-    driver: Result<Driver<Machine<W>>, Option<io::Error>>,
+    driver: Result<Driver<Machine<C>>, Option<io::Error>>,
     hold: Hold,
     updates: Vec<ViewUpdate>,
-    messages: Vec<(NodeId, MessageOf<W>)>,
-    arrivals: Arrivals<MessageOf<W>>,
-    /// Whether an input is waiting for a round.
-    is_woken: bool,
+    messages: Vec<(NodeId, MessageOf<C>)>,
+    arrivals: Arrivals<MessageOf<C>>,
+    /// The time of the next round. An input makes it due at once.
+    due: Time,
 }
 
-impl<W: Workload> Slot<W> {
-    fn start(setting: &Setting, id: NodeId, chain: usize, volume: SharedVolume) -> Self {
-        let config = setting.driver(id, chain);
-        let machine = Machine::new(config.replica, chain, volume.clone());
-        let driver = Driver::start(config, machine).map_err(Some);
-        Self { driver, ..Self::idle(volume) }
-    }
-
+impl<C: ChainClients> Slot<C> {
     fn idle(volume: SharedVolume) -> Self {
         let (updates, messages, arrivals) = Default::default();
         let hold = Hold::Nothing;
-        Self { volume, driver: Err(None), hold, updates, messages, arrivals, is_woken: true }
+        Self { volume, driver: Err(None), hold, updates, messages, arrivals, due: Time::ZERO }
     }
 
     fn deadline(&self) -> Option<Time> {
-        let driver = self.driver.as_ref().ok().filter(|_| self.hold != Hold::Everything)?;
-        let input = self.is_woken.then_some(Time::ZERO);
-        let others = [input, driver.env().deadline(), self.arrivals.deadline()];
-        Some(others.into_iter().flatten().fold(driver.deadline(), Time::min))
+        (self.driver.is_ok() && self.hold != Hold::Everything).then_some(self.due)
     }
 }
 
-impl<W: Workload> Node<W> {
+impl<C: ChainClients> Node<C> {
     pub(super) fn start(
         setting: Setting,
         id: NodeId,
         volumes: &[SharedVolume],
-        slow_links: SharedSlowLinks,
+        wall_offset_ms: i64,
     ) -> Self {
-        let start = |(chain, volume)| match setting.workers {
-            0 => Slot::start(&setting, id, chain, volume),
-            _ => Slot::idle(volume),
-        };
-        let slots = volumes.iter().cloned().enumerate().map(start).collect();
-        let assignments = vec![None; volumes.len()];
-        Self {
+        let mut node = Self {
             id,
             setting,
             lease: SharedLease::new(id, setting.terms),
-            slow_links,
-            slots,
-            assignments,
+            wall_offset_ms,
+            jumped: Duration::ZERO,
+            commands: Vec::new(),
+            effects: Vec::new(),
+            slots: volumes.iter().cloned().map(Slot::idle).collect(),
+            assignments: vec![None; volumes.len()],
+        };
+        if setting.layout != Layout::Placed {
+            (0..volumes.len()).for_each(|chain| node.start_replica(chain));
         }
+        node
+    }
+
+    fn start_replica(&mut self, chain: usize) {
+        let volume = self.slots[chain].volume.clone();
+        let config = self.setting.driver(self.id, chain);
+        let machine = Machine::new(config.replica, chain, volume.clone(), self.wall_offset_ms);
+        let driver = Driver::start(config, machine).map_err(Some);
+        self.effects.push((chain, Effect::Running(driver.is_ok())));
+        self.slots[chain] = Slot { driver, ..Slot::idle(volume) };
     }
 
     /// A chain's replica, unless it has ended.
-    pub(super) fn replica(&self, chain: usize) -> Option<&Replica<W::Service>> {
+    pub(super) fn replica(&self, chain: usize) -> Option<&Replica<C::Service>> {
         self.slots[chain].driver.as_ref().ok().map(Driver::replica)
     }
 
@@ -133,69 +142,67 @@ impl<W: Workload> Node<W> {
         self.slots[chain].driver.as_ref().err()?.as_ref()
     }
 
-    pub(super) fn deadline(&self) -> Option<(Time, &'static str)> {
-        self.slots.iter().filter_map(Slot::deadline).min().map(|at| (at, "a replica has work"))
+    /// The next deadline, on the host's clock.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let at = self.slots.iter().filter_map(Slot::deadline).min()?;
+        Some(Time::from_nanos(at.as_nanos().saturating_sub(self.jumped.as_nanos() as u64)))
     }
 
-    pub(super) fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
-        match input {
-            Input::Requested(Request::Update(to, update)) if to != self.id => {
-                return out.push(send(to, Message::Views(ViewsMessage::Update(update))));
-            }
-            Input::Received { message: Message::Views(ViewsMessage::Update(update)), .. }
-            | Input::Requested(Request::Update(_, update)) => {
-                self.receive_update(now, &update, out)
-            }
-            Input::Received { from, message: Message::Views(message) } => {
-                return out.push(reply(Reply::Views(ViewServerInput::Worker(from, message))));
-            }
-            Input::Received { from, message: Message::Chain(chain, message) } => {
-                let slot = &mut self.slots[chain];
-                match self.slow_links.get().and_then(|it| it.speed([from, self.id])) {
-                    Some(speed) => slot.arrivals.push(now, from, message, speed),
-                    None => slot.messages.push((from, message)),
-                }
-                slot.is_woken = true;
-            }
-            // Commands wait for the next wake-up, so that those of one tick share a round.
-            Input::Requested(Request::Replica(chain, command)) => {
-                return self.command(now, chain, command, out);
-            }
-            Input::Requested(Request::WallClock(unix_ms)) => {
-                let offset_ms = unix_ms - (now.as_nanos() / 1_000_000).cast_signed();
-                let drivers = self.slots.iter_mut().flat_map(|slot| &mut slot.driver);
-                return drivers.for_each(|driver| driver.env_mut().wall_offset_ms = offset_ms);
-            }
-            _ => {}
+    /// Carries out the commands, and runs a round of each replica that has work.
+    pub(super) fn wake(&mut self, clock: Time, has_slow_links: bool) {
+        for (chain, command) in std::mem::take(&mut self.commands) {
+            self.command(clock + self.jumped, chain, command);
         }
+        let now = clock + self.jumped;
         for chain in 0..self.slots.len() {
             if self.slots[chain].deadline().is_some_and(|at| at <= now) {
-                self.round(now, chain, out);
+                self.round(now, chain, has_slow_links);
             }
         }
     }
 
-    fn receive_update(&mut self, now: Time, update: &ViewUpdate, out: &mut Outputs<W>) {
-        self.lease.receive(now, update).into_iter().for_each(|it| self.ask_views(it, out));
+    pub(super) fn receive(
+        &mut self,
+        clock: Time,
+        from: NodeId,
+        chain: usize,
+        message: MessageOf<C>,
+        slow_links: Option<SlowLinks>,
+    ) {
+        let slot = &mut self.slots[chain];
+        match slow_links.and_then(|it| it.speed([from, self.id])) {
+            _ if slot.driver.is_err() => return,
+            Some(speed) => slot.arrivals.push(clock + self.jumped, from, message, speed),
+            None => slot.messages.push((from, message)),
+        }
+        slot.due = Time::ZERO;
+        self.wake(clock, slow_links.is_some());
+    }
+
+    pub(super) fn receive_update(&mut self, clock: Time, update: &ViewUpdate) {
+        self.lease
+            .receive(clock + self.jumped, update)
+            .into_iter()
+            .for_each(|it| self.ask_views(it));
         for (slot, name) in self.slots.iter_mut().zip(self.setting.names) {
-            slot.updates.extend(self.lease.part_for(name, update));
-            slot.is_woken = true;
+            if slot.driver.is_ok()
+                && let Some(part) = self.lease.part_for(name, update)
+            {
+                slot.updates.push(part);
+                slot.due = Time::ZERO;
+            }
         }
     }
 
-    fn command(
-        &mut self,
-        now: Time,
-        chain: usize,
-        command: Command<RequestOf<W>>,
-        out: &mut Outputs<W>,
-    ) {
+    fn command(&mut self, now: Time, chain: usize, command: Command<RequestOf<C>>) {
         let slot = &mut self.slots[chain];
-        slot.is_woken = true;
+        slot.due = Time::ZERO;
         match (command, &mut slot.driver) {
             (Command::Start, Err(_)) => {
-                *slot = Slot::start(&self.setting, self.id, chain, slot.volume.clone());
-                if let (Ok(driver), Some(_)) = (&mut slot.driver, &self.assignments[chain]) {
+                self.start_replica(chain);
+                if let (Ok(driver), Some(_)) =
+                    (&mut self.slots[chain].driver, &self.assignments[chain])
+                {
                     driver.assign(now, self.assignments[chain].clone());
                 }
             }
@@ -204,8 +211,14 @@ impl<W: Workload> Node<W> {
                 self.assignments[chain] = assignment;
             }
             (Command::RemoveView, _) => {
-                self.ask_views(ViewServerRequest::Remove(self.setting.names[chain].into()), out);
+                self.ask_views(ViewServerRequest::Remove(self.setting.names[chain].into()));
             }
+            (Command::Abandon, _) => {
+                self.end(now, chain, None);
+                self.lease.forget(self.setting.names[chain]);
+                self.slots[chain].volume.borrow_mut().wipe();
+            }
+            (Command::Jump(by), _) => self.jumped += by,
             (Command::Start, Ok(_)) | (_, Err(_)) => {}
             (Command::Client(_), Ok(driver)) if driver.is_moving() => {}
             (Command::Client(request), Ok(driver)) => driver.env_mut().requests.push(request),
@@ -216,10 +229,10 @@ impl<W: Workload> Node<W> {
                 driver.back_up(now, driver.replica().status().applied.index);
             }
             (Command::Stop, Ok(driver)) => driver.stop(now),
-            (Command::Kill, Ok(_)) => self.end(now, chain, None, out),
+            (Command::Kill, Ok(_)) => self.end(now, chain, None),
             (Command::Busy, Ok(_)) => {
                 let request = self.lease.busy(now, self.setting.names[chain]);
-                self.ask_views(request, out);
+                self.ask_views(request);
             }
             (Command::MemberIsBusy(node), Ok(driver)) => driver.member_is_busy(now, node),
             #[cfg(test)]
@@ -228,10 +241,9 @@ impl<W: Workload> Node<W> {
         }
     }
 
-    fn round(&mut self, now: Time, chain: usize, out: &mut Outputs<W>) {
+    fn round(&mut self, now: Time, chain: usize, is_slow: bool) {
         let slot = &mut self.slots[chain];
         let Ok(driver) = &mut slot.driver else { return };
-        slot.is_woken = false;
         if self.setting.reports_intact && !driver.replica().reports_intact() {
             driver.report_intact();
         }
@@ -239,64 +251,51 @@ impl<W: Workload> Node<W> {
         if slot.hold == Hold::Nothing {
             slot.updates.drain(..).for_each(|update| driver.update(now, update));
         }
-        let is_slow = self.slow_links.get().is_some();
         for (sender, speed) in slot.arrivals.advance(now, is_slow, &mut slot.messages) {
             driver.message_is_arriving(now, sender, speed);
         }
         let end = driver.round(now, slot.messages.drain(..));
         driver.env_mut().start_operations(now);
+        let others = driver.env().deadline().into_iter().chain(slot.arrivals.deadline());
+        slot.due = others.fold(driver.deadline(), Time::min);
         for effect in std::mem::take(&mut driver.env_mut().effects) {
-            match effect {
-                Effect::Send(to, message) => out.push(send(to, Message::Chain(chain, message))),
-                Effect::Reply(it) => out.push(reply(Reply::Client(it))),
-                Effect::Backup(backup) => out.push(reply(Reply::Backup(backup))),
+            let effect = match effect {
                 Effect::Views(request) => {
-                    let request = self.lease.forward(now, self.setting.names[chain], request);
-                    self.ask_views(request, out);
+                    Effect::Views(self.lease.forward(now, self.setting.names[chain], request))
                 }
-            }
+                other => other,
+            };
+            self.effects.push((chain, effect));
         }
         match end {
             Ok(None) => {}
             Ok(Some(End::Ahead)) => {
-                let driver = &mut self.slots[chain].driver;
+                let Slot { driver, due, .. } = &mut self.slots[chain];
+                *due = Time::ZERO;
                 *driver = std::mem::replace(driver, Err(None))
                     .and_then(|it| it.start_over().map_err(Some));
+                self.effects.extend([false, driver.is_ok()].map(|it| (chain, Effect::Running(it))));
             }
-            Ok(Some(End::Stopped)) => self.end(now, chain, None, out),
+            Ok(Some(End::Stopped)) => self.end(now, chain, None),
             Ok(Some(End::Retired)) => {
-                self.end(now, chain, None, out);
+                self.end(now, chain, None);
                 self.slots[chain].volume.borrow_mut().has_retired = true;
             }
-            Err(error) => self.end(now, chain, Some(error), out),
+            Err(error) => self.end(now, chain, Some(error)),
         }
     }
 
-    fn end(&mut self, now: Time, chain: usize, error: Option<io::Error>, out: &mut Outputs<W>) {
+    fn end(&mut self, now: Time, chain: usize, error: Option<io::Error>) {
         self.slots[chain].driver = Err(error);
+        self.effects.push((chain, Effect::Running(false)));
         self.slots[chain].volume.borrow().disk.kill();
         self.lease
             .ended(now, self.setting.names[chain])
             .into_iter()
-            .for_each(|it| self.ask_views(it, out));
+            .for_each(|it| self.ask_views(it));
     }
 
-    fn ask_views(&self, request: ViewServerRequest, out: &mut Outputs<W>) {
-        match self.setting.view_store {
-            ViewStore::SingleServer => out.push(send(VIEW_SERVER, Message::Views(request.into()))),
-            ViewStore::RaftGroup if self.setting.is_worker(self.id) => {
-                let message = || Message::Views(request.clone().into());
-                out.extend(self.setting.voters().map(|voter| send(voter, message())));
-            }
-            ViewStore::RaftGroup => out.push(reply(Reply::Views(ViewServerInput::Local(request)))),
-        }
+    fn ask_views(&mut self, request: ViewServerRequest) {
+        self.effects.push((MAIN, Effect::Views(request)));
     }
-}
-
-fn send<W: Workload>(to: NodeId, message: Message<MessageOf<W>>) -> Output<Server<W>> {
-    Output::Send { when: When::Now, to, message }
-}
-
-fn reply<W: Workload>(reply: Reply<super::workload::ReplyOf<W>>) -> Output<Server<W>> {
-    Output::Reply { when: When::Now, reply }
 }

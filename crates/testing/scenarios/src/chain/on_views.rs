@@ -1,23 +1,20 @@
-//! Runs the chain scenario on the production `views` Raft group (CR-3, CR-5). Every host has a chain
-//! replica and a member of the group, so a crash or partition hits both. In addition to the chain
+//! Runs the chain scenario with a replicated `views` group (CR-3, CR-5). Every host has a chain
+//! replica and a voter of the group, so a crash or partition hits both. In addition to the chain
 //! scenario's faults, the group's leader is crashed, isolated or transferred during view changes.
 //!
-//! The clients and checks are those of the chain scenario. The simulator also checks Raft's safety
-//! properties. Traces show the group's elections, but not its messages.
+//! The clients and checks are those of the chain scenario. Traces show the group's elections,
+//! but not its messages.
 
 use super::clients::Clients;
-use super::fault_profile::FaultProfile;
-use super::server::ViewStore;
+use super::setting::Setting;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "chain-views";
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut profile = FaultProfile::of_seed(seed);
-    profile.view_store = ViewStore::RaftGroup;
-    super::run_in::<Clients>(NAME, seed, profile, options)
+    super::run::run::<Clients>(NAME, seed, Setting::on_voters(seed), options)
 }
 
 #[cfg(test)]

@@ -5,11 +5,9 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use quorate_sim::TraceEvent;
 
-use super::fault_profile::FaultProfile;
-use super::fixture::{Fixture, LEASE};
+use super::fixture::Fixture;
 use super::register::{Answer, Key, Op, RegisterRequest};
-use super::run::Run;
-use super::server::MAIN;
+use super::setting::{MAIN, Setting};
 
 const KEY: Key = 2;
 
@@ -19,8 +17,7 @@ pub struct OneRegister(Fixture);
 impl OneRegister {
     /// Runs until all replicas serve.
     pub fn start() -> Self {
-        let mut fixture = Fixture::on(Run::new(1, FaultProfile::quiet(3, LEASE)));
-        fixture.run.start_trace();
+        let mut fixture = Fixture::of(1, Setting::quiet(3), true);
         fixture.open();
         Self(fixture)
     }
@@ -57,12 +54,12 @@ impl OneRegister {
 
     /// Drops all messages from one replica to another.
     pub fn cut(&mut self, from: NodeId, to: NodeId) {
-        self.0.run.peers.network().cut_one_way(from, to);
+        self.0.network().cut_one_way(from, to);
     }
 
     /// Restores all links.
     pub fn heal(&mut self) {
-        self.0.run.peers.network().heal();
+        self.0.network().heal();
     }
 
     /// Advances the simulation.
@@ -72,7 +69,7 @@ impl OneRegister {
 
     /// A replica's value, and the number of entries that it has not applied yet.
     pub fn state(&self, node: NodeId) -> (Option<u64>, u64) {
-        let Some(replica) = self.0.run.node(node).and_then(|it| it.replica(MAIN)) else {
+        let Some(replica) = self.0.replica(node) else {
             return (None, 0);
         };
         let status = replica.status();
@@ -81,6 +78,6 @@ impl OneRegister {
 
     /// The messages and roles so far.
     pub fn trace(&self) -> &[TraceEvent] {
-        self.0.run.peers.trace()
+        self.0.cluster().trace()
     }
 }

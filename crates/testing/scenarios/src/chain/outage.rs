@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
 
-use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE};
+use super::setting::Setting;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
@@ -32,14 +32,14 @@ enum Condition {
     Lost,
 }
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
-    let mut profile = FaultProfile::quiet(random.between(2, 4), LEASE);
-    profile.restore_wait = RESTORE_WAIT;
+    let mut setting = Setting::quiet(random.between(2, 4));
+    setting.config.restore_wait = RESTORE_WAIT;
     // Only then does a replica set a damaged log aside.
-    profile.writes_min = 2;
-    super::run_script(NAME, seed, profile, options, |fixture| {
+    setting.config.writes_min = 2;
+    super::fixture::run_script(NAME, seed, setting, options, |fixture| {
         let mut script = Script { fixture, random, kept: Vec::new() };
         (0..OUTAGES).for_each(|_| script.outage());
     })
@@ -64,8 +64,8 @@ impl Script<'_> {
             self.fixture.write(absent[0]);
             self.fixture.pass(Duration::from_millis(self.random.between(1, 3)));
         }
-        absent.iter().for_each(|node| self.fixture.run.crash(*node));
-        self.fixture.run.forget_applied();
+        absent.iter().for_each(|node| self.fixture.crash(*node));
+        self.fixture.hosts_mut().invariants.forget_applied();
         let mut returned = Vec::new();
         while !absent.is_empty() {
             let node = absent.swap_remove(self.random.below(absent.len() as u64) as usize);
@@ -74,7 +74,7 @@ impl Script<'_> {
                 break;
             }
         }
-        absent.iter().for_each(|node| self.fixture.run.restart(*node));
+        absent.iter().for_each(|node| self.fixture.restart(*node));
         self.fixture.open();
         self.check_data(&returned);
     }
@@ -89,24 +89,24 @@ impl Script<'_> {
     fn bring_back(&mut self, node: NodeId, is_unsynced: bool) -> Condition {
         use Condition::{Intact, Lost, Torn};
         let condition = [Intact, Torn, Torn, Lost][self.random.below(4) as usize];
-        let incarnation = self.fixture.run.volume(node).incarnation;
+        let incarnation = self.fixture.volume(node).incarnation;
         match condition {
             Intact => {}
             Torn => {
                 // A write that was cut short and has also lost its header leaves no trace.
                 let is_in_header = !is_unsynced && self.random.chance_ppm(500_000);
-                self.fixture.run.volume(node).damage_last_batch(is_in_header);
+                self.fixture.volume(node).damage_last_batch(is_in_header);
             }
-            Lost => self.fixture.run.volume(node).wipe(),
+            Lost => self.fixture.volume(node).wipe(),
         }
-        self.fixture.run.restart(node);
+        self.fixture.restart(node);
         if self.random.chance_ppm(300_000) {
             self.fixture.pass(LEASE / 2);
-            self.fixture.run.crash(node);
-            self.fixture.run.restart(node);
+            self.fixture.crash(node);
+            self.fixture.restart(node);
         }
         // A replica discards its log if a later write proves that the damaged batch was durable.
-        if self.fixture.run.volume(node).incarnation == incarnation { condition } else { Lost }
+        if self.fixture.volume(node).incarnation == incarnation { condition } else { Lost }
     }
 
     /// Returns whether the chain serves. With an unsynced write, the outage itself may have torn a
@@ -135,7 +135,7 @@ impl Script<'_> {
         }
         let gives_up = is_all || self.random.chance_ppm(200_000);
         if gives_up {
-            self.fixture.run.recover();
+            self.fixture.recover();
             self.fixture.until("an operator can recover the chain", RESTORE_MAX, Fixture::serves);
         }
         gives_up

@@ -1,22 +1,22 @@
 //! Runs the chain scenario with placement, on three voters and some workers. Each voter runs the
-//! production planner on its own late copies of the table and the view. Each node starts its replica,
+//! production planner on its own copies of the table and the view. Each node starts its replica,
 //! moves it out and deletes its files as its own copy of the table says. Workers get their leases
-//! through the voters.
+//! through the voters, and the system group stores the table.
 //!
 //! In addition to the faults of `on_views`, links are lost, nodes are drained, the chain's length
 //! changes, and one node may die for good. Besides that scenario's checks, a replica may leave
 //! only if that does not shorten the chain, and the chain must end with its length on the right nodes.
 
 use super::clients::Clients;
-use super::fault_profile::FaultProfile;
+use super::setting::Setting;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "chain-placement";
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    super::run_in::<Clients>(NAME, seed, FaultProfile::with_workers(seed), options)
+    super::run::run::<Clients>(NAME, seed, Setting::placed(seed), options)
 }
 
 #[cfg(test)]
@@ -24,7 +24,8 @@ mod tests {
     use quorate_sim::{TraceEvent, TraceEventKind};
 
     use super::*;
-    use crate::chain::run::{DELETES_FILES, DIES_FOR_GOOD};
+    use crate::chain::control::DELETES_FILES;
+    use crate::chain::run::DIES_FOR_GOOD;
 
     /// CR-10: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]

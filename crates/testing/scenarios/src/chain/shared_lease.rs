@@ -9,11 +9,10 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random};
 use quorate_views::Epoch;
 
-use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, LIST};
 use super::node::{Command, Hold};
 use super::register::{Answer, RegisterRequest};
-use super::server::MAIN;
+use super::setting::{MAIN, Setting};
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
@@ -28,13 +27,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The interval between the reports of a busy replica's watchdog.
 const WATCHDOG_TICK: Duration = Duration::from_millis(100);
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
-    let mut profile = FaultProfile::quiet(random.between(2, 4), LEASE);
-    profile.chains = random.between(1, 3) as usize;
-    profile.drift_ppm = random.below(50_000) as u32;
-    super::run_script(NAME, seed, profile, options, |fixture| {
+    let mut setting = Setting::quiet(random.between(2, 4));
+    setting.names = &["chain", "neighbour"][..random.between(1, 2) as usize];
+    setting.set_drift(random.below(50_000) as u32);
+    super::fixture::run_script(NAME, seed, setting, options, |fixture| {
         let epoch = neighbour_epoch(fixture);
         for _ in 0..EVENTS {
             fixture.pass(2 * LEASE + Duration::from_millis(random.between(400, 1_000)));
@@ -53,24 +52,24 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 }
 
 fn neighbour_epoch(fixture: &Fixture) -> Option<Epoch> {
-    (fixture.run.profile.chains > NEIGHBOUR).then(|| fixture.view(NEIGHBOUR).epoch)
+    (fixture.setting().names.len() > NEIGHBOUR).then(|| fixture.view(NEIGHBOUR).epoch)
 }
 
 /// Keeps a replica in one round for some ticks of its watchdog.
 fn keep_busy(fixture: &mut Fixture, victim: NodeId, other: NodeId, ticks: u64) {
     let epoch = fixture.view(MAIN).epoch;
     let line = fixture.line();
-    fixture.run.command(victim, Command::Hold(Hold::Everything));
+    fixture.command(victim, Command::Hold(Hold::Everything));
     fixture.write(other);
     for _ in 0..ticks {
         fixture.pass(WATCHDOG_TICK);
-        fixture.run.command(victim, Command::Busy);
+        fixture.command(victim, Command::Busy);
         for member in line.iter().filter(|member| **member != victim) {
-            fixture.run.command(*member, Command::MemberIsBusy(victim));
+            fixture.command(*member, Command::MemberIsBusy(victim));
         }
         call_neighbour(fixture, victim);
     }
-    fixture.run.command(victim, Command::Hold(Hold::Nothing));
+    fixture.command(victim, Command::Hold(Hold::Nothing));
     let write = fixture.write(other);
     fixture.until("every call is answered", LEASE, |fixture| fixture.is_answered(write));
     fixture.pass(LEASE);
@@ -88,12 +87,12 @@ fn disturb(fixture: &mut Fixture, victim: NodeId, other: NodeId, random: &mut Ra
             if fixture.line().len() > 2 {
                 pause_max = PAUSE_MAX;
             }
-            fixture.run.command(victim, Command::Kill);
+            fixture.command(victim, Command::Kill);
         }
-        1 => fixture.run.command(victim, Command::Hold(Hold::Everything)),
+        1 => fixture.command(victim, Command::Hold(Hold::Everything)),
         _ => {
-            fixture.run.command(victim, Command::Hold(Hold::Updates));
-            fixture.run.command(other, Command::Remove(victim));
+            fixture.command(victim, Command::Hold(Hold::Updates));
+            fixture.command(other, Command::Remove(victim));
             fixture.until("the removal", LEASE, |fixture| !fixture.line().contains(&victim));
         }
     }
@@ -104,14 +103,14 @@ fn disturb(fixture: &mut Fixture, victim: NodeId, other: NodeId, random: &mut Ra
         let waited = fixture.now().since(began);
         assert!(waited < pause_max, "the chain heals: it has waited {waited:?} for {victim}");
         if fault == 3 {
-            fixture.run.command(victim, Command::Busy);
+            fixture.command(victim, Command::Busy);
         }
         call_neighbour(fixture, victim);
     }
     let read = fixture.read(victim, LIST);
     call_neighbour(fixture, victim);
-    fixture.run.command(victim, Command::Hold(Hold::Nothing));
-    fixture.run.command(victim, Command::Start);
+    fixture.command(victim, Command::Hold(Hold::Nothing));
+    fixture.command(victim, Command::Start);
     fixture.until("the chain heals", 5 * LEASE, |fixture| fixture.is_whole(MAIN));
     if let Some((_, Answer::Read(list))) = fixture.answers.get(&read) {
         assert!(list.contains(&number), "reads are up to date: {victim} lacks {number}");

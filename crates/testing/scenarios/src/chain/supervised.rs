@@ -6,17 +6,18 @@
 //! only after its replica has retired.
 
 use super::clients::Clients;
-use super::fault_profile::FaultProfile;
+use super::setting::Setting;
+use crate::faults::chains::ChainRates;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "chain-supervision";
 
-/// Runs the scenario with one seed. Failures are not shrunk.
+/// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut profile = FaultProfile::with_workers(seed);
-    profile.has_process_faults = true;
-    super::run_in::<Clients>(NAME, seed, profile, options)
+    let mut setting = Setting::placed(seed);
+    setting.rates = ChainRates { kill: 9_000, hang: 6_000, break_process: 1_800, ..setting.rates };
+    super::run::run::<Clients>(NAME, seed, setting, options)
 }
 
 #[cfg(test)]
@@ -24,7 +25,7 @@ mod tests {
     use quorate_sim::TraceEventKind;
 
     use super::*;
-    use crate::chain::run::{BACKS_OFF, DELETES_FILES, KILLS_HUNG};
+    use crate::chain::control::{BACKS_OFF, DELETES_FILES, KILLS_HUNG};
 
     /// Runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]

@@ -11,19 +11,19 @@
 
 mod server;
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Random, WriteMark};
-use quorate_node::clock::{BootId, Reading, Source, Stored, TOLERANCE, Timeline};
-use quorate_sim::{
-    Clock, LinkProfile, NetworkOptions, Peers, TraceEvent, TraceEventKind, TraceHash,
-};
+use quorate_contracts::{NodeId, Random, Time, WriteMark};
+use quorate_node::clock::{BootId, Clocks, Reading, Source, TOLERANCE, Timekeeper, Timeline};
+use quorate_sim::{Cluster, Groups, LinkProfile, NetworkOptions, Processes, WorldOptions};
 
-use crate::{Failure, Report, RunOptions, Summary, guarded};
-use server::{Confirm, Server, Start};
+use crate::faults::fault_profile::FaultProfile;
+use crate::faults::plan::{self, Action, Planned};
+use crate::script::{self, Keep, Script, Scripted};
+use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
+use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary};
+use server::{Request, Server};
 
 /// The scenario's name.
 pub const NAME: &str = "clocks";
@@ -32,6 +32,10 @@ const TICK: Duration = Duration::from_millis(100);
 const STORM: Duration = Duration::from_secs(40);
 /// Long enough for all answers from before to be forgotten.
 const CALM: Duration = Duration::from_secs(12);
+/// The last act with planned faults. Any clock may be wrong in it.
+const LAST_ACT: u32 = 2;
+/// The true Unix time at which a run begins, in 2001.
+const START_UNIX_MS: i64 = 1_000_000_000_000;
 const DRIFT_PPM_MAX: u64 = 200;
 const DAY_MS: i64 = 86_400_000;
 const SMALL_ERRORS_MS: [i64; 2] = [3_000, 3_600_000];
@@ -41,282 +45,279 @@ const ERROR_MS_MAX: i64 = 2 * TOLERANCE.as_millis() as i64;
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut run = Run::new(seed);
-    let outcome = guarded(|| run.play());
-    let setting = format!("{} voters, and the worker {}", run.voters.len(), run.worker());
-    let summary = Summary {
-        seed,
-        events: run.peers.steps(),
-        trace_hash: run.hash,
-        trace: if options.trace || outcome.is_err() { run.trace } else { Vec::new() },
-        ..Summary::default()
+    let random = &mut Random::new(seed).derive("clocks");
+    let voters = [1, 2, 3, 3, 3, 4, 5][random.below(7) as usize];
+    let mut profile = FaultProfile::calm(voters + 1);
+    profile.drift_ppm_max = DRIFT_PPM_MAX;
+    let plan = (0..=LAST_ACT).flat_map(|act| plan_act(profile, act, random)).collect();
+    let name = NAME.to_owned();
+    let script =
+        Script { name, seed, profile, plan, message_faults: None, checker_steps: CHECKER_STEPS };
+    script::run(script, options, Run::new)
+}
+
+fn start_of(act: u32) -> Time {
+    Time::ZERO + CALM + act * (STORM + CALM)
+}
+
+/// Plans the faults of one act. No pause outlasts it.
+fn plan_act(mut profile: FaultProfile, act: u32, random: &mut Random) -> Vec<Planned> {
+    let ppm = random.between(500, 5_000) as u32;
+    [profile.crash_ppm, profile.stop_ppm, profile.partition_ppm, profile.heal_ppm] = [ppm; 4];
+    profile.restart_ppm = 2 * ppm;
+    profile.stop_ms_max = 20_000;
+    let end = Time::ZERO + STORM;
+    let mut plan = plan::draw(&profile, &Random::new(random.next_u64()), end);
+    let voters = profile.nodes - 1;
+    let first = random.below(voters);
+    let (count, errors_ms) = match act {
+        LAST_ACT => (voters, LARGE_ERRORS_MS.to_vec()),
+        _ => ((voters - 1) / 2, [&SMALL_ERRORS_MS[..], &LARGE_ERRORS_MS].concat()),
     };
-    summary.conclude(NAME, setting, outcome, run.peers.now())
+    let wrong =
+        Vec::from_iter((first..first + count).map(|it| 1 + it % voters).chain([voters + 1]));
+    for at in (0..STORM.div_duration_f64(TICK) as u32).map(|tick| Time::ZERO + tick * TICK) {
+        if random.chance_ppm(40_000) {
+            let node = NodeId(pick(&wrong, random));
+            let ahead_ms = pick(&errors_ms, random) * pick(&[-1, 1], random);
+            plan.push(Planned { at, action: Action::SetWallClock { node, ahead_ms } });
+        }
+        if random.chance_ppm(10 * ppm) {
+            let node = NodeId(random.between(1, profile.nodes));
+            plan.push(Planned { at, action: Action::Reboot { node, pick: random.next_u64() } });
+        }
+    }
+    plan.sort_by_key(|planned| planned.at);
+    for planned in &mut plan {
+        planned.crash_at_once(|_| true);
+        if let Action::Stop { duration, .. } = &mut planned.action {
+            *duration = end.since(planned.at).min(*duration);
+        }
+        planned.at = start_of(act) + planned.at.since(Time::ZERO);
+    }
+    plan
 }
 
-/// What outlives a node's process, apart from its disk.
-#[derive(Default)]
-struct Machine {
-    boots: u128,
-    runs: u64,
-    /// Whether the next process finds no stored time, like a new node.
-    is_new: bool,
+fn pick<T: Copy>(all: &[T], random: &mut Random) -> T {
+    all[random.below(all.len() as u64) as usize]
 }
 
-/// Which clocks may be wrong.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Wrong {
-    Minority,
-    Any,
-}
-
-struct Run {
-    peers: Peers<Server>,
-    machines: Rc<RefCell<BTreeMap<NodeId, Machine>>>,
-    voters: Vec<NodeId>,
-    random: Random,
-    wrong: Wrong,
-    trace: Vec<TraceEvent>,
-    hash: TraceHash,
-}
+/// Each act has its own faults and its own recovery.
+struct Run(Simulation<Timekeepers>);
 
 impl Run {
-    fn new(seed: u64) -> Self {
-        let mut random = Random::new(seed).derive("clocks");
-        let count = [1, 2, 3, 3, 3, 4, 5][random.below(7) as usize];
-        let voters: BTreeSet<NodeId> = (1..=count).map(NodeId).collect();
-        let machines = Rc::new(RefCell::new(BTreeMap::<NodeId, Machine>::new()));
-        let shared = machines.clone();
-        let listed = voters.clone();
-        let start = move |node: NodeId, records: &[Stored]| {
-            let mut machines = shared.borrow_mut();
-            let machine = machines.entry(node).or_default();
-            machine.runs += 1;
-            let is_new = std::mem::take(&mut machine.is_new);
-            Server::new(Start {
-                node,
-                voters: listed.clone(),
-                boot: BootId(machine.boots),
-                run: machine.runs,
-                stored: records.last().copied().filter(|_| !is_new),
-                mark: WriteMark(records.len() as u64),
-            })
+    fn new(script: Script, keep: Keep) -> Self {
+        let FaultProfile { nodes, drift_ppm_max, .. } = script.profile;
+        let options = WorldOptions { nodes, drift_ppm_max, trace: keep.trace, ..<_>::default() };
+        let mut cluster = script.cluster(keep, options, Groups::default());
+        let workload = Timekeepers {
+            processes: Processes::new(script.seed, &mut cluster),
+            voters: nodes - 1,
+            ahead_ms: BTreeMap::new(),
+            new_node: None,
+            may_most_be_wrong: false,
+            is_confirmed: false,
+            calm_until: Time::ZERO,
         };
-        Self {
-            peers: Peers::new(seed, count + 1, NetworkOptions::default(), start),
-            machines,
-            voters: voters.into_iter().collect(),
-            random,
-            wrong: Wrong::Minority,
-            trace: Vec::new(),
-            hash: TraceHash::default(),
-        }
-    }
-
-    fn worker(&self) -> NodeId {
-        NodeId(self.voters.len() as u64 + 1)
-    }
-
-    fn nodes(&self) -> Vec<NodeId> {
-        self.voters.iter().copied().chain([self.worker()]).collect()
-    }
-
-    fn play(&mut self) -> Result<(), Failure> {
-        for node in self.nodes() {
-            self.peers.set_clock(node, Clock::draw(&mut self.random, DRIFT_PPM_MAX));
-        }
-        self.heal_and_recover()?;
-        let errors_ms = [&SMALL_ERRORS_MS[..], &LARGE_ERRORS_MS].concat();
-        for _ in 0..2 {
-            let first = self.random.below(self.voters.len() as u64) as usize;
-            let minority = self.voters.iter().cycle().skip(first).take((self.voters.len() - 1) / 2);
-            let wrong: Vec<NodeId> = minority.copied().chain([self.worker()]).collect();
-            self.storm(&wrong, &errors_ms)?;
-            self.heal_and_recover()?;
-        }
-        self.wrong = Wrong::Any;
-        self.storm(&self.nodes(), &LARGE_ERRORS_MS)?;
-        self.heal_and_recover()?;
-        self.confirm_a_jump()
-    }
-
-    fn storm(&mut self, wrong: &[NodeId], errors_ms: &[i64]) -> Result<(), Failure> {
-        let link = LinkProfile {
-            delay_max: Duration::from_millis(self.random.between(1, 300)),
-            loss_ppm: self.random.below(200_000) as u32,
-            duplicate_ppm: 20_000,
-            late_ppm: 20_000,
-            late_max: Duration::from_secs(8),
-            ..LinkProfile::default()
-        };
-        self.peers.network().options = NetworkOptions { requests: link, replies: link };
-        let fault_ppm = self.random.between(20_000, 200_000) as u32;
-        let end = self.peers.now() + STORM;
-        while self.peers.now() < end {
-            if self.random.chance_ppm(40_000) {
-                let node = self.pick(wrong);
-                let error_ms = self.pick(errors_ms) * self.pick(&[-1, 1]);
-                self.set_wall_clock(node, error_ms);
-            }
-            if self.random.chance_ppm(fault_ppm) {
-                self.inject_fault();
-            }
-            self.run_for(TICK)?;
-        }
-        Ok(())
-    }
-
-    fn inject_fault(&mut self) {
-        let nodes = self.nodes();
-        let node = self.pick(&nodes);
-        let other = self.pick(&nodes);
-        match self.random.below(8) {
-            0 => self.crash(node),
-            1 | 2 => self.reboot(node),
-            3 => {
-                self.add_to_trace(node, "is paused".to_owned());
-                self.peers.pause(node);
-            }
-            4 if node != other => {
-                self.note(TraceEventKind::Link { from: node, to: other, cut: true });
-                self.peers.network().cut_one_way(node, other);
-            }
-            5 => {
-                self.note(TraceEventKind::Healed);
-                self.peers.network().heal();
-            }
-            _ => {
-                self.add_to_trace(node, "is resumed, or started".to_owned());
-                self.peers.resume(node);
-                self.restart(node);
-            }
-        }
-    }
-
-    /// Ends all faults and sets all clocks right.
-    fn heal_and_recover(&mut self) -> Result<(), Failure> {
-        self.note(TraceEventKind::Healed);
-        self.peers.network().heal();
-        self.peers.network().options = NetworkOptions::default();
-        for node in self.nodes() {
-            self.peers.resume(node);
-            self.set_wall_clock(node, 0);
-            self.restart(node);
-        }
-        self.run_for(CALM)?;
-        self.expect_expiry("expiry works once the clocks are right", 0)
+        Self(Simulation::new(
+            script,
+            Phases { tick: TICK, storm: STORM, recovery: CALM },
+            cluster,
+            workload,
+        ))
     }
 
     /// Days pass while one node is off, if the others can do without it.
-    fn confirm_a_jump(&mut self) -> Result<(), Failure> {
+    fn confirm_a_jump(&mut self, random: &mut Random) -> Checked {
+        let run = &mut self.0;
         let jump_ms = 3 * DAY_MS;
-        let absent = if self.voters.len() > 2 { self.voters[0] } else { self.worker() };
-        self.crash(absent);
-        self.nodes().into_iter().for_each(|node| self.set_wall_clock(node, jump_ms));
-        self.run_for(CALM)?;
-        let last = self.voters[self.voters.len() - 1];
-        let new = if self.voters.len() > 1 { last } else { self.worker() };
-        self.machines.borrow_mut().entry(new).or_default().is_new = true;
-        self.reboot(new);
-        self.run_for(CALM)?;
-        self.add_to_trace(last, "an operator confirms the time".to_owned());
-        self.peers.request(last, Confirm(self.peers.true_unix_ms() + jump_ms));
-        self.peers.run_for(CALM);
-        self.reboot(absent);
-        self.peers.run_for(CALM);
-        self.expect_expiry("a confirmation reaches every node", jump_ms)
-    }
-
-    fn run_for(&mut self, duration: Duration) -> Result<(), Failure> {
-        let end = self.peers.now() + duration;
-        while self.peers.now() < end {
-            self.peers.run_for(TICK);
-            self.nodes().into_iter().try_for_each(|node| self.check(node))?;
+        let voters = run.workload.voters;
+        let (last, worker) = (NodeId(voters), NodeId(voters + 1));
+        let absent = if voters > 2 { NodeId(1) } else { worker };
+        run.perform(&Action::Crash { node: absent, noticed: false })?;
+        for node in run.cluster.ids() {
+            run.perform(&Action::SetWallClock { node, ahead_ms: jump_ms })?;
         }
-        Ok(())
+        run.run_for(CALM)?;
+        let new = if voters > 1 { last } else { worker };
+        run.workload.new_node = Some(new);
+        run.perform(&Action::Reboot { node: new, pick: random.next_u64() })?;
+        run.run_for(CALM)?;
+        run.cluster.annotate(Some(last), || "an operator confirms the time".to_owned());
+        let confirmation = Request::Confirm(true_unix_ms(&run.cluster) + jump_ms);
+        run.workload.processes.request(&mut run.cluster, last, confirmation);
+        run.workload.is_confirmed = true;
+        run.run_for(CALM)?;
+        run.perform(&Action::Reboot { node: absent, pick: random.next_u64() })?;
+        run.run_for(CALM)?;
+        let unmet =
+            run.workload.unmet_expiry(&run.cluster, "a confirmation reaches every node", jump_ms);
+        unmet.map_or(Ok(()), Err)
+    }
+}
+
+impl Scripted for Run {
+    fn run(&mut self) -> Checked {
+        let run = &mut self.0;
+        let random = &mut Random::new(run.script.seed).derive("acts");
+        let mut plan = std::mem::take(&mut run.script.plan).into_iter().peekable();
+        run.heal_and_recover()?;
+        for act in 0..=LAST_ACT {
+            run.workload.may_most_be_wrong = act == LAST_ACT;
+            run.cluster.make_network(NetworkOptions::both(LinkProfile {
+                delay_max: Duration::from_millis(random.between(1, 300)),
+                loss_ppm: random.below(200_000) as u32,
+                duplicate_ppm: 20_000,
+                late_ppm: 20_000,
+                late_max: Duration::from_secs(8),
+                ..LinkProfile::default()
+            }));
+            let end = start_of(act) + STORM;
+            while let Some(Planned { at, action }) = plan.next_if(|it| it.at < end) {
+                run.run_until(at)?;
+                run.perform(&action)?;
+            }
+            run.run_until(end)?;
+            run.heal_and_recover()?;
+        }
+        self.confirm_a_jump(random)
     }
 
-    fn check(&mut self, node: NodeId) -> Result<(), Failure> {
+    fn cluster(&self) -> &Cluster {
+        &self.0.cluster
+    }
+
+    fn setting(&self, _: String) -> String {
+        let voters = self.0.workload.voters;
+        format!("{voters} voters, and the worker {}", NodeId(voters + 1))
+    }
+}
+
+struct Timekeepers {
+    processes: Processes<Server>,
+    /// The number of voters. The worker has the next id.
+    voters: u64,
+    /// How far each wall clock is ahead of the true time. It stays wrong across crashes.
+    ahead_ms: BTreeMap<NodeId, i64>,
+    /// A node whose next process finds no stored time.
+    new_node: Option<NodeId>,
+    may_most_be_wrong: bool,
+    /// Whether an operator has confirmed another time than the true one.
+    is_confirmed: bool,
+    calm_until: Time,
+}
+
+fn true_unix_ms(cluster: &Cluster) -> i64 {
+    START_UNIX_MS + (cluster.now().as_nanos() / 1_000_000).cast_signed()
+}
+
+fn wall_clock(cluster: &Cluster, node: NodeId, ahead_ms: i64) -> Timeline {
+    Timeline::through(cluster.clock(node), (true_unix_ms(cluster) + ahead_ms) * 1_000)
+}
+
+/// How far one of a node's timelines is ahead of the true time.
+fn error_ms(cluster: &Cluster, node: NodeId, time: Timeline) -> i64 {
+    time.unix_ms(cluster.clock(node)) - true_unix_ms(cluster)
+}
+
+impl Timekeepers {
+    fn reading(&self, node: NodeId) -> Option<Reading> {
+        self.processes.process(node).map(|server| server.keeper.reading())
+    }
+
+    fn set_wall_clock(&mut self, cluster: &mut Cluster, node: NodeId, ahead_ms: i64) {
+        cluster.annotate(Some(node), || format!("has its wall clock set {ahead_ms} ms ahead"));
+        self.ahead_ms.insert(node, ahead_ms);
+        let wall = wall_clock(cluster, node, ahead_ms);
+        self.processes.request(cluster, node, Request::SetWallClock(wall));
+    }
+
+    fn check_node(&self, cluster: &Cluster, node: NodeId) -> Checked {
         let Some(reading) = self.reading(node) else { return Ok(()) };
-        let error_ms = self.error_ms(node, reading.time);
-        self.hash.mix(error_ms.cast_unsigned());
+        let error_of = |time| error_ms(cluster, node, time);
+        let error_ms = error_of(reading.time);
         let violated = |property| {
             let what = format!("{node} is {error_ms} ms ahead, and {:?}", reading.source);
             Err(Failure::safety(property, what))
         };
-        if reading.file_expiry().is_some_and(|time| self.error_ms(node, time) > ERROR_MS_MAX) {
+        if reading.file_expiry().is_some_and(|time| error_of(time) > ERROR_MS_MAX) {
             return violated("no file expires early");
         }
         // After a reboot, a node may know only the time that it stored earlier in the run.
-        let stale_ms = (self.peers.now().as_nanos() / 1_000_000).cast_signed();
-        if self.error_ms(node, reading.file_date()) < -(ERROR_MS_MAX + stale_ms) {
+        let stale_ms = true_unix_ms(cluster) - START_UNIX_MS;
+        if error_of(reading.file_date()) < -(ERROR_MS_MAX + stale_ms) {
             return violated("no file is dated early");
         }
         let is_moved = error_ms.abs() > ERROR_MS_MAX || reading.before_jump().is_some();
-        if self.wrong == Wrong::Minority && reading.source != Source::Alone && is_moved {
+        if !self.may_most_be_wrong && reading.source != Source::Alone && is_moved {
             return violated("a minority does not move the time");
         }
         Ok(())
     }
 
-    fn expect_expiry(&self, property: &str, ahead_ms: i64) -> Result<(), Failure> {
-        for node in self.nodes() {
+    /// Reports the first node whose files do not expire by a time that is `ahead_ms` ahead.
+    fn unmet_expiry(&self, cluster: &Cluster, property: &str, ahead_ms: i64) -> Option<Failure> {
+        cluster.ids().into_iter().find_map(|node| {
             let reading = self.reading(node);
             let expiry = reading.filter(Reading::is_certain).and_then(|it| it.file_expiry());
             // Wall clocks drift too.
-            if expiry.is_none_or(|time| (self.error_ms(node, time) - ahead_ms).abs() > 50) {
-                return Err(Failure::liveness(property, format!("{node} has {reading:?}")));
+            let is_off =
+                expiry.is_none_or(|it| (error_ms(cluster, node, it) - ahead_ms).abs() > 50);
+            is_off.then(|| Failure::liveness(property, format!("{node} has {reading:?}")))
+        })
+    }
+}
+
+impl Workload for Timekeepers {
+    fn poll(&mut self, cluster: &mut Cluster) -> Checked {
+        self.processes.poll(cluster, |cluster, node, records| {
+            let wall = wall_clock(cluster, node, self.ahead_ms.get(&node).copied().unwrap_or(0));
+            let clocks = Clocks { now: cluster.clock(node), wall };
+            let is_new = self.new_node.take_if(|it| *it == node).is_some();
+            let stored = if is_new { None } else { records.last().copied() };
+            let boot = BootId(cluster.reboots(node).into());
+            Server {
+                keeper: Timekeeper::new(
+                    node,
+                    Some(boot),
+                    1 + cluster.generation(node),
+                    stored,
+                    clocks,
+                ),
+                voters: (1..=self.voters).map(NodeId).collect(),
+                wall,
+                mark: WriteMark(records.len() as u64),
             }
+        });
+        Ok(())
+    }
+
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        if self.is_confirmed {
+            return Ok(());
+        }
+        cluster.ids().into_iter().try_for_each(|node| self.check_node(cluster, node))
+    }
+
+    fn perform(&mut self, cluster: &mut Cluster, action: &Action) -> Checked {
+        if let Action::SetWallClock { node, ahead_ms } = *action {
+            self.set_wall_clock(cluster, node, ahead_ms);
         }
         Ok(())
     }
 
-    fn reading(&self, node: NodeId) -> Option<Reading> {
-        self.peers.process(node).and_then(Server::reading)
+    /// Sets all clocks right.
+    fn stop_faults(&mut self, cluster: &mut Cluster) {
+        cluster.ids().into_iter().for_each(|node| self.set_wall_clock(cluster, node, 0));
+        self.calm_until = cluster.now() + CALM;
     }
 
-    /// How far one of a node's timelines is ahead of the true time.
-    fn error_ms(&self, node: NodeId, time: Timeline) -> i64 {
-        time.unix_ms(self.peers.local_time(node)) - self.peers.true_unix_ms()
-    }
-
-    fn set_wall_clock(&mut self, node: NodeId, ahead_ms: i64) {
-        self.add_to_trace(node, format!("has its wall clock set {ahead_ms} ms ahead"));
-        self.peers.set_wall_clock(node, ahead_ms);
-    }
-
-    fn crash(&mut self, node: NodeId) {
-        if self.peers.process(node).is_some() {
-            self.note(TraceEventKind::Crashed { node, noticed: false });
-        }
-        self.peers.crash(node);
-    }
-
-    fn restart(&mut self, node: NodeId) {
-        if self.peers.process(node).is_none() {
-            self.note(TraceEventKind::Restarted { node });
-        }
-        self.peers.restart(node);
-    }
-
-    fn reboot(&mut self, node: NodeId) {
-        self.add_to_trace(node, "reboots".to_owned());
-        self.crash(node);
-        self.machines.borrow_mut().entry(node).or_default().boots += 1;
-        self.peers.set_clock(node, Clock::draw(&mut self.random, DRIFT_PPM_MAX));
-        self.restart(node);
-    }
-
-    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.random.below(all.len() as u64) as usize]
-    }
-
-    fn add_to_trace(&mut self, node: NodeId, text: String) {
-        self.note(TraceEventKind::Note { node: Some(node), text });
-    }
-
-    fn note(&mut self, what: TraceEventKind) {
-        self.trace.push(TraceEvent { at: self.peers.now(), what });
+    fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
+        const PROPERTY: &str = "expiry works once the clocks are right";
+        Ok(match cluster.now() < self.calm_until {
+            true => Some(Failure::liveness(PROPERTY, String::new())),
+            false => self.unmet_expiry(cluster, PROPERTY, 0),
+        })
     }
 }
 

@@ -13,17 +13,17 @@ use quorate_sim::{
 };
 
 /// The faults of one run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FaultProfile {
     pub(crate) nodes: u64,
-    loss_ppm: u32,
-    duplicate_ppm: u32,
-    late_ppm: u32,
     /// Whether partitions also cut the workers' links.
     pub(crate) partitions_workers: bool,
+    pub(crate) loss_ppm: u32,
+    pub(crate) duplicate_ppm: u32,
+    pub(crate) late_ppm: u32,
     /// Whether all disks are slow for the whole run.
     slow_disks: bool,
-    drift_ppm_max: u64,
+    pub(crate) drift_ppm_max: u64,
     /// The probability of a crash. Like the probabilities below, it is given per tick in parts per
     /// million.
     pub(crate) crash_ppm: u32,
@@ -37,6 +37,8 @@ pub(crate) struct FaultProfile {
     pub(crate) transfer_ppm: u32,
     pub(crate) members_ppm: u32,
     pub(crate) targeted_ppm: u32,
+    /// The longest pause of a server.
+    pub(crate) stop_ms_max: u64,
     /// The maximum delay of a late message.
     late_ms_max: u64,
     /// Whether lease reads are enabled.
@@ -127,6 +129,19 @@ impl FaultProfile {
             loss_of_file_ppm: some_of(&mut files, 10_000),
             full_ppm: some_of(&mut room, 10_000),
             segment_reuse_fails: true,
+            stop_ms_max: 4_000,
+        }
+    }
+
+    /// A profile without faults, for a scenario that sets its own rates and world options.
+    pub(crate) fn calm(nodes: u64) -> Self {
+        let tail_entries = StoreOptions::default().tail_entries;
+        Self {
+            nodes,
+            late_ms_max: 1_000,
+            tail_entries,
+            partitions_workers: true,
+            ..Self::default()
         }
     }
 
@@ -254,7 +269,7 @@ impl FaultProfile {
 }
 
 /// Returns zero half of the time, and otherwise a random rate below `ppm_max`.
-fn some_of(random: &mut Random, ppm_max: u32) -> u32 {
+pub(crate) fn some_of(random: &mut Random, ppm_max: u32) -> u32 {
     if random.chance_ppm(500_000) { random.below(u64::from(ppm_max)) as u32 } else { 0 }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_raft::Members;
-use quorate_sim::{Cluster, Violation};
+use quorate_sim::{Clock, Cluster, Violation};
 
+use super::chains::ChainAction;
 use super::data_path::DataFault;
 use super::fault_profile::FaultProfile;
 use super::targeted_faults::TargetedFaults;
@@ -94,6 +95,14 @@ pub(crate) enum Action {
     ReplaceDisk { node: NodeId },
     /// An operation or a fault that only a workload can perform. `pick` seeds its random choices.
     Custom { name: &'static str, node: NodeId, pick: u64 },
+    /// A server crashes, and starts with a monotonic clock that is drawn from `pick`.
+    Reboot { node: NodeId, pick: u64 },
+    /// A server's wall clock is set ahead of the true time, or behind it.
+    SetWallClock { node: NodeId, ahead_ms: i64 },
+    /// Something happens to a node's replica of the chain with this number.
+    Chain { node: NodeId, chain: usize, action: ChainAction },
+    /// The action waits for the next change of a chain's view.
+    AtViewChange(Box<Action>),
 }
 
 impl Action {
@@ -126,7 +135,7 @@ impl Action {
         })
     }
 
-    /// Injects a fault, and counts it. A workload performs the reads, the writes and the custom actions.
+    /// Injects a fault, and counts it. A workload performs the actions on its own state.
     pub(crate) fn inject_fault(
         &self,
         world: &mut Cluster,
@@ -137,6 +146,10 @@ impl Action {
         }
         match self {
             Self::Write { .. } | Self::Read { .. } | Self::Custom { .. } => {}
+            Self::SetWallClock { .. } | Self::Chain { .. } | Self::AtViewChange(_) => {}
+            Self::Reboot { node, pick } => {
+                world.reboot(*node, Clock::draw(&mut Random::new(*pick), profile.drift_ppm_max));
+            }
             Self::Transfer { to } => {
                 if let Some(leader) = world.leader() {
                     world.transfer(leader, *to)?;
@@ -328,6 +341,17 @@ pub(crate) struct Planned {
     pub(crate) action: Action,
 }
 
+impl Planned {
+    /// Turns a crash in the next write into one at once, for a host that has no Raft group to write.
+    pub(crate) fn crash_at_once(&mut self, has_no_group: impl Fn(NodeId) -> bool) {
+        if let Action::CrashInWrite { node } = self.action
+            && has_no_group(node)
+        {
+            self.action = Action::Crash { node, noticed: false };
+        }
+    }
+}
+
 /// Generates a random schedule that lasts until `end`. The writes use consecutive values, starting
 /// at 1.
 pub(crate) fn draw(profile: &FaultProfile, random: &Random, end: Time) -> Vec<Planned> {
@@ -409,7 +433,7 @@ impl Nemesis<'_> {
         }
         if self.random.chance_ppm(stop_ppm) {
             let node = self.node();
-            let millis = self.random.between(10, 4_000);
+            let millis = self.random.between(10, self.profile.stop_ms_max);
             does(Action::Stop { node, duration: Duration::from_millis(millis) });
         }
         if self.random.chance_ppm(partition_ppm) {
@@ -499,6 +523,12 @@ impl fmt::Display for Action {
             Self::Deafen { node } => write!(f, "cut all links to {node}"),
             Self::Mute { node } => write!(f, "cut all links from {node}"),
             Self::Heal => f.write_str("restore all links"),
+            Self::Reboot { node, .. } => write!(f, "reboot {node}"),
+            Self::SetWallClock { node, ahead_ms } => {
+                write!(f, "set the wall clock of {node} {ahead_ms} ms ahead")
+            }
+            Self::Chain { node, chain, action } => write!(f, "chain {chain} on {node}: {action}"),
+            Self::AtViewChange(action) => write!(f, "at the next view change, {action}"),
             Self::Disk { node, slow } => {
                 write!(f, "disk of {node} {}", if *slow { "slow" } else { "fast" })
             }

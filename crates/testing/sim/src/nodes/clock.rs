@@ -1,7 +1,5 @@
 //! A simulated server's local clock.
 
-use std::time::Duration;
-
 use quorate_contracts::{Random, Time};
 
 const MILLION: u64 = 1_000_000;
@@ -21,11 +19,6 @@ impl Clock {
     pub fn draw(random: &mut Random, drift_ppm_max: u64) -> Self {
         let drift_ppm = random.below(2 * drift_ppm_max + 1) as i64 - drift_ppm_max as i64;
         Self { offset_nanos: random.below(3_600_000_000_000), drift_ppm }
-    }
-
-    /// Moves the clock forward, as if the machine had been suspended.
-    pub fn jump(&mut self, by: Duration) {
-        self.offset_nanos += by.as_nanos() as u64;
     }
 
     /// Converts true time to this clock's time.

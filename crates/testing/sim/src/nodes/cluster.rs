@@ -65,6 +65,10 @@ pub struct WorldOptions {
     pub wall_clock: bool,
     /// Whether to record a full trace.
     pub trace: bool,
+    /// Whether the trace shows the first group's states, writes and messages.
+    pub traces_raft: bool,
+    /// Whether the servers begin with the build that hosts [later groups](Cluster::upgrade).
+    pub is_upgraded: bool,
     /// Whether to count messages and their bytes ([`Cluster::traffic`]).
     pub measure: bool,
 }
@@ -100,6 +104,8 @@ impl Default for WorldOptions {
             drift_ppm_max: 0,
             wall_clock: false,
             trace: false,
+            traces_raft: true,
+            is_upgraded: false,
             measure: false,
         }
     }
@@ -245,6 +251,21 @@ impl Cluster {
     pub fn true_time(&self, id: NodeId, local: Time) -> Time {
         let machine = self.env.machines.get(id);
         machine.map_or(local, |machine| machine.clock.global(local)).max(self.env.now)
+    }
+
+    /// Crashes a server silently, and starts it with another monotonic clock.
+    pub fn reboot(&mut self, id: NodeId, clock: Clock) {
+        self.crash(id, false);
+        if let Some(machine) = self.env.machines.get_mut(id) {
+            machine.clock = clock;
+            machine.reboots += 1;
+        }
+        self.restart(id);
+    }
+
+    /// How often a server has been [rebooted](Self::reboot).
+    pub fn reboots(&self, id: NodeId) -> u64 {
+        self.env.machines.get(id).map_or(0, |machine| machine.reboots)
     }
 
     /// The number of steps so far.
@@ -614,6 +635,11 @@ impl Cluster {
             arrives: vec![now],
         });
         self.env.note(|| TraceEventKind::Arrived { message, to });
+    }
+
+    /// Adds an event of another protocol to the trace.
+    pub fn trace_event(&mut self, what: impl FnOnce() -> TraceEventKind) {
+        self.env.note(what);
     }
 
     /// Adds a scenario's annotation to the trace.

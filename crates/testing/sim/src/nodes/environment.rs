@@ -63,7 +63,9 @@ impl SimEnvironment {
     /// Increments the coverage counter for a cluster-wide situation. The count is attributed to the
     /// first group.
     pub(crate) fn reach(&mut self, situation: CoveragePoint) {
-        self.groups[0].1.situations.reach(situation);
+        if let Some((_, first)) = self.groups.first_mut() {
+            first.situations.reach(situation);
+        }
     }
 
     /// Records an event if tracing is enabled.
@@ -73,9 +75,14 @@ impl SimEnvironment {
         }
     }
 
-    /// Records a group's event. Only the first group is traced.
+    /// Whether the trace shows a group. It shows at most the first one.
+    pub(crate) fn traces(&self, group: usize) -> bool {
+        self.options.trace && self.options.traces_raft && group == 0
+    }
+
+    /// Records a group's event.
     pub(crate) fn note_of(&mut self, group: usize, what: impl FnOnce() -> TraceEventKind) {
-        if group == 0 {
+        if self.traces(group) {
             self.note(what);
         }
     }

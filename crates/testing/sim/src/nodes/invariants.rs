@@ -97,7 +97,7 @@ impl SimEnvironment {
         watched.seen.set(replica.raft().node(), CoverageState::of(replica.raft()));
         let started = watched.safety.started(replica);
         self.checked(started);
-        if self.options.trace && group == 0 {
+        if self.traces(group) {
             self.shown.remove(&replica.raft().node());
             self.note_state(replica);
         }
@@ -252,7 +252,7 @@ impl<S: RaftService> Probe<S, SimEnvironment> for Checks {
         env.check(self.nth, replica);
         let id = env.at;
         env.groups[self.nth].1.observe(id, replica);
-        if env.options.trace && self.nth == 0 {
+        if env.traces(self.nth) {
             env.note_state(replica);
         }
     }

@@ -22,6 +22,7 @@ pub(crate) struct Machine {
     /// Why the server refused to start.
     pub(crate) refusal: Option<String>,
     pub(crate) clock: Clock,
+    pub(crate) reboots: u64,
     /// Distinguishes this server from earlier and later servers with the same id. A founding server
     /// starts as a member, while any other server waits to be added.
     pub(crate) incarnation: Incarnation,
@@ -81,6 +82,7 @@ impl Machine {
             disk: options.disk.map(real),
             refusal: None,
             clock,
+            reboots: 0,
             incarnation: Incarnation(u64::from(id.0 > options.founder_count())),
             before: BTreeMap::new(),
             roster: None,
@@ -90,7 +92,7 @@ impl Machine {
             is_worker: id.0 > options.nodes - options.workers,
             is_off: false,
             skips: BTreeMap::new(),
-            is_upgraded: false,
+            is_upgraded: options.is_upgraded,
             is_up: false,
             generation: 0,
             due: None,

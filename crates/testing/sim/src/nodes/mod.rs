@@ -1,4 +1,4 @@
-//! Simulated servers. A [`Cluster`] runs Raft groups, and [`Peers`] run any other protocol.
+//! Simulated servers. A [`Cluster`] runs Raft groups, and anything else on its hosts through [`Mailbox`]es.
 
 mod bandwidth;
 mod clock;
@@ -17,7 +17,7 @@ mod links;
 mod machine;
 mod mail;
 mod members;
-mod peers;
+mod processes;
 mod queue;
 mod safety;
 mod servers;
@@ -36,7 +36,7 @@ pub use disk_store::DiskOptions;
 pub use group::{Groups, Handle};
 pub use links::{ConnectionEvent, ConnectionId, LinkEvent};
 pub use mail::{HostEvent, Mailbox};
-pub use peers::Peers;
+pub use processes::Processes;
 pub use safety::{Safety, Violation};
 pub use store::{CrashCounts, MemoryStore, PRELOADED_COMMAND, StoreOptions};
 pub use trace::{NodeRole, NodeState, TraceEvent, TraceEventKind, TraceHash};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_chain::Recovery;
 use quorate_contracts::NodeId;
 
-use super::{Command, Fixture, LEASE, MORE, VIEW_SERVER};
+use super::{Command, Fixture, LEASE, MAIN, MORE, VIEW_SERVER};
 
 /// Crashes all servers right after an acknowledged write, and restarts only the view server.
 /// Returns the replicas from head to tail.
@@ -13,9 +13,9 @@ fn black_out(fixture: &mut Fixture) -> [NodeId; 3] {
     let line: [NodeId; 3] = fixture.line().try_into().expect("three replicas serve");
     let write = fixture.write(line[0]);
     fixture.until("the write", LEASE, |fixture| fixture.is_answered(write));
-    line.iter().for_each(|node| fixture.run.crash(*node));
-    fixture.run.crash(VIEW_SERVER);
-    fixture.run.restart(VIEW_SERVER);
+    line.iter().for_each(|node| fixture.crash(*node));
+    fixture.crash(VIEW_SERVER);
+    fixture.restart(VIEW_SERVER);
     line
 }
 
@@ -25,13 +25,13 @@ fn the_only_replica_with_the_last_write_may_return_however_late() {
     for late in [2 * LEASE, 9 * LEASE, 30 * LEASE] {
         let mut fixture = Fixture::new(1);
         let [head, middle, tail] = black_out(&mut fixture);
-        fixture.run.volume(head).wipe();
-        fixture.run.volume(middle).damage_last_batch(true);
-        fixture.run.restart(head);
-        fixture.run.restart(middle);
+        fixture.volume(head).wipe();
+        fixture.volume(middle).damage_last_batch(true);
+        fixture.restart(head);
+        fixture.restart(middle);
         fixture.pass(late);
-        fixture.run.restart(tail);
-        fixture.until("the chain heals", 3 * LEASE, |fixture| fixture.run.is_whole());
+        fixture.restart(tail);
+        fixture.until("the chain heals", 3 * LEASE, |fixture| fixture.is_whole(MAIN));
         assert_eq!(fixture.list(middle), [1], "the tail is {late:?} late");
     }
 }
@@ -42,9 +42,9 @@ fn the_chain_is_restored_as_soon_as_all_members_have_returned() {
         let mut fixture = Fixture::new(2);
         let line = black_out(&mut fixture);
         if wipes_head {
-            fixture.run.volume(line[0]).wipe();
+            fixture.volume(line[0]).wipe();
         }
-        line.iter().for_each(|node| fixture.run.restart(*node));
+        line.iter().for_each(|node| fixture.restart(*node));
         fixture.until("the chain is restored", MORE, Fixture::serves);
     }
 }
@@ -55,12 +55,12 @@ fn the_chain_is_restored_without_a_member_that_stays_down() {
     for views_late in [Duration::ZERO, 20 * LEASE] {
         let mut fixture = Fixture::new(3);
         let [head, middle, _] = black_out(&mut fixture);
-        fixture.run.crash(VIEW_SERVER);
-        fixture.run.restart(head);
-        fixture.run.restart(middle);
+        fixture.crash(VIEW_SERVER);
+        fixture.restart(head);
+        fixture.restart(middle);
         fixture.pass(views_late);
-        fixture.run.restart(VIEW_SERVER);
-        let wait = fixture.run.setting.config.restore_wait;
+        fixture.restart(VIEW_SERVER);
+        let wait = fixture.setting().config.restore_wait;
         let took = fixture.until("the chain is restored", wait + LEASE, Fixture::serves);
         assert!(took >= wait, "{took:?}");
         fixture.until("both serve", 3 * LEASE, |fixture| fixture.line().len() == 2);
@@ -73,17 +73,17 @@ fn the_chain_is_restored_without_a_member_that_stays_down() {
 fn a_torn_replica_with_the_longest_log_restores_beside_an_intact_one() {
     let mut fixture = Fixture::new(4);
     let [head, middle, tail]: [NodeId; 3] = fixture.line().try_into().expect("three serve");
-    fixture.run.crash(middle);
-    fixture.run.crash(tail);
+    fixture.crash(middle);
+    fixture.crash(tail);
     for _ in 0..2 {
         fixture.write(head);
         fixture.pass(LEASE / 50);
     }
-    fixture.run.crash(head);
-    fixture.run.volume(head).damage_last_batch(true);
-    fixture.run.restart(head);
-    fixture.run.restart(middle);
-    let wait = fixture.run.setting.config.restore_wait;
+    fixture.crash(head);
+    fixture.volume(head).damage_last_batch(true);
+    fixture.restart(head);
+    fixture.restart(middle);
+    let wait = fixture.setting().config.restore_wait;
     fixture.until("the chain is restored", wait + LEASE, Fixture::serves);
     assert_eq!(fixture.line(), [head]);
 }
@@ -92,15 +92,15 @@ fn a_torn_replica_with_the_longest_log_restores_beside_an_intact_one() {
 fn a_former_member_restarts_the_chain_only_on_an_operators_order() {
     let mut fixture = Fixture::new(5);
     let [head, middle, former] = black_out(&mut fixture);
-    fixture.run.restart(head);
-    fixture.run.restart(middle);
+    fixture.restart(head);
+    fixture.restart(middle);
     fixture.until("two serve", 15 * LEASE, |it| it.serves() && it.line().len() == 2);
-    fixture.run.crash(head);
-    fixture.run.crash(middle);
-    fixture.run.restart(former);
+    fixture.crash(head);
+    fixture.crash(middle);
+    fixture.restart(former);
     fixture.pass(15 * LEASE);
     assert!(!fixture.serves());
-    fixture.run.recover();
+    fixture.recover();
     fixture.until("the chain is recovered", LEASE, Fixture::serves);
     fixture.pass(2 * LEASE);
     assert_eq!(fixture.list(former), [1]);
@@ -111,10 +111,10 @@ fn a_former_member_restarts_the_chain_only_on_an_operators_order() {
 fn an_order_to_recover_does_not_displace_a_member_that_serves() {
     let mut fixture = Fixture::new(6);
     let [head, middle, tail]: [NodeId; 3] = fixture.line().try_into().expect("three serve");
-    fixture.run.command(head, Command::Remove(tail));
+    fixture.command(head, Command::Remove(tail));
     fixture.until("the tail leaves", LEASE, |it| it.line() == [head, middle]);
-    let epoch = fixture.run.epochs;
-    fixture.run.command(tail, Command::Recover(Recovery { epoch, idle: [tail].into() }));
-    fixture.until("the chain heals", 3 * LEASE, |fixture| fixture.run.is_whole());
+    let epoch = fixture.hosts().invariants.epoch(MAIN);
+    fixture.command(tail, Command::Recover(Recovery { epoch, idle: [tail].into() }));
+    fixture.until("the chain heals", 3 * LEASE, |fixture| fixture.is_whole(MAIN));
     assert_eq!(fixture.line(), [head, middle, tail]);
 }

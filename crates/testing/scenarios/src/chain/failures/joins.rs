@@ -15,14 +15,16 @@ impl Fixture {
     /// Crashes the tail, and waits until the chain continues without it.
     pub(super) fn lose_tail(&mut self) -> NodeId {
         let tail = *self.line().last().expect("a replica serves");
-        self.outage(Run::crash, tail);
+        self.outage(Fixture::crash, tail);
         tail
     }
 
     pub(super) fn start_joining(&mut self, node: NodeId) {
-        self.run.restart(node);
+        self.restart(node);
         let is_listed = |view: &View| view.members.iter().any(|member| member.node == node);
-        self.until("it joins", LEASE, |fixture| fixture.run.view(node).is_some_and(is_listed));
+        self.until("it joins", LEASE, |fixture| {
+            fixture.replica(node).map(Replica::view).is_some_and(is_listed)
+        });
     }
 }
 
@@ -31,10 +33,10 @@ fn a_joining_replica_is_not_removed_during_a_slow_state_transfer() {
     let mut fixture = Fixture::new(1);
     let newcomer = fixture.lose_tail();
     fixture.start_joining(newcomer);
-    let epoch = fixture.run.epochs;
-    fixture.run.volume(newcomer).slower_by = LEASE;
+    let epoch = fixture.hosts().invariants.epoch(MAIN);
+    fixture.volume(newcomer).slower_by = LEASE;
     fixture.until("it serves", 10 * LEASE, |fixture| fixture.line().contains(&newcomer));
-    assert_eq!(fixture.run.epochs, epoch.next());
+    assert_eq!(fixture.hosts().invariants.epoch(MAIN), epoch.next());
 }
 
 #[test]
@@ -43,8 +45,8 @@ fn a_joining_replica_with_a_full_disk_does_not_block_the_next_join() {
     let full = fixture.lose_tail();
     let next = fixture.lose_tail();
     fixture.start_joining(full);
-    fixture.run.volume(full).fill(true);
-    fixture.run.restart(next);
+    fixture.volume(full).fill(true);
+    fixture.restart(next);
     fixture.until("the next one serves", 5 * LEASE, |fixture| fixture.line().contains(&next));
 }
 
@@ -55,11 +57,11 @@ fn a_joining_replica_receives_entries_evicted_from_memory() {
     let tail = fixture.line()[1];
     (0..6_000).for_each(|_| _ = fixture.write(tail));
     fixture.until("the writes", LEASE, |fixture| fixture.is_answered(fixture.ticket));
-    let replica = fixture.run.replica(tail).expect("the tail is up");
+    let replica = fixture.replica(tail).expect("the tail is up");
     let next = replica.status().snapshot.unwrap_or_default().index.next();
     assert_eq!(replica.entry_at(next), None);
-    fixture.run.restart(newcomer);
-    fixture.until("it serves", LEASE, |fixture| fixture.run.is_whole());
+    fixture.restart(newcomer);
+    fixture.until("it serves", LEASE, |fixture| fixture.is_whole(MAIN));
     assert_eq!(fixture.list(newcomer), (1..=6_001).collect::<Vec<_>>());
 }
 

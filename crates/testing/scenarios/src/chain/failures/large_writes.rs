@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{FaultProfile, Fixture, LEASE};
+use super::{Fixture, Setting};
 
 /// A write counts as large at this speed: it may take about two leases.
 const LARGE: u64 = 25;
@@ -16,9 +16,9 @@ const CASES: [(u64, Duration, bool); 3] = [
 ];
 
 fn start(bytes_per_second_min: u64) -> Fixture {
-    let mut profile = FaultProfile::quiet(3, LEASE);
-    profile.bytes_per_second_min = bytes_per_second_min;
-    Fixture::start(5, profile)
+    let mut setting = Setting::quiet(3);
+    setting.config.bytes_per_second_min = bytes_per_second_min;
+    Fixture::start(5, setting)
 }
 
 /// Lets time pass, and returns whether all replicas serve throughout.
@@ -34,7 +34,7 @@ fn a_successor_has_more_time_for_a_large_write() {
     for (size, delay, stays) in CASES {
         let mut fixture = start(size);
         let line = fixture.line();
-        fixture.run.peers.network().cut_one_way(line[0], line[1]);
+        fixture.network().cut_one_way(line[0], line[1]);
         fixture.write(line[0]);
         assert_eq!(stays_whole(&mut fixture, delay), stays, "{size}, {delay:?}");
     }
@@ -45,7 +45,7 @@ fn a_disk_has_more_time_for_a_large_write() {
     for (size, delay, stays) in CASES {
         let mut fixture = start(size);
         let head = fixture.line()[0];
-        fixture.run.volume(head).slower_by = delay;
+        fixture.volume(head).slower_by = delay;
         fixture.write(head);
         assert_eq!(stays_whole(&mut fixture, delay), stays, "{size}, {delay:?}");
     }

@@ -3,7 +3,6 @@
 use quorate_contracts::Memory;
 
 use super::super::node::Hold;
-use super::super::server::Request;
 use super::*;
 
 /// Longer than an ordinary write takes.
@@ -12,9 +11,9 @@ const DELAY: Duration = Duration::from_millis(20);
 impl Fixture {
     /// Starts a chain with tiny snapshot pieces, so that a snapshot takes long.
     fn with_slow_snapshots() -> Self {
-        let mut profile = FaultProfile::quiet(3, LEASE);
-        profile.piece_bytes = 8;
-        let mut fixture = Self::start(1, profile);
+        let mut setting = Setting::quiet(3);
+        setting.config.piece_bytes = 8;
+        let mut fixture = Self::start(1, setting);
         let head = fixture.line()[0];
         (0..3_000).for_each(|_| _ = fixture.write(head));
         fixture.until("the writes", LEASE, |fixture| fixture.is_answered(fixture.ticket));
@@ -28,7 +27,7 @@ impl Fixture {
     }
 
     fn order(&mut self, node: NodeId, command: Command<(Ticket, RegisterRequest)>) {
-        self.run.peers.request(node, Request::Replica(MAIN, command));
+        self.command(node, command);
         self.pass(TICK);
     }
 
@@ -40,8 +39,10 @@ impl Fixture {
     /// Lets the tail's successor begin a copy, and returns both.
     fn begin_copy(&mut self) -> [NodeId; 2] {
         let newcomer = self.lose_tail();
-        self.run.volume(newcomer).wipe();
+        self.volume(newcomer).wipe();
+        self.volume(newcomer).transfers.clear();
         self.start_joining(newcomer);
+        self.until("the copy begins", LEASE, |it| !it.volume(newcomer).transfers.is_empty());
         self.pass(DELAY);
         [self.line()[1], newcomer]
     }

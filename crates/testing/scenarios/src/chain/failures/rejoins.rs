@@ -9,10 +9,10 @@ use super::*;
 impl Fixture {
     /// Starts a chain whose replicas keep few entries in memory, and compact their logs often.
     fn compacting(durability: Durability) -> Self {
-        let mut profile = FaultProfile::quiet(3, LEASE);
-        profile.durability = durability;
-        profile.snapshot_log_bytes = 20_000;
-        Self::start(1, profile)
+        let mut setting = Setting::quiet(3);
+        setting.durability = durability;
+        setting.config.snapshot_log_bytes = 20_000;
+        Self::start(1, setting)
     }
 
     fn write_many(&mut self, count: usize) {
@@ -25,20 +25,20 @@ impl Fixture {
 
     /// Restarts a node, and returns how it got its data.
     fn bring_back(&mut self, node: NodeId) -> Transfer {
-        self.run.volume(node).transfers.clear();
-        self.run.restart(node);
-        self.until("it serves", LEASE, |fixture| fixture.run.is_whole());
+        self.volume(node).transfers.clear();
+        self.restart(node);
+        self.until("it serves", LEASE, |fixture| fixture.is_whole(MAIN));
         let head = self.line()[0];
         assert_eq!(self.list(node), self.list(head));
-        let digest = |node| self.run.replica(node).map(|replica| replica.machine().digest());
+        let digest = |node| self.replica(node).map(|replica| replica.machine().digest());
         assert_eq!(digest(node), digest(head));
-        let transfers = self.run.volume(node).transfers.clone();
+        let transfers = self.volume(node).transfers.clone();
         let [transfer] = transfers[..] else { panic!("{transfers:?}") };
         transfer
     }
 
     fn copy_cause(&self, tail: NodeId) -> Option<CopyCause> {
-        self.run.volume(tail).transfers.iter().rev().find_map(|transfer| match transfer {
+        self.volume(tail).transfers.iter().rev().find_map(|transfer| match transfer {
             Transfer::SendsCopy(_, cause) => Some(*cause),
             _ => None,
         })
@@ -46,7 +46,7 @@ impl Fixture {
 
     /// Writes until a node's log has used up the space that it had allocated.
     fn fill_log(&mut self, node: NodeId) {
-        self.run.volume(node).fill(true);
+        self.volume(node).fill(true);
         for _ in 0..200 {
             let head = self.line()[0];
             (0..10).for_each(|_| _ = self.write(head));
@@ -64,11 +64,11 @@ fn a_restarted_replica_fetches_only_what_it_lacks() {
             fixture.write_many(350);
             fixture.pass(2 * LEASE);
             let victim = fixture.line()[place];
-            let last = fixture.run.status(victim).expect("it is up").last;
-            fixture.run.crash(victim);
+            let last = fixture.status(victim).expect("it is up").last;
+            fixture.crash(victim);
             fixture.until("it is removed", 2 * LEASE, |fixture| fixture.line().len() == 2);
             fixture.write_many(500);
-            let tail = fixture.run.replica(fixture.line()[1]).expect("the tail is up");
+            let tail = fixture.replica(fixture.line()[1]).expect("the tail is up");
             assert!(tail.status().snapshot > Some(last));
             assert_eq!(tail.entry_at(last.index.next()), None);
             assert_eq!(fixture.bring_back(victim), Transfer::Resumes(last));
@@ -81,13 +81,13 @@ fn a_restarted_head_discards_the_entries_that_no_other_replica_got() {
     let mut fixture = Fixture::new(1);
     fixture.write_many(10);
     let [head, middle, _] = fixture.line()[..] else { panic!("three replicas serve") };
-    let shared = fixture.run.status(head).expect("it is up").last;
-    fixture.run.peers.network().cut_one_way(head, middle);
+    let shared = fixture.status(head).expect("it is up").last;
+    fixture.network().cut_one_way(head, middle);
     (0..30).for_each(|_| _ = fixture.write(head));
     fixture.pass(20 * TICK);
-    assert_eq!(fixture.run.replica(head).map(|it| it.durable().0), Some(shared.index.0 + 30));
-    fixture.run.crash(head);
-    fixture.run.peers.network().heal();
+    assert_eq!(fixture.replica(head).map(|it| it.durable().0), Some(shared.index.0 + 30));
+    fixture.crash(head);
+    fixture.network().heal();
     fixture.until("it is removed", 2 * LEASE, |fixture| fixture.line().len() == 2);
     fixture.number -= 30;
     fixture.write_many(10);
@@ -100,11 +100,11 @@ fn a_replica_gets_a_copy_once_the_entries_that_it_lacks_are_gone() {
         let mut fixture = Fixture::compacting(durability);
         fixture.write_many(10);
         let victim = fixture.line()[0];
-        fixture.run.command(victim, Command::BackUp);
+        fixture.command(victim, Command::BackUp);
         fixture.pass(100 * TICK);
-        fixture.outage(Run::crash, victim);
+        fixture.outage(Fixture::crash, victim);
         fixture.write_many(500);
-        fixture.pass(fixture.run.setting.config.absence_max + LEASE);
+        fixture.pass(fixture.setting().config.absence_max + LEASE);
         assert!(matches!(fixture.bring_back(victim), Transfer::ReceivesCopy(_)));
         assert_eq!(fixture.copy_cause(fixture.line()[1]), Some(CopyCause::EntriesGone));
     }
@@ -117,12 +117,12 @@ fn a_replica_whose_state_has_lost_entries_gets_a_copy() {
     fixture.pass(2 * LEASE);
     let line = fixture.line();
     fixture.write_many(10);
-    fixture.run.command(line[2], Command::BackUp);
-    fixture.until("the snapshot", LEASE, |fixture| fixture.run.backup.is_some());
-    line.iter().for_each(|node| fixture.run.crash(*node));
-    line[..2].iter().for_each(|node| fixture.run.restart(*node));
-    fixture.pass(fixture.run.setting.config.restore_wait);
-    let serves = |fixture: &Fixture, node| fixture.run.status(node).is_some_and(|it| it.serving);
+    fixture.command(line[2], Command::BackUp);
+    fixture.until("the snapshot", LEASE, |fixture| fixture.hosts().backup.is_some());
+    line.iter().for_each(|node| fixture.crash(*node));
+    line[..2].iter().for_each(|node| fixture.restart(*node));
+    fixture.pass(fixture.setting().config.restore_wait);
+    let serves = |fixture: &Fixture, node| fixture.status(node).is_some_and(|it| it.serving);
     fixture.until("two serve", 5 * LEASE, |it| line[..2].iter().all(|node| serves(it, *node)));
     assert!(fixture.list(line[0]).is_empty());
     fixture.write_many(20);
@@ -135,11 +135,11 @@ fn recovery_leaves_a_long_log_on_the_disk_and_replays_it_from_there() {
     let mut fixture = Fixture::compacting(Durability::Always);
     fixture.write_many(150);
     let line = fixture.line();
-    line.iter().for_each(|node| fixture.run.crash(*node));
-    line.iter().for_each(|node| fixture.run.restart(*node));
-    let replica = fixture.run.replica(line[0]).expect("it is up");
+    line.iter().for_each(|node| fixture.crash(*node));
+    line.iter().for_each(|node| fixture.restart(*node));
+    let replica = fixture.replica(line[0]).expect("it is up");
     assert_eq!((replica.status().snapshot, replica.entry_at(LogIndex(10))), (None, None));
-    fixture.until("all serve", 5 * LEASE, |fixture| fixture.run.is_whole());
+    fixture.until("all serve", 5 * LEASE, |fixture| fixture.is_whole(MAIN));
     for node in line {
         assert_eq!(fixture.list(node), (1..=150).collect::<Vec<_>>());
     }
@@ -153,22 +153,22 @@ fn a_tail_with_a_full_disk_lets_another_replica_join() {
         let [head, full, victim] = fixture.line()[..] else { panic!("three replicas serve") };
         if becomes_tail_later {
             // A slow disk keeps it from committing what it inherits, as a full one does.
-            fixture.run.volume(full).slower_by = 60 * LEASE;
+            fixture.volume(full).slower_by = 60 * LEASE;
             fixture.write(head);
-            fixture.run.crash(victim);
+            fixture.crash(victim);
             fixture.until("it is removed", 2 * LEASE, |fixture| fixture.line().len() == 2);
         } else {
-            fixture.outage(Run::crash, victim);
+            fixture.outage(Fixture::crash, victim);
             fixture.fill_log(full);
         }
-        fixture.run.volume(victim).wipe();
-        fixture.run.restart(victim);
+        fixture.volume(victim).wipe();
+        fixture.restart(victim);
         fixture.until("it leaves", 2 * LEASE, |fixture| fixture.line() == [head, victim]);
         let read = fixture.read(victim, 1);
         fixture.until("a read", LEASE, |fixture| fixture.is_answered(read));
         let reason = if becomes_tail_later { Reason::SlowDisk } else { Reason::FullDisk };
-        assert_eq!(fixture.run.volume(full).reasons.last(), Some(&reason));
-        assert!(fixture.run.volume(full).disk_notices <= 2);
+        assert_eq!(fixture.volume(full).reasons.last(), Some(&reason));
+        assert!(fixture.volume(full).disk_notices <= 2);
     }
 }
 
@@ -176,17 +176,17 @@ fn a_tail_with_a_full_disk_lets_another_replica_join() {
 fn a_newcomer_whose_disk_fills_up_while_it_catches_up_does_not_stop_writes() {
     let mut fixture = Fixture::new(1);
     let victim = fixture.line()[2];
-    fixture.outage(Run::crash, victim);
+    fixture.outage(Fixture::crash, victim);
     fixture.write_many(1_500);
-    fixture.run.volume(victim).transfers.clear();
-    fixture.run.restart(victim);
-    fixture.until("it resumes", LEASE, |it| !it.run.volume(victim).transfers.is_empty());
-    fixture.run.volume(victim).fill(true);
-    let has_left = |it: &Fixture| it.run.volume(victim).reasons.contains(&Reason::FullDisk);
+    fixture.volume(victim).transfers.clear();
+    fixture.restart(victim);
+    fixture.until("it resumes", LEASE, |it| !it.volume(victim).transfers.is_empty());
+    fixture.volume(victim).fill(true);
+    let has_left = |it: &Fixture| it.volume(victim).reasons.contains(&Reason::FullDisk);
     fixture.until("it gives up", LEASE, has_left);
     fixture.write_many(10);
-    fixture.run.volume(victim).fill(false);
-    fixture.until("it serves", 10 * LEASE, |fixture| fixture.run.is_whole());
+    fixture.volume(victim).fill(false);
+    fixture.until("it serves", 10 * LEASE, |fixture| fixture.is_whole(MAIN));
 }
 
 /// The tail keeps the entries for a slow newcomer on its disk. Without a log, it gives up instead.
@@ -195,19 +195,19 @@ fn a_slow_newcomer_does_not_fill_the_memory_of_the_tail() {
     for durability in [Durability::Always, Durability::Memory] {
         let mut fixture = Fixture::compacting(durability);
         let [_, tail, victim] = fixture.line()[..] else { panic!("three replicas serve") };
-        fixture.outage(Run::crash, victim);
-        fixture.run.volume(victim).wipe();
-        fixture.run.volume(victim).transfers.clear();
-        fixture.run.restart(victim);
-        fixture.until("it copies", LEASE, |it| !it.run.volume(victim).transfers.is_empty());
-        fixture.run.volume(victim).slower_by = 2 * LEASE;
-        let next = fixture.run.status(tail).expect("it is up").last.index.next();
+        fixture.outage(Fixture::crash, victim);
+        fixture.volume(victim).wipe();
+        fixture.volume(victim).transfers.clear();
+        fixture.restart(victim);
+        fixture.until("it copies", LEASE, |it| !it.volume(victim).transfers.is_empty());
+        fixture.volume(victim).slower_by = 2 * LEASE;
+        let next = fixture.status(tail).expect("it is up").last.index.next();
         fixture.write_many(1_500);
-        assert_eq!(fixture.run.replica(tail).expect("it is up").entry_at(next), None);
-        let gave_up = fixture.run.volume(tail).reasons.contains(&Reason::NewcomerTooSlow(victim));
+        assert_eq!(fixture.replica(tail).expect("it is up").entry_at(next), None);
+        let gave_up = fixture.volume(tail).reasons.contains(&Reason::NewcomerTooSlow(victim));
         assert_eq!(gave_up, durability == Durability::Memory);
-        fixture.run.volume(victim).slower_by = Duration::ZERO;
-        fixture.until("it serves", 10 * LEASE, |fixture| fixture.run.is_whole());
+        fixture.volume(victim).slower_by = Duration::ZERO;
+        fixture.until("it serves", 10 * LEASE, |fixture| fixture.is_whole(MAIN));
         assert_eq!(fixture.list(victim).len(), 1_501);
     }
 }
@@ -216,12 +216,12 @@ fn a_slow_newcomer_does_not_fill_the_memory_of_the_tail() {
 fn a_removal_is_explained_once() {
     let mut fixture = Fixture::new(1);
     let [head, middle, _] = fixture.line()[..] else { panic!("three replicas serve") };
-    fixture.run.volume(head).reasons.clear();
-    fixture.run.peers.network().cut_one_way(head, middle);
+    fixture.volume(head).reasons.clear();
+    fixture.network().cut_one_way(head, middle);
     fixture.write(head);
     fixture.pass(LEASE / 2);
     // The proposal is repeated while it cannot arrive.
-    fixture.run.peers.network().cut_one_way(head, VIEW_SERVER);
+    fixture.network().cut_one_way(head, VIEW_SERVER);
     fixture.pass(LEASE * 2 / 5);
-    assert_eq!(fixture.run.volume(head).reasons, [Reason::Unresponsive(middle)]);
+    assert_eq!(fixture.volume(head).reasons, [Reason::Unresponsive(middle)]);
 }

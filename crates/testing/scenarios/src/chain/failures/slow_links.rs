@@ -2,9 +2,11 @@
 
 use quorate_contracts::{NodeId, Random};
 
-use super::{FaultProfile, Fixture, LEASE, MAIN, Run};
+use super::{Fixture, LEASE, MAIN, Setting};
+use crate::RunOptions;
 use crate::chain::arrivals::SlowLinks;
 use crate::chain::clients::Clients;
+use crate::script;
 
 /// The slowest healthy speed. An echo is about as large as a write.
 const HEALTHY: u64 = 2_000;
@@ -20,14 +22,14 @@ enum Slow {
 
 /// Starts a chain, and returns it at the moment when links become slow.
 fn start(slow: Slow) -> Fixture {
-    let mut profile = FaultProfile::quiet(3, LEASE);
-    profile.bytes_per_second_min = HEALTHY;
-    let fixture = Fixture::start(5, profile);
+    let mut setting = Setting::quiet(3);
+    setting.config.bytes_per_second_min = HEALTHY;
+    let mut fixture = Fixture::start(5, setting);
     let of = match slow {
         Slow::All => None,
         Slow::Only(position) => Some(fixture.line()[position]),
     };
-    fixture.run.slow_links.set(Some(SlowLinks { of, bytes_per_second: SLOW }));
+    fixture.hosts_mut().slow_links = Some(SlowLinks { of, bytes_per_second: SLOW });
     fixture
 }
 
@@ -70,7 +72,7 @@ fn a_slow_replica_stays_if_writes_need_it() {
     let mut fixture = start(Slow::Only(1));
     let line = fixture.line();
     for node in &line {
-        fixture.run.command(*node, super::Command::SetWritesMin(3));
+        fixture.command(*node, super::Command::SetWritesMin(3));
     }
     assert_eq!(members_after_writes(&mut fixture, line[0]), line);
 }
@@ -82,7 +84,7 @@ fn a_slow_link_that_stops_is_noticed_as_quickly_as_any() {
     fixture.write(line[0]);
     fixture.pass(LEASE);
     assert_eq!(fixture.line(), line);
-    fixture.run.peers.network().cut_one_way(line[1], line[0]);
+    fixture.network().cut_one_way(line[1], line[0]);
     fixture.until("a neighbour leaves", LEASE, |fixture| fixture.line().len() == 2);
 }
 
@@ -90,13 +92,16 @@ fn a_slow_link_that_stops_is_noticed_as_quickly_as_any() {
 fn histories_stay_linearizable_on_slow_links_among_other_faults() {
     for seed in 0..40 {
         let mut random = Random::new(seed).derive("slow links");
-        let mut profile = FaultProfile::of_seed(seed);
-        profile.bytes_per_second_min = 100_000;
-        let mut run = Run::<Clients>::new(seed, profile);
-        let of = random.chance_ppm(700_000).then(|| run.setting.any_member(&mut random));
-        run.slow_links.set(Some(SlowLinks { of, bytes_per_second: random.between(300, 3_000) }));
-        if let Err(failure) = run.run(u64::MAX) {
-            panic!("seed {seed}: {}: {}", failure.property, failure.what);
-        }
+        let mut setting = Setting::of_seed(seed);
+        setting.config.bytes_per_second_min = 100_000;
+        let node = setting.members().nth(random.below(setting.nodes) as usize);
+        let of = if random.chance_ppm(700_000) { node } else { None };
+        let slow_links = SlowLinks { of, bytes_per_second: random.between(300, 3_000) };
+        let options = RunOptions { checker_steps: u64::MAX, ..RunOptions::default() };
+        crate::passed(script::run(setting.script("slow links", seed), &options, |script, keep| {
+            let mut run = crate::chain::run::start::<Clients>(setting, script, keep);
+            run.workload.chains.hosts.slow_links = Some(slow_links);
+            run
+        }));
     }
 }

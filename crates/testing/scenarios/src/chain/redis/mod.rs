@@ -26,8 +26,8 @@ use quorate_checker::{ClientId, HistoryOf};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_redis::{Config, ConnectionId, Dialect, Peer, Port, Request, Response, Server};
 
-use super::fault_profile::FaultProfile;
-use super::workload::Workload;
+use super::clients::{ChainClients, Route};
+use super::setting::{Layout, Setting};
 use crate::{Failure, Report, RunOptions, Summary};
 use commands::Command;
 use connection::Connection;
@@ -46,7 +46,6 @@ const TIMEOUTS_MS: [u64; 4] = [100, 700, 700, 12_000];
 const CALLERS_PER_CLIENT: usize = 10;
 
 /// Runs the scenario with one seed. If the seed is even, a write requires at least two replicas.
-/// Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_clients::<false>(seed, options)
 }
@@ -60,10 +59,11 @@ fn run_clients<const RELAYS: bool>(
     seed: u64,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let mut profile = FaultProfile::of_seed(seed);
-    profile.writes_min = if seed.is_multiple_of(2) { 2 } else { 1 };
-    profile.digest_interval = seed.is_multiple_of(3).then_some(Duration::from_millis(200));
-    super::run_in::<Clients<RELAYS>>(Clients::<RELAYS>::NAME, seed, profile, options)
+    let mut setting = Setting::of_seed(seed);
+    setting.config.writes_min = if seed.is_multiple_of(2) { 2 } else { 1 };
+    setting.config.digest_interval = seed.is_multiple_of(3).then_some(Duration::from_millis(200));
+    let name = if RELAYS { GATEWAY_NAME } else { NAME };
+    super::run::run::<Clients<RELAYS>>(name, seed, setting, options)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,9 +76,10 @@ enum Role {
 }
 
 /// The clients. If `RELAYS` is set, most of them connect to gateways.
-struct Clients<const RELAYS: bool> {
+pub(super) struct Clients<const RELAYS: bool> {
     random: Random,
-    nodes: u64,
+    /// The probability that an idle worker sends a pipeline in a tick, in parts per million.
+    busy_ppm: u32,
     running: BTreeSet<NodeId>,
     clients: Vec<(Role, Option<Connection>)>,
     last_connection: u64,
@@ -111,8 +112,9 @@ impl<const RELAYS: bool> Clients<RELAYS> {
         now: Time,
         client: usize,
         old: Option<Connection>,
+        route: Route<'_>,
     ) -> Option<Connection> {
-        let mut node = NodeId(2 + self.random.below(self.nodes));
+        let mut node = route();
         if RELAYS && self.random.below(4) > 0 {
             node = GATEWAYS[self.random.below(2) as usize];
         } else if !self.running.contains(&node) {
@@ -157,18 +159,19 @@ impl<const RELAYS: bool> Clients<RELAYS> {
             Role::Worker if !self.is_stopping && self.random.chance_ppm(self.endless_ppm) => {
                 Command::draw_endless(&mut self.random)
             }
-            Role::Worker if !self.is_stopping && self.random.below(3) == 0 => {
+            Role::Worker if !self.is_stopping && self.random.chance_ppm(self.busy_ppm) => {
                 Command::draw_pipeline(&mut self.random)
             }
-            Role::Worker | Role::Subscriber | Role::Operator => Vec::new(),
+            Role::Worker => self.record.unread.iter().take(1).cloned().collect(),
+            Role::Subscriber | Role::Operator => Vec::new(),
         }
     }
 
-    fn act_one(&mut self, now: Time, client: usize) -> Option<Connection> {
+    fn act_one(&mut self, now: Time, client: usize, route: Route<'_>) -> Option<Connection> {
         let role = self.clients[client].0;
         let mut connection = match self.clients[client].1.take() {
             Some(connection) if self.keeps(now, role, &connection) => connection,
-            old => return self.reconnect(now, client, old),
+            old => return self.reconnect(now, client, old, route),
         };
         for (slot, command) in self.next_commands(role, &mut connection).into_iter().enumerate() {
             let caller = ClientId((client * CALLERS_PER_CLIENT + slot) as u64);
@@ -223,27 +226,29 @@ impl<const RELAYS: bool> Clients<RELAYS> {
     }
 }
 
-impl<const RELAYS: bool> Workload for Clients<RELAYS> {
+impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
     type Service = Server;
 
-    const NAME: &str = if RELAYS { GATEWAY_NAME } else { NAME };
-
-    fn new(random: Random, profile: &FaultProfile) -> Self {
-        let mut roles = [Role::Consumer, Role::Subscriber].repeat(2);
-        roles.extend([Role::Worker].repeat(profile.clients));
-        roles.push(Role::Operator);
+    /// Placed chains share the cluster with other workloads, so they get few and slow clients.
+    fn new(random: Random, setting: &Setting) -> Self {
+        let is_light = setting.layout == Layout::Placed;
+        let mut roles = vec![Role::Consumer, Role::Subscriber, Role::Worker];
+        if !is_light {
+            roles.extend([Role::Consumer, Role::Subscriber, Role::Operator]);
+            roles.extend([Role::Worker].repeat(setting.clients - 1));
+        }
         let mut scripts = random.derive("scripts");
         let (upgrade_ms, endless_ppm) = match scripts.below(4) {
+            _ if is_light => (0, 0),
             0 => (scripts.below(8_000), 0),
             1 => (0, 0),
             _ => (0, scripts.below(2_000) as u32),
         };
-        let replicas = (0..profile.nodes).map(|index| NodeId(2 + index)).collect();
         Self {
-            gateways: Gateways::new(random.derive("gateways"), replicas),
+            gateways: Gateways::new(random.derive("gateways"), setting.members().collect()),
             failure: None,
             random,
-            nodes: profile.nodes,
+            busy_ppm: if is_light { 20_000 } else { 333_333 },
             running: BTreeSet::new(),
             clients: roles.into_iter().map(|role| (role, None)).collect(),
             last_connection: 0,
@@ -272,14 +277,14 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
         server.has_writes_in_flight()
     }
 
-    fn act(&mut self, now: Time) -> Vec<(NodeId, Vec<Request>)> {
+    fn act(&mut self, now: Time, route: Route<'_>) -> Vec<(NodeId, Vec<Request>)> {
         if now >= self.upgrade_at {
             for node in std::mem::take(&mut self.not_upgraded) {
                 self.submit(node, Request::UpgradeDialect(Dialect::NEWEST));
             }
         }
         for client in 0..self.clients.len() {
-            self.clients[client].1 = self.act_one(now, client);
+            self.clients[client].1 = self.act_one(now, client, route);
         }
         if RELAYS {
             self.run_gateways(now);
@@ -304,14 +309,16 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
         }
     }
 
-    fn stop(&mut self) {
-        self.is_stopping = true;
+    fn set_stopped(&mut self, is_stopped: bool) {
+        self.is_stopping = is_stopped;
+        self.record.require_final_reads();
         self.gateways.fault_ppm = 0;
     }
 
     fn are_idle(&self) -> bool {
         let mut connections = self.clients.iter().filter_map(|(_, it)| it.as_ref());
         self.failure.is_none()
+            && self.record.unread.is_empty()
             && self.record.are_jobs_done()
             && connections.all(|it| it.is_idle(&self.record))
     }

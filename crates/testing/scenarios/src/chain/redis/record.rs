@@ -30,6 +30,9 @@ pub(super) struct Record {
     /// The number of `BLPOP` calls that lost their connection. Each of them may have consumed a
     /// job.
     broken_pops: usize,
+    /// The final reads that have no reply yet, and the last call before them.
+    pub(super) unread: Vec<Command>,
+    before_reads: i64,
 }
 
 impl Record {
@@ -59,6 +62,8 @@ impl Record {
         let mut output = Output::Done;
         match (&call.command, &reply) {
             (Get(_), Value::Nil | Value::Int(_)) | (Range(_), Value::Nil | Value::List(_)) => {
+                self.unread
+                    .retain(|read| *read != call.command || call.number <= self.before_reads);
                 output = Output::Value(reply);
             }
             (Exec(..), Value::Nil) => {
@@ -103,6 +108,13 @@ impl Record {
             return Ok(());
         }
         Err(Failure::safety("message order", format!("message {message} followed {last}")))
+    }
+
+    /// Requires another read of each key, so that the checker notices a lost write.
+    pub(super) fn require_final_reads(&mut self) {
+        use Command::{Get, Range};
+        self.unread = vec![Get("r0"), Get("r1"), Range("l0"), Range("l1")];
+        self.before_reads = self.last_number;
     }
 
     pub(super) fn are_jobs_done(&self) -> bool {
