@@ -1,17 +1,18 @@
 //! The routes by which nodes join and renew their certificates, and operators manage tokens and the
 //! authority. They work in a cluster that `quorate init` has created.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Extension, Path, RawQuery, State};
-use quorate_management::authority::Signer;
+use quorate_management::driver::Node;
 use quorate_management::enrolment::api::{
     self, Generation, ListedToken, NewToken, PublicAuthority, RetireRequest, Revoked, RotateRequest,
 };
-use quorate_management::enrolment::{EnrolError, Enrolment, Renewed, Welcome, describe_authority};
+use quorate_management::enrolment::{
+    self, EnrolError, Renewed, Rotation, Welcome, describe_authority,
+};
 use quorate_runtime::cluster::users::Login;
 use serde::de::DeserializeOwned;
 
@@ -39,7 +40,7 @@ pub(crate) fn routes() -> Router<AdminHandle> {
 }
 
 async fn join(State(admin): Admin, body: Bytes) -> Answer<Welcome> {
-    run(admin, async move |node| node.join(parse(&body)?).await).await
+    run(admin, async move |node| enrolment::admit(node, parse(&body)?).await).await
 }
 
 async fn renew(State(admin): Admin, body: Bytes) -> Answer<Renewed> {
@@ -47,7 +48,7 @@ async fn renew(State(admin): Admin, body: Bytes) -> Answer<Renewed> {
 }
 
 async fn invitations(State(admin): Admin) -> Answer<Vec<ListedToken>> {
-    run(admin, async |node| node.invitations()).await
+    run(admin, async |node| enrolment::invitations(node)).await
 }
 
 async fn invite(
@@ -56,17 +57,18 @@ async fn invite(
     body: Bytes,
 ) -> Answer<NewToken> {
     let inviter = login.map(|login| login.user.number);
-    run(admin, async move |node| node.invite(parse(&body)?, inviter).await).await
+    run(admin, async move |node| enrolment::invite(node, parse(&body)?, inviter).await).await
 }
 
 async fn revoke(State(admin): Admin, Path(id): Path<String>) -> Answer<Revoked> {
-    run(admin, async move |node| node.revoke_invitation(&id).await).await
+    run(admin, async |node| node.revoke_invitation(&id).await.map(|()| Revoked { revoked: id }))
+        .await
 }
 
 async fn authority(State(admin): Admin, RawQuery(query): RawQuery) -> Answer<PublicAuthority> {
     if let Some(id) = query.as_deref().and_then(|query| query.strip_prefix("token=")) {
         let id = id.to_owned();
-        return run(admin, async move |node| node.authority_for(&id).await).await;
+        return run(admin, async move |node| enrolment::authority_for(node, &id).await).await;
     }
     match describe_authority(&admin.records().current(), None) {
         Some(answer) => Ok(Json(answer)),
@@ -76,19 +78,20 @@ async fn authority(State(admin): Admin, RawQuery(query): RawQuery) -> Answer<Pub
 
 async fn rotate(State(admin): Admin, body: Bytes) -> Answer<Generation> {
     run(admin, async move |node| {
-        let own =
-            parse::<RotateRequest>(&body)?.own.map(|(chain, key)| Signer::import(&chain, &key));
-        node.rotate(own.transpose()?).await
+        node.rotate(Rotation::Begin(parse::<RotateRequest>(&body)?.own), false).await
     })
     .await
 }
 
 async fn abandon(State(admin): Admin) -> Answer<Generation> {
-    run(admin, async |node| node.abandon().await).await
+    run(admin, async |node| node.rotate(Rotation::Abandon, false).await).await
 }
 
 async fn retire(State(admin): Admin, body: Bytes) -> Answer<Generation> {
-    run(admin, async move |node| node.retire(parse::<RetireRequest>(&body)?.force).await).await
+    run(admin, async move |node| {
+        node.rotate(Rotation::Retire, parse::<RetireRequest>(&body)?.force).await
+    })
+    .await
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, EnrolError> {
@@ -96,13 +99,15 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, EnrolError> {
         .map_err(|error| EnrolError::Refused(format!("the request is malformed: {error}")))
 }
 
-async fn run<T: Send + 'static, F: Future<Output = Result<T, EnrolError>> + 'static>(
+async fn run<T: Send + 'static>(
     admin: AdminHandle,
-    task: impl FnOnce(Rc<Enrolment>) -> F + Send + 'static,
+    task: impl AsyncFnOnce(&Node) -> Result<T, EnrolError> + Send + 'static,
 ) -> Answer<T> {
     let answer = admin.ask(TIMEOUT, async move |node| {
-        let enrolment = node.enrolment.clone().ok_or(EnrolError::Refused(BY_HAND.into()))?;
-        task(enrolment).await
+        if !node.manager.is_enrolled() {
+            return Err(EnrolError::Refused(BY_HAND.into()));
+        }
+        node.manager.run(task).await
     });
     answer.await?.map(Json).map_err(|error| match error {
         EnrolError::Denied(cause) => ApiError::forbidden(cause),

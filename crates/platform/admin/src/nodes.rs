@@ -44,7 +44,7 @@ pub(crate) fn routes() -> Router<AdminHandle> {
 }
 
 async fn roles(State(admin): Admin) -> Answer<RoleList> {
-    Ok(Json(admin.ask(TIMEOUT, async |node| node.roles.list()).await?))
+    Ok(Json(admin.ask(TIMEOUT, async |node| node.manager.run(async |it| it.roles()).await).await?))
 }
 
 async fn lead(State(admin): Admin, Path(id): Path<NodeId>) -> Answer<Completed> {
@@ -57,7 +57,7 @@ async fn begin_restarts(State(admin): Admin, body: String) -> Answer<Value> {
 }
 
 async fn level(State(admin): Admin) -> Answer<Level> {
-    Ok(Json(admin.ask(TIMEOUT, async |node| node.roles.level()).await?))
+    Ok(Json(admin.ask(TIMEOUT, async |node| node.manager.run(async |it| it.level()).await).await?))
 }
 
 async fn remove(State(admin): Admin, Path(id): Path<NodeId>, query: RawQuery) -> Answer<Value> {
@@ -99,7 +99,11 @@ async fn confirm_time(State(admin): Admin, Path(unix_ms): Path<i64>) -> Answer<C
 /// The reply is JSON already, because a worker passes on that of a voter.
 async fn operate(admin: AdminHandle, operation: Operation) -> Answer<Value> {
     let timeout = Operation::TIMEOUT + Duration::from_secs(1);
-    let outcome = admin.ask(timeout, async move |node| node.roles.operate(operation).await).await?;
+    let outcome = admin
+        .ask(timeout, async move |node| {
+            node.manager.run(async |it| it.operate(operation).await).await
+        })
+        .await?;
     outcome.map(Json).map_err(|error| match error {
         OperationError::NotFound => ApiError::not_found("the cluster has no such node"),
         OperationError::Refused(cause) => ApiError::conflict(cause),

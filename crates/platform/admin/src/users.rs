@@ -177,7 +177,10 @@ impl Call {
     }
 
     async fn has(&self, feature: Feature) -> bool {
-        let level = self.admin.ask(NODES_TIMEOUT, async |node| node.roles.level().level).await;
+        let level = self
+            .admin
+            .ask(NODES_TIMEOUT, async |node| node.manager.run(async |it| it.level().level).await)
+            .await;
         level.is_ok_and(|it| feature.is_on(it))
     }
 

@@ -1,5 +1,5 @@
 //! A node's address and names, as its own files give them. `quorate address` edits these files, and
-//! the node tells the cluster when it starts (`enrolment::announcing`).
+//! the node tells the cluster when it starts (`quorate_manager::enrolment`).
 //!
 //! - The configuration has the address.
 //! - `tls/names` has the further names, one on each line. Without it, they are those that the cluster
@@ -15,14 +15,13 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_contracts::NodeId;
-use quorate_controller::joining::Applicant;
+pub use quorate_manager::enrolment::{Claim, is_same_host};
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::config::address::{check_address, host_of};
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::members::{Move, Moves, PlacementWatch};
 use quorate_runtime::threads::tasks::{spawn_blocking, spawn_essential};
 use rustls::pki_types::ServerName;
-use serde::{Deserialize, Serialize};
 
 use crate::authority::{LOOPBACK, names_of};
 
@@ -53,31 +52,6 @@ fn is_host(name: &str) -> bool {
 fn is_wildcard(name: &str) -> bool {
     let is_domain = |it: &str| matches!(ServerName::try_from(it), Ok(ServerName::DnsName(_)));
     name.strip_prefix("*.").is_some_and(|domain| domain.contains('.') && is_domain(domain))
-}
-
-/// Whether two texts mean the same host, as two spellings of an IPv6 address do.
-pub fn is_same_host(one: &str, other: &str) -> bool {
-    one.eq_ignore_ascii_case(other) || one.parse().is_ok_and(|it: IpAddr| other.parse() == Ok(it))
-}
-
-/// Where a node says that it is.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Claim {
-    /// The `host:port` that other nodes dial.
-    pub address: String,
-    /// Its further names, or `None` to keep them.
-    pub names: Option<Vec<String>>,
-}
-
-impl Claim {
-    /// What the cluster knows about the node once it has recorded this.
-    pub(crate) fn applied_to(&self, known: &Applicant) -> Applicant {
-        let host = host_of(&self.address);
-        let names = self.names.as_deref().or(known.hosts.get(1..)).unwrap_or_default();
-        let names = names.iter().filter(|name| *name != host).cloned();
-        let hosts = [host.to_owned()].into_iter().chain(names).collect();
-        Applicant { public_key: known.public_key.clone(), address: self.address.clone(), hosts }
-    }
 }
 
 /// The files of a node that `quorate init` or `join` has created.
@@ -132,7 +106,7 @@ impl AddressFiles {
     }
 
     /// Whether the certificate of the member port is valid for a host.
-    pub(crate) fn is_certified(&self, host: &str) -> bool {
+    fn is_certified(&self, host: &str) -> bool {
         let certificate = fs::read_to_string(&self.member_certificate).unwrap_or_default();
         names_of(&certificate).iter().any(|name| is_same_host(name, host))
     }

@@ -1,25 +1,20 @@
-//! Claims memory for the services that this node leads, and gives all its services their grants.
+//! Says what this node's services want from the pool of memory, and gives them their grants.
 //! `quorate_controller::lending` decides. What no service has claimed is the room for named instances,
 //! and what those reserve on the fullest member leaves the pool.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_controller::lending::{Claims, Grant, LoanRequest, Pool, Terms};
+use quorate_manager::inputs::{MemoryDemand, MemoryDemands};
 use quorate_roster::{NodeRow, Placement, Replicas, Role};
 use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceCapacity, Plan};
 use quorate_runtime::chains::Instances;
-use quorate_runtime::cluster::records::{ClusterRecords, RecordError, Records};
+use quorate_runtime::cluster::records::{ClusterRecords, Records};
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::threads::tasks::spawn_essential;
-use tokio::time::{Instant, sleep};
 
-/// A service gives memory back once it has had too much for this long.
-const EXCESS_FOR: Duration = Duration::from_secs(4);
-/// How soon a claim is looked at again while it has an excess, or after it has failed.
-const RETRY: Duration = Duration::from_millis(500);
 /// The name under which the pool holds what named instances reserve. No service has it.
 const INSTANCES: &str = "named instances";
 
@@ -89,34 +84,8 @@ impl Lending {
         }
     }
 
-    /// Keeps the claims of the services that this node leads in line with their demand.
-    pub(crate) async fn claim(mut self) {
-        let mut records = self.records.watch();
-        let mut excess_since = BTreeMap::new();
-        loop {
-            let plan = |records: &Records| {
-                let claims = self.adapt(records, &mut excess_since);
-                Ok::<_, RecordError>((Vec::from_iter(claims.map(|it| it.put(records))), ()))
-            };
-            if self.records.update(plan).await.is_err() {
-                sleep(RETRY).await;
-                continue;
-            }
-            tokio::select! {
-                () = self.budgets.demand_changed() => {}
-                () = sleep(RETRY), if !excess_since.is_empty() => {}
-                Ok(()) = records.changed() => {}
-                Ok(()) = self.placement.changed() => {}
-            }
-        }
-    }
-
-    /// Returns the new claims, if they differ. A malformed record hides how much memory is free.
-    fn adapt(
-        &self,
-        records: &Records,
-        excess_since: &mut BTreeMap<String, Instant>,
-    ) -> Option<Claims> {
+    /// Returns `None` if the size of the pool is not known.
+    pub(crate) fn demands(&self, records: &Records) -> Option<MemoryDemands> {
         let own = self.budgets.plan();
         let placement = self.placement.borrow().clone();
         // A worker's own plan lacks the services that run only on voters.
@@ -124,22 +93,15 @@ impl Lending {
             return None;
         }
         let pool = pool(own, &placement, &Instances::read_all(records).ok()?.reserved());
-        let old = Claims::read(records).ok()?;
-        let mut claims = old.clone();
-        let earlier = std::mem::take(excess_since);
-        for (service, terms) in pool.0.iter().filter(|(name, _)| *name != INSTANCES) {
+        let demand_of = |(service, terms): (&String, &Terms)| {
             let demand = self.budgets.demand(service).get();
             let request = loan_request(own, service, terms.share, demand);
-            if demand.leads && pool.has_excess(&claims, service, request) {
-                let since = earlier.get(service).copied().unwrap_or_else(Instant::now);
-                excess_since.insert(service.clone(), since);
-            }
-            let may_fall = excess_since.get(service).is_some_and(|it| it.elapsed() >= EXCESS_FOR);
-            if demand.leads || demand.stands_in && !claims.contains(service) {
-                pool.claim(&mut claims, service, request, may_fall);
-            }
-        }
-        (claims != old).then_some(claims)
+            let Demand { leads, stands_in, .. } = demand;
+            (service.clone(), MemoryDemand { request, leads, stands_in })
+        };
+        let services =
+            pool.0.iter().filter(|(name, _)| *name != INSTANCES).map(demand_of).collect();
+        Some(MemoryDemands { pool, services })
     }
 }
 
@@ -252,48 +214,5 @@ fn loan_request(own: &Plan, service: &str, share: u64, demand: Demand) -> LoanRe
     match demand.configured_bytes.map(|limit| sizing.grant_for(limit, share)) {
         Some(promised) => LoanRequest { bytes: bytes.max(share).min(promised), promised, is_used },
         None => LoanRequest { bytes, promised: 0, is_used },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_runtime::budget::{Claim, MemorySource, Resources, Sizing, Weights};
-    use quorate_runtime::config::BudgetConfig;
-    use tokio::sync::watch;
-
-    use super::*;
-
-    fn lending() -> Lending {
-        let resources = Resources {
-            memory_bytes: 1 << 30,
-            memory_source: MemorySource::Cgroup,
-            descriptors: 1_024,
-            disk_bytes: None,
-        };
-        let sizing = Some(Sizing::PACED);
-        let claim = |service| Claim { service, weights: Weights::DEFAULT, sizing, is_on: true };
-        let plan = Plan::new(&BudgetConfig::default(), resources, &["cache", "other"].map(claim));
-        Lending {
-            budgets: Budgets::new(plan),
-            records: ClusterRecords::fixed(Records::default()),
-            placement: watch::channel(Placement::default()).1,
-            node: NodeId(1),
-            is_worker: false,
-        }
-    }
-
-    #[test]
-    fn a_voter_that_stands_in_makes_only_the_first_claim() {
-        let lending = lending();
-        let adapt = |records: &Records| lending.adapt(records, &mut BTreeMap::new());
-        let mut records = Records::default();
-        assert_eq!(adapt(&records), None);
-        let demand = lending.budgets.demand("cache");
-        demand.set_stands_in(true);
-        let claims = adapt(&records).expect("a first claim");
-        assert!(claims.contains("cache") && !claims.contains("other"));
-        records.apply(vec![claims.put(&records)]).unwrap();
-        demand.set_configured(Some(100 << 20));
-        assert_eq!(adapt(&records), None);
     }
 }

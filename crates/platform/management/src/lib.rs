@@ -9,12 +9,13 @@
 //! | modules | what they do |
 //! | --- | --- |
 //! | `serve`, `api` | runs a node; declares the admin port's routes |
-//! | `enrolment`, `backups` | invitations, joining, and the renewal of certificates; scheduled backups |
+//! | `driver` | drives `quorate_manager`, which has the node's part in joins, roles, workers, records and backups |
+//! | `enrolment`, `backups` | tokens and a node's certificate files; one run of a scheduled backup |
 //! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
-//! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
+//! | `roles`, `addresses` | the types of the operations on nodes; a node's address and names |
 //! | `settings`, `lending` | the settings that are set once for the whole cluster; the pool of memory |
-//! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
-//! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; learns its level; stores the entries that its groups skip |
+//! | `records` | the users and settings in the data directory and in a backup |
+//! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; the hold of its level; stores the entries that its groups skip |
 //! | `calls` | calls between members |
 //! | `malformed` | finds the records that do not decode, and protects them |
 //! | `authority` | the cluster's certificate authority |
@@ -25,6 +26,7 @@ pub mod api;
 pub mod authority;
 pub mod backups;
 pub mod calls;
+pub mod driver;
 pub mod enrolment;
 pub mod health;
 mod lending;
@@ -40,4 +42,3 @@ mod skip_file;
 #[cfg(test)]
 mod test_support;
 pub mod timekeeping;
-mod workers;

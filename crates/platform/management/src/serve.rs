@@ -32,22 +32,22 @@ use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartC
 use quorate_runtime::status::ClientPort;
 use quorate_runtime::threads::event_loop::{EventLoop, Mailbox, Queue, local_runtime};
 use quorate_runtime::threads::supervision::{panic_message, restart_node, restart_requested};
-use quorate_runtime::threads::tasks::{LocalFuture, keep_running, spawn_essential};
+use quorate_runtime::threads::tasks::{LocalFuture, keep_running, spawn_essential, spawn_local};
 use quorate_runtime::tls::{CertificateLoader, Certificates};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 
 use self::handles::Handles;
 use crate::calls::Reporter;
-use crate::enrolment::Enrolment;
+use crate::driver::Driver;
 use crate::lending::Lending;
 use crate::parts;
 use crate::records;
-use crate::roles::{self, RestartCheck, Restarter, Roles};
+use crate::roles::RestartCheck;
 use crate::settings::{self, Settings};
+use crate::skip_file;
 use crate::timekeeping::{ClusterClock, Timekeeping};
-use crate::workers::{Switch, registration, with_published};
 
 /// What a node runs. The caller has checked the configuration.
 pub struct Setup<'a> {
@@ -78,14 +78,12 @@ pub struct NodeHandle {
     pub reporter: Reporter,
     /// The running services.
     pub services: Services,
-    /// Drains, removes, demotes and restarts nodes, and holds the level.
-    pub roles: Rc<Roles>,
+    /// Admits, drains, removes and restarts nodes, and manages the level and the authority.
+    pub manager: Rc<Driver>,
     /// Changes the settings of the whole cluster.
     pub settings: Settings,
     /// The cluster's users and settings.
     pub records: ClusterRecords,
-    /// Invites and admits nodes, if `quorate init` has created the cluster.
-    pub enrolment: Option<Rc<Enrolment>>,
     /// Confirms a jump of the cluster's time.
     pub clock: Rc<ClusterClock>,
     /// The directory that holds the log and the snapshots.
@@ -151,7 +149,8 @@ async fn run(
 ) -> Result<Ended, ServeError> {
     let opened = open_ports(setup, data_dir)?;
     let waker = Arc::new(Notify::new());
-    let restart = opened.restarter.notify.clone();
+    let restart = opened.exits.restart.clone();
+    let mut new_role = opened.exits.new_role.subscribe();
     let mut restarts = None;
     if setup.config.managed && opened.records.0.current().version() == 0 {
         spawn_essential(
@@ -167,7 +166,7 @@ async fn run(
     let records = opened.records.0.clone();
     let placement = opened.known.watch();
     let grants = opened.budgets.watch_grants();
-    let (mut host, services, switch) = start(setup, data_dir, opened, &waker)?;
+    let (mut host, services) = start(setup, data_dir, opened, &waker)?;
     host.ports = client_ports(setup);
     setup.cluster_settings.follow(
         &records,
@@ -192,8 +191,8 @@ async fn run(
                 return Stop::Graceful;
             }
             // The cluster waits for the new role, so transfers do not delay it.
-            roster = switch.wait() => {
-                new_roster = Some(roster);
+            Ok(roster) = new_role.wait_for(Option::is_some) => {
+                new_roster.clone_from(&roster);
                 tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
                 return Stop::Graceful;
             }
@@ -232,6 +231,14 @@ fn client_ports(
     ports.flatten().filter_map(|(name, port)| Some((name.to_owned(), port?))).collect()
 }
 
+/// The ways in which a node ends its own run.
+#[derive(Clone, Default)]
+struct Exits {
+    restart: Rc<Notify>,
+    /// The roster with which it starts again in the other role.
+    new_role: watch::Sender<Option<Roster>>,
+}
+
 /// A node whose ports are open, and whose log has not been read yet.
 struct Opened<'a> {
     own: &'a MemberAddress,
@@ -242,7 +249,7 @@ struct Opened<'a> {
     certificates: Certificates,
     budgets: Budgets,
     lending: Lending,
-    restarter: Rc<Restarter>,
+    exits: Exits,
     known: KnownMembers,
     records: (ClusterRecords, Requests),
     users: UserWatch,
@@ -266,9 +273,6 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
     let known = KnownMembers::default();
     known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
-    let file = data_dir.records();
-    let changes = known.watch_records();
-    keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
     let records = ClusterRecords::new(known.watch_records());
     let lending = Lending::start(&budgets, &records.0, known.watch(), own);
     let users = UserWatch::new(config, records.0.clone(), known.watch_records_are_usable());
@@ -305,7 +309,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
         known,
         records,
         users,
-        restarter: Restarter::new(setup.check_restart.clone()),
+        exits: Exits::default(),
     })
 }
 
@@ -315,7 +319,7 @@ fn start(
     data_dir: &Rc<DataDir>,
     opened: Opened<'_>,
     waker: &Arc<Notify>,
-) -> Result<(Host, Services, Switch), ServeError> {
+) -> Result<(Host, Services), ServeError> {
     let &Setup { config, catalog, ref cluster_settings, .. } = setup;
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
     let completions = Mailbox::new(waker.clone());
@@ -326,8 +330,7 @@ fn start(
     let (storage, recovered) = log.transpose()?.unzip();
 
     let handles = Handles::new(setup, data_dir, &opened, roster, waker)?;
-    let Handles { client, reporter, membership, connector, links, records, .. } = &handles;
-    spawn_essential("claims of memory", opened.lending.claim());
+    let Handles { client, reporter, membership, links, records, .. } = &handles;
     let timekeeping = Timekeeping::start(data_dir, opened.known.clone(), &client.inbox, links)?;
     let clock = timekeeping.clock.clone();
 
@@ -340,38 +343,31 @@ fn start(
         batches.clone(),
     )?);
     context.disk = storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default();
-    let skips = roles::OwnSkips::open(data_dir.skips())?;
-    context.groups.skips = skips.stored.borrow().groups.clone();
+    let skips = skip_file::open(&data_dir.skips())?;
+    context.groups.skips = skips.groups.clone();
     let services = Services::start(opened.services, &mut context)?;
     reporter.start_sampling(services.clone());
     let StartContext { mut groups, views, mut lanes, published, certified, .. } = context;
 
-    let roles = handles.start_roles(&services, opened.restarter, skips);
-    let enrolment = Enrolment::start(config, reporter, records, &roles);
-    crate::backups::start(config, &roles, records);
-    let calls = handles.start_calls(&services, &roles, opened.records.1);
-    let refusals = calls.refusals.clone();
-    groups.add(calls);
-    groups.add(timekeeping);
-
     let known = opened.known;
-    let switch = Switch {
-        is_worker: config.is_worker(),
-        known: known.clone(),
-        connector: connector.on_lane(Lane::LINK),
-        configured: catalog.roster(&config.members),
-    };
-    let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
-    let registration = with_published(registration, published.subscribe());
     if config.is_worker() {
         views.connect(&mut groups, links);
-        spawn_essential("links to voters", handles.uplinks(registration, refusals).run());
     } else {
         groups.service = "system";
         host_own_groups(config, catalog, Registry::new(membership, known.clone()), &mut groups)?;
         views.host(&mut groups, links)?;
-        handles.admit_workers(&mut lanes);
-        handles.stay_registered(registration, &groups);
+    }
+    let (manager, calls) =
+        handles.start_manager(&groups, &services, published.subscribe(), skips, opened.records.1);
+    groups.add(calls);
+    groups.add(timekeeping);
+    if !config.is_worker() {
+        let manager = manager.clone();
+        lanes.open(Lane::LINK, move |worker, channel| {
+            if let Ok(channel) = channel.attach() {
+                spawn_local(manager.clone().accept_link(worker, channel));
+            }
+        });
     }
 
     let traffic = Traffic::default();
@@ -391,11 +387,10 @@ fn start(
     (opened.admin)(NodeHandle {
         reporter: reporter.clone(),
         services: services.clone(),
-        roles,
+        manager,
         settings: cluster_settings.clone(),
         log: data_dir.log(),
         records: records.clone(),
-        enrolment,
         clock,
     });
 
@@ -403,7 +398,7 @@ fn start(
     let node = Node::new(groups.into_hosted(), tracker);
     let inputs = Inputs { inbox: client.inbox.clone(), events, completions, batches };
     let host = Host::new(config.node, catalog, opened.budgets, node, shared, peers, inputs);
-    Ok((host, services, switch))
+    Ok((host, services))
 }
 
 /// Starts the system group, which stores the member list. Also starts any idle groups that a

@@ -39,46 +39,14 @@ use serde::{Deserialize, Serialize};
 
 pub use node_key::NodeKey;
 pub(crate) use node_key::is_signed;
+pub use quorate_manager::enrolment::{NodeCertificates, Trust};
 pub use recovery::RecoveryKey;
 pub use signer::{KeyAndCertificate, Purpose, Signer, lifetime_days};
 pub(crate) use signer::{Term, lifetime_of, names_of};
 
-const KEY: &str = "authority";
+const KEY: &str = Trust::KEY;
 /// The names that a server certificate has besides its node's own.
 pub const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-
-/// What every node knows about the authority. Certificates are in PEM.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Trust {
-    /// Increases whenever the CAs change.
-    pub generation: u64,
-    /// How long the nodes' certificates last.
-    pub lifetime_s: u64,
-    /// The CAs of the client ports, the newest first.
-    pub clients: String,
-    /// The CAs of the member port, the newest first.
-    pub members: String,
-    /// The CAs above those of the client ports. Nodes do not trust them.
-    pub parents: String,
-}
-
-impl Trust {
-    /// Reads it from the records of any node.
-    pub fn read(records: &Records) -> Option<Self> {
-        usable(records, Section::TRUST, KEY)
-    }
-}
-
-/// A node's certificates, in PEM.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct NodeCertificates {
-    /// The authority that has issued them.
-    pub trust: Trust,
-    /// For the member port.
-    pub member: String,
-    /// For all other ports.
-    pub server: String,
-}
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Signers {

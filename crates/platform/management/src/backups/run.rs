@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use quorate_controller::backups::{Outcome, Run, Schedule, Target};
 use quorate_runtime::cluster::records::Records;
-use quorate_runtime::config::NodeConfig;
 use quorate_runtime::config::address::reachable;
+use quorate_runtime::config::{MemberAddress, NodeConfig};
 use quorate_runtime::disk::write_privately;
 use quorate_runtime::threads::tasks::spawn_blocking;
 use serde::Deserialize;
@@ -34,8 +34,7 @@ const LACKS: &str = "the backup lacks";
 const STEP_TIMEOUT_MIN: Duration = Duration::from_secs(24 * 3_600);
 
 /// What a run needs to know about its node.
-pub(super) struct Site {
-    pub(super) is_worker: bool,
+pub(crate) struct Site {
     folder: PathBuf,
     /// The node's admin port, under a name that its certificate has.
     admin: String,
@@ -68,26 +67,24 @@ struct Verified {
 }
 
 impl Site {
-    pub(super) fn of(config: &NodeConfig) -> Option<Self> {
-        let own = config.own_address()?;
-        Some(Self {
-            is_worker: config.is_worker(),
+    pub(crate) fn of(config: &NodeConfig, own: &MemberAddress) -> Self {
+        Self {
             folder: config.data_dir.join(FOLDER),
             admin: reachable(&own.admin.to_string(), &own.member),
             obstacle: super::obstacle(config),
-        })
+        }
     }
 
     /// Removes the secrets of the last run.
-    pub(super) async fn clean(&self) {
+    pub(crate) async fn clean(&self) {
         let folder = self.folder.clone();
         _ = spawn_blocking(move || fs::remove_dir_all(folder)).await;
     }
 
-    pub(super) async fn run(&self, records: Records, token: String) -> Outcome {
+    pub(crate) async fn run(&self, records: &Records, token: String) -> Outcome {
         tracing::info!("starting a scheduled backup");
         let mut backup = None;
-        let error = match self.prepare(&records, token).await {
+        let error = match self.prepare(records, token).await {
             Ok(steps) => steps.take_all(&mut backup).await.err(),
             Err(error) => Some(format!("cannot prepare the run: {error}")),
         };

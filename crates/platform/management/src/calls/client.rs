@@ -255,17 +255,10 @@ impl MemberClient {
 
     /// Returns the function that asks a member at which address it reaches this node.
     pub(crate) fn into_ask_address(self) -> AskAddress {
-        Rc::new(move |member| Box::pin(self.ask_address(member, self.own)))
-    }
-
-    /// Asks a member, at once, for a node's address in its roster.
-    pub(crate) fn ask_address(
-        &self,
-        member: NodeId,
-        of: NodeId,
-    ) -> impl Future<Output = Option<String>> + use<> {
-        let answer = self.ask(member, MemberRequest::AddressOf(of), ADDRESS_TIMEOUT);
-        async { String::from_utf8(answer.await.ok()?.ok()?.to_vec()).ok() }
+        Rc::new(move |member| {
+            let answer = self.ask(member, MemberRequest::AddressOf(self.own), ADDRESS_TIMEOUT);
+            Box::pin(async { String::from_utf8(answer.await.ok()?.ok()?.to_vec()).ok() })
+        })
     }
 
     /// Makes a call on behalf of another node.

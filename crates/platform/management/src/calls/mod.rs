@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat, wire_format};
+use quorate_manager::calls::{Call, RoleRequest};
 use quorate_node::Event;
 use quorate_node::rpc::{
     CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation, Message, Outcome, Repeat,
@@ -63,11 +64,11 @@ pub(crate) enum MemberRequest {
     Watches(Watched),
     /// Returns the `host:port` that the receiver uses to connect to the given member.
     AddressOf(NodeId),
-    /// Carries a request of the module `roles`.
+    /// Carries a manager's request about roles.
     Roles(Bytes),
     /// Asks a voter to pass a request to a node that the caller has no connection to.
     Relay(NodeId, Bytes),
-    /// Carries a worker's request of the module `records`.
+    /// Carries a manager's request about records.
     Records(Bytes),
     /// Returns what the receiver has lately refused the user with this name, as JSON.
     Refusals(String),
@@ -87,8 +88,7 @@ pub(crate) type Handler = Rc<dyn Fn(Bytes) -> LocalFuture<'static, Outcome>>;
 /// The modules that answer requests.
 #[derive(Clone)]
 pub(crate) struct Handlers {
-    pub(crate) roles: Handler,
-    pub(crate) records: Handler,
+    pub(crate) manager: Rc<dyn Fn(Call) -> LocalFuture<'static, Option<Bytes>>>,
     pub(crate) prepare: Handler,
 }
 
@@ -168,17 +168,11 @@ impl MemberRequest {
                 }
             }
             Self::History(range) => in_json(reporter.history(range).await),
-            Self::Roles(_) | Self::Records(_) | Self::Prepare(_) => {
+            Self::Roles(_) | Self::Records(_) | Self::AddressOf(_) | Self::Prepare(_) => {
                 Outcome::Failed("only another node can ask this".into())
             }
             Self::Ping => Outcome::Done(Bytes::new()),
             Self::Watches(watched) => in_json(reporter.watches(watched).await),
-            Self::AddressOf(member) => {
-                match reporter.client().members.roster().members.get(&member) {
-                    Some(known) => Outcome::Done(known.address.clone().into()),
-                    None => Outcome::Failed(format!("{member} is not known here")),
-                }
-            }
         }
     }
 }
@@ -225,7 +219,7 @@ pub(crate) struct Calls {
     handlers: Handlers,
     link: Link,
     /// Why voters refuse this node, if it is a worker.
-    pub(crate) refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
+    refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
     caller: Caller,
     callee: Callee,
     waiting: BTreeMap<CallId, oneshot::Sender<CallResult>>,
@@ -240,6 +234,7 @@ impl Calls {
         reporter: Reporter,
         handlers: Handlers,
         links: &Links,
+        refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
         incarnation: u64,
     ) -> Self {
         let arrivals = queue.clone();
@@ -251,7 +246,7 @@ impl Calls {
         Self {
             queue,
             link,
-            refusals: Rc::default(),
+            refusals,
             reporter,
             handlers,
             caller: Caller::new(CallerId(incarnation)),
@@ -307,11 +302,20 @@ impl Calls {
         let ask = MemberRequest::from_bytes(body);
         let reporter = self.reporter.clone();
         let queue = self.queue.clone();
-        let Handlers { roles, records, prepare } = self.handlers.clone();
+        let Handlers { manager, prepare } = self.handlers.clone();
         spawn_local(async move {
+            let answer = async |call| {
+                let failed = || Outcome::Failed("the node cannot answer at the moment".into());
+                let answer = async { manager(call).await.map_or_else(failed, Outcome::Done) };
+                in_time(timeout_ms, answer).await
+            };
             let outcome = match ask {
-                Ok(MemberRequest::Roles(request)) => in_time(timeout_ms, roles(request)).await,
-                Ok(MemberRequest::Records(request)) => in_time(timeout_ms, records(request)).await,
+                Ok(MemberRequest::Roles(request)) => match RoleRequest::from_bytes(&request) {
+                    Ok(request) => answer(Call::Roles(request)).await,
+                    Err(_) => Outcome::Failed("this build does not know the request".into()),
+                },
+                Ok(MemberRequest::Records(request)) => answer(Call::Records(request)).await,
+                Ok(MemberRequest::AddressOf(member)) => answer(Call::AddressOf(member)).await,
                 Ok(MemberRequest::Prepare(user)) => in_time(timeout_ms, prepare(user)).await,
                 Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
                 Err(error) => Outcome::Failed(error.to_string()),

@@ -2,6 +2,7 @@
 #![expect(missing_docs, reason = "the routes describe their bodies")]
 
 use quorate_contracts::admin_routes;
+pub use quorate_manager::enrolment::Generation;
 use quorate_runtime::cluster::users::{ADMIN, MEMBERS};
 use serde::{Deserialize, Serialize};
 
@@ -66,10 +67,4 @@ pub struct RotateRequest {
 #[serde(deny_unknown_fields)]
 pub struct RetireRequest {
     pub force: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct Generation {
-    pub generation: u64,
-    pub fingerprint: String,
 }

@@ -6,10 +6,9 @@ use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
 use quorate_contracts::admin::{Call, ErrorReply};
-use quorate_controller::RunId;
 use quorate_http1::{Client, Server, Tls, head};
+use quorate_manager::enrolment::join_statement;
 use quorate_runtime::tls::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -18,11 +17,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::EnrolError::{Denied, Refused, Unavailable};
-use super::admission::{join_statement, move_statement, renew_statement};
 use super::{
     Applicant, EnrolError, JoinRequest, RenewRequest, Renewed, Replaces, Token, Welcome, api,
 };
-use crate::addresses::Claim;
 use crate::authority::NodeKey;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,17 +61,6 @@ pub fn join(
         applicant,
         ask(dial(address)?, address, verified, api::JOIN.body(body.to_string().into()))?,
     ))
-}
-
-pub(super) fn renew_request(
-    node: NodeId,
-    run: RunId,
-    key: &NodeKey,
-    claim: Option<&Claim>,
-) -> io::Result<RenewRequest> {
-    let sign = |claim: &Claim| key.sign(&move_statement(node, claim)).map(|it| (claim.clone(), it));
-    let claim = claim.map(sign).transpose()?;
-    Ok(RenewRequest { node, signature: key.sign(&renew_statement(node))?, claim, run })
 }
 
 pub(super) fn renew(

@@ -1,11 +1,12 @@
-//! The operations on tokens.
+//! The answers about tokens.
 
 use quorate_controller::joining::Invitation;
-use quorate_runtime::cluster::records::{RecordError, Records, Section};
+use quorate_manager::Node;
+use quorate_roster::Records;
 
-use super::api::{ListedToken, NewToken, PublicAuthority, Revoked};
+use super::api::{ListedToken, NewToken, PublicAuthority};
 use super::token::prove;
-use super::{EnrolError, Enrolment, Terms, Token, not_ready, unix_s};
+use super::{EnrolError, Terms, Token, unix_s};
 use crate::authority::Trust;
 
 /// The number of voters that a token names.
@@ -19,49 +20,33 @@ pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Publ
     Some(PublicAuthority { ca: clients, parents, generation, proof })
 }
 
-impl Enrolment {
-    /// The first answer to a host that joins. That host gives up if its token seems unknown, so a
-    /// worker, which has no tokens, does not answer, and a starting voter first catches up.
-    pub async fn authority_for(&self, token: &str) -> Result<PublicAuthority, EnrolError> {
-        self.reporter.client().users.caught_up().await;
-        let (records, _) = self.authority()?;
-        describe_authority(&records, Some(token)).ok_or_else(not_ready)
-    }
+/// The first answer to a host that joins.
+pub async fn authority_for(node: &Node, token: &str) -> Result<PublicAuthority, EnrolError> {
+    let records = node.records_for_token(token).await?;
+    Ok(describe_authority(&records, Some(token)).expect("the records have the authority"))
+}
 
-    /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
-    pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<NewToken, EnrolError> {
-        let (_, authority) = self.authority()?;
-        let now_s = unix_s();
-        let addresses = self.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();
-        let token = Token::generate(authority.fingerprint(), addresses)?;
-        let plan = |records: &Records| {
-            Ok((Invitation::create(records, &token.key(), terms, inviter, now_s), ()))
-        };
-        self.records.update(plan).await?;
-        Ok(NewToken { token: token.text(), id: token.id() })
-    }
+/// Creates a token for the user with the number `inviter`. Only this answer holds its text.
+pub async fn invite(
+    node: &Node,
+    terms: Terms,
+    inviter: Option<u32>,
+) -> Result<NewToken, EnrolError> {
+    let (_, issuers) = node.authority()?;
+    let addresses = node.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();
+    let token = Token::generate(issuers.clients, addresses)?;
+    node.invite(&token.key(), terms, inviter).await?;
+    Ok(NewToken { token: token.text(), id: token.id() })
+}
 
-    /// Lists the tokens that can still be used.
-    pub fn invitations(&self) -> Result<Vec<ListedToken>, EnrolError> {
-        let (records, _) = self.authority()?;
-        let now_s = unix_s();
-        let describe = |(id, it): (&str, Invitation)| ListedToken {
-            id: id.into(),
-            role: it.role,
-            uses: it.uses,
-            expires_unix_s: it.expires_unix_s,
-        };
-        Ok(Invitation::valid(&records, now_s).map(describe).collect())
-    }
-
-    /// Revokes a token. The nodes that have used it stay.
-    pub async fn revoke_invitation(&self, id: &str) -> Result<Revoked, EnrolError> {
-        self.authority()?;
-        let plan = |records: &Records| match records.get(Section::TOKENS, id) {
-            Some(_) => Ok((vec![records.delete(Section::TOKENS, id)], ())),
-            None => Err(RecordError::Refused("the cluster has no token with this id".into())),
-        };
-        self.records.update(plan).await?;
-        Ok(Revoked { revoked: id.into() })
-    }
+/// Lists the tokens that can still be used.
+pub fn invitations(node: &Node) -> Result<Vec<ListedToken>, EnrolError> {
+    let (records, _) = node.authority()?;
+    let describe = |(id, it): (&str, Invitation)| ListedToken {
+        id: id.into(),
+        role: it.role,
+        uses: it.uses,
+        expires_unix_s: it.expires_unix_s,
+    };
+    Ok(Invitation::valid(&records, unix_s()).map(describe).collect())
 }

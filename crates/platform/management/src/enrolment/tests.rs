@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use super::admission::join_statement;
+use quorate_manager::enrolment::join_statement;
+use quorate_roster::Records;
+
 use super::*;
 use crate::addresses::check_hosts;
-use crate::authority::NodeKey;
+use crate::authority::{Authority, NodeKey, is_signed};
 
 const ONCE: Terms = Terms { role: JoinRole::Auto, uses: Some(1), valid_s: Some(60) };
 
@@ -74,8 +76,8 @@ fn a_join_needs_the_signature_of_its_own_key() {
     let token = new_cluster().invite("host1:8080".into(), ONCE).unwrap();
     let [first, second] = [key(), key()].map(|it| request(&token, &it, "new", Replaces::Nothing));
     let forged = JoinRequest { applicant: first.applicant.clone(), ..second };
-    assert_eq!(first.application().unwrap().token, token.key());
-    assert!(matches!(forged.application(), Err(EnrolError::Denied(_))));
+    assert_eq!((first.verify(is_signed), key_of(&first.secret)), (Ok(()), token.key()));
+    assert!(matches!(forged.verify(is_signed), Err(EnrolError::Denied(_))));
 }
 
 #[test]

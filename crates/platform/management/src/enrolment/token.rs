@@ -94,7 +94,7 @@ impl FromStr for Token {
 }
 
 /// What the cluster stores instead of the secret.
-pub(super) fn key_of(secret: &str) -> TokenKey {
+pub(crate) fn key_of(secret: &str) -> TokenKey {
     let digest = fingerprint(secret.as_bytes());
     TokenKey { id: fingerprint(digest.as_bytes())[..12].to_owned(), digest }
 }

@@ -22,6 +22,7 @@ use quorate_contracts::{
     ClusterId, Entry, EntryId, EntryKind, GroupId, HardState, LogIndex, NodeId, Record, Recovered,
     RequestId, SnapshotMeta, Term, WireFormat, WriteMark,
 };
+use quorate_manager::roles::StoredSkips;
 use quorate_raft::{Membership, Skip};
 use quorate_roster::{List, Member, Roster, RosterVersion, replacement};
 use quorate_runtime::catalog::{Catalog, TokenJump};
@@ -33,7 +34,7 @@ use thiserror::Error;
 
 use crate::offline::log::{Offline, OfflineError};
 use crate::offline::rejoin::successor;
-use crate::skip_file::StoredSkips;
+use crate::skip_file;
 
 /// The chunk size in bytes for copying logs and snapshots.
 const PIECE_BYTES: usize = 1 << 20;
@@ -210,7 +211,7 @@ impl Survivor {
         let path = self.data_dir.skips();
         let io = |error| RecoverError::Io { path: path.clone(), error };
         let mut kept = StoredSkips::default();
-        for (group, entry) in StoredSkips::read(&path).map_err(io)?.decided() {
+        for (group, entry) in skip_file::read(&path).map_err(io)?.decided() {
             let is_in_log =
                 |it: &Recovered| it.base.index < entry.index && entry.index <= it.last.index;
             if self.groups.get(&group).is_some_and(is_in_log)
@@ -219,7 +220,11 @@ impl Survivor {
                 kept.insert(group, entry, Skip::Decided);
             }
         }
-        if kept.groups.is_empty() { Ok(()) } else { kept.write(&generation.skips()).map_err(io) }
+        if kept.groups.is_empty() {
+            Ok(())
+        } else {
+            skip_file::write(&generation.skips(), &kept).map_err(io)
+        }
     }
 
     /// Copies a group's snapshot and log, and appends the new membership. Returns the new end of the log.
@@ -452,9 +457,9 @@ mod tests {
         }
         stored.insert(GroupId::KEY_VALUE, id(10, 4), Skip::Proposed);
         stored.insert(views::GROUP, id(2, 1), Skip::Decided);
-        stored.write(&path()).unwrap();
+        skip_file::write(&path(), &stored).unwrap();
         Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)], JUMP).unwrap();
-        let kept = Vec::from_iter(StoredSkips::read(&path()).unwrap().all());
+        let kept = Vec::from_iter(skip_file::read(&path()).unwrap().all());
         assert_eq!(kept, [(GroupId::COORDINATION, id(3, 4), Skip::Decided)]);
     }
 

@@ -9,7 +9,7 @@ use quorate_runtime::disk::{DataDir, RealDisk};
 use quorate_storage::inspect;
 use thiserror::Error;
 
-use crate::skip_file::StoredSkips;
+use crate::skip_file;
 
 /// Why the entry was not skipped. The directory is unchanged.
 #[derive(Debug, Error)]
@@ -28,7 +28,7 @@ pub enum SkipError {
 /// Makes the node skip the entry at which its system group is stuck, and returns that entry. A
 /// repeated call succeeds.
 pub fn skip_system_entry(data_dir: &DataDir, index: LogIndex) -> Result<EntryId, SkipError> {
-    let mut stored = StoredSkips::read(&data_dir.skips())?;
+    let mut stored = skip_file::read(&data_dir.skips())?;
     let is_wanted =
         |(group, entry): &(GroupId, EntryId)| (*group, entry.index) == (GroupId::SYSTEM, index);
     if let Some((_, entry)) = stored.decided().find(is_wanted) {
@@ -44,7 +44,7 @@ pub fn skip_system_entry(data_dir: &DataDir, index: LogIndex) -> Result<EntryId,
         return Err(SkipError::InSnapshot);
     }
     stored.insert(GroupId::SYSTEM, entry, Skip::Decided);
-    stored.write(&data_dir.skips())?;
+    skip_file::write(&data_dir.skips(), &stored)?;
     Ok(entry)
 }
 
@@ -52,6 +52,7 @@ pub fn skip_system_entry(data_dir: &DataDir, index: LogIndex) -> Result<EntryId,
 mod tests {
     use bytes::Bytes;
     use quorate_contracts::{ClusterId, NodeId, SnapshotMeta, Term};
+    use quorate_manager::roles::StoredSkips;
     use quorate_storage::StorageOptions;
 
     use super::*;
@@ -78,9 +79,9 @@ mod tests {
         ] {
             let mut stored = StoredSkips::default();
             stored.system_stuck_at = stuck_at.map(id);
-            stored.write(&data_dir.skips()).unwrap();
+            skip_file::write(&data_dir.skips(), &stored).unwrap();
             let outcome = skip_system_entry(&data_dir, LogIndex(index));
-            let skipped = StoredSkips::read(&data_dir.skips()).unwrap().decided().count();
+            let skipped = skip_file::read(&data_dir.skips()).unwrap().decided().count();
             assert_eq!(skipped, usize::from(outcome.is_ok()));
             let text = outcome.map_or_else(|error| error.to_string(), |entry| entry.to_string());
             assert!(text.contains(expected), "{text}");

@@ -2,22 +2,14 @@
 //! node knows its users and renews its certificates before it has reached a majority.
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::Path;
 
 use bytes::Bytes;
 use quorate_contracts::WireFormat;
 use quorate_runtime::cluster::records::Records;
 use quorate_runtime::disk::write_privately;
-use quorate_runtime::members::KnownMembers;
-use quorate_runtime::threads::tasks::spawn_blocking;
-use tokio::sync::watch;
 
 const VERSION: u8 = 1;
-const RETRY: Duration = Duration::from_secs(1);
-/// How long a starting node's clients wait for newer records than the stored ones.
-const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Reads the stored records. A damaged file counts as empty, because the cluster sends them again.
 pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
@@ -37,12 +29,6 @@ pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
     Ok(records)
 }
 
-/// Lets a node that reaches no majority serve with the stored records.
-pub(crate) async fn fall_back(known: KnownMembers) {
-    tokio::time::sleep(CATCH_UP).await;
-    known.use_records();
-}
-
 pub(crate) fn decode(bytes: &[u8]) -> Option<Records> {
     let (content, checksum) = bytes.split_last_chunk()?;
     let is_intact = crc32c::crc32c(content) == u32::from_be_bytes(*checksum);
@@ -57,24 +43,6 @@ pub(crate) fn encode(records: &Records) -> Vec<u8> {
 
 pub(crate) fn store(file: &Path, records: &Records) -> io::Result<()> {
     write_privately(file, &encode(records))
-}
-
-/// Stores the records after each change.
-pub(crate) async fn keep_stored(file: PathBuf, mut records: watch::Receiver<Arc<Records>>) {
-    let mut has_failed = false;
-    while has_failed || records.changed().await.is_ok() {
-        let file = file.clone();
-        let newest = records.borrow_and_update().clone();
-        let stored = spawn_blocking(move || store(&file, &newest)).await;
-        let error = stored.ok().and_then(Result::err);
-        if let Some(error) = error.as_ref().filter(|_| !has_failed) {
-            tracing::warn!(%error, "cannot store the cluster's records; a restart begins with older ones");
-        }
-        has_failed = error.is_some();
-        if has_failed {
-            tokio::time::sleep(RETRY).await;
-        }
-    }
 }
 
 #[cfg(test)]

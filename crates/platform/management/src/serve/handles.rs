@@ -1,13 +1,14 @@
 //! The handles that the parts of a starting node share, and the parts that are made from them.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{BUILD_LEVEL, Feature, LOWEST_LEVEL};
 use quorate_controller::RunId;
+use quorate_manager::inputs::Config;
+use quorate_manager::roles::StoredSkips;
 use quorate_node::MembershipTracker;
 use quorate_roster::{Registration, Roster};
 use quorate_runtime::budget::Budgets;
@@ -16,28 +17,34 @@ use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::cluster::records::{ClusterRecords, Requests};
 use quorate_runtime::cluster::views::ViewService;
 use quorate_runtime::config::{MemberAddress, NodeConfig};
-use quorate_runtime::disk::DataDir;
+use quorate_runtime::disk::{DataDir, StoredLevel};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{GroupBuilder, Inbox, Incoming, Peers};
 use quorate_runtime::members::{Certified, Connector, Lane, Lanes, Links, Members, Traffic};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{Services, StartContext};
-use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::threads::tasks::spawn_essential;
 use tokio::sync::{Notify, watch};
 
-use super::{Opened, Setup, silence};
+use super::{Exits, Opened, Setup, silence};
+use crate::addresses::AddressFiles;
+use crate::backups::Site;
 use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
+use crate::driver::{Driver, NodeLookups, Parts};
+use crate::enrolment::TlsFolder;
+use crate::lending::Lending;
+use crate::level::HOLD_FILE;
 use crate::parts;
-use crate::records::{self, RecordsDriver};
-use crate::roles::{self, OwnSkips, Restarter, Roles};
-use crate::workers::{Admission, Uplinks, keep_registered};
 
 pub(super) struct Handles<'a> {
     setup: &'a Setup<'a>,
     data_dir: &'a Rc<DataDir>,
     roster: Roster,
     budgets: Budgets,
-    level: ClusterLevel,
+    own: &'a MemberAddress,
+    lending: Lending,
+    exits: Exits,
+    level: watch::Sender<u32>,
     run: RunId,
     pub(super) client: MemberClient,
     pub(super) reporter: Reporter,
@@ -52,14 +59,13 @@ impl<'a> Handles<'a> {
     pub(super) fn new(
         setup: &'a Setup<'a>,
         data_dir: &'a Rc<DataDir>,
-        opened: &Opened<'_>,
+        opened: &Opened<'a>,
         roster: Roster,
         waker: &Arc<Notify>,
     ) -> Result<Self, ServeError> {
         let &Setup { config, catalog, .. } = setup;
         let known = &opened.known;
         known.list(&roster);
-        spawn_local(records::fall_back(known.clone()));
         let inbox = Inbox::new(waker.clone());
         let client = MemberClient {
             own: config.node,
@@ -73,7 +79,8 @@ impl<'a> Handles<'a> {
             relay: Rc::default(),
         };
         let run = RunId(random_u64()? | 1);
-        let level = crate::level::start(data_dir, client.clone())?;
+        let level = StoredLevel::read(data_dir.path())?.level;
+        inbox.push(Incoming::Level(level));
         if let Some(interval) = config.digest_interval() {
             inbox.push(Incoming::CompareDigests(interval));
         }
@@ -87,7 +94,10 @@ impl<'a> Handles<'a> {
             data_dir,
             roster,
             budgets: opened.budgets.clone(),
-            level,
+            own: opened.own,
+            lending: opened.lending.clone(),
+            exits: opened.exits.clone(),
+            level: watch::Sender::new(level),
             run,
             reporter: Reporter::new(client.clone(), run.0),
             membership: MembershipHandle::new(inbox, catalog, opened.own, ask_address),
@@ -115,7 +125,7 @@ impl<'a> Handles<'a> {
             membership: &self.membership,
             records: self.records.clone(),
             users: users.clone(),
-            level: self.level.clone(),
+            level: ClusterLevel::new(self.level.subscribe()),
             disk: Default::default(),
             views: ViewService::new(config.node, inbox, users.clone()),
             exports: Default::default(),
@@ -127,100 +137,89 @@ impl<'a> Handles<'a> {
         }
     }
 
-    pub(super) fn start_roles(
+    /// Starts the node's manager. Also returns the endpoint of the calls between nodes.
+    pub(super) fn start_manager(
         &self,
+        groups: &GroupBuilder<'_>,
         services: &Services,
-        restarter: Rc<Restarter>,
-        skips: OwnSkips,
-    ) -> Rc<Roles> {
-        let parts = roles::Parts {
+        published: watch::Receiver<BTreeMap<String, String>>,
+        skips: StoredSkips,
+        requests: Requests,
+    ) -> (Rc<Driver>, Calls) {
+        let &Setup { config, catalog, ref cluster_settings, .. } = self.setup;
+        let tls = config.member_tls.as_ref().and_then(|tls| tls.certificate.parent());
+        let enrolment = tls.map(|it| TlsFolder(it.to_owned())).zip(AddressFiles::of(config));
+        let manager = Config {
+            node: config.node,
+            cluster: self.data_dir.identity().cluster,
+            run: self.run,
+            is_worker: config.is_worker(),
+            is_enrolled: enrolment.is_some(),
+            has_joined: self.data_dir.has_joined(),
+            configured: catalog.roster(&config.members),
+            groups: groups.rows.clone(),
+            build_level: BUILD_LEVEL,
+            // Earlier releases refuse the connections of a migrated node.
+            worker_level_min: match self.data_dir.is_migrated() {
+                true => Feature::SixthRelease.level(),
+                false => LOWEST_LEVEL,
+            },
+            level: *self.level.borrow(),
+            holds_level: config.data_dir.join(HOLD_FILE).exists(),
+            skips,
+            unannounced: enrolment.as_ref().and_then(|(_, files)| files.unannounced()),
+        };
+        let parts = Parts {
             client: self.client.clone(),
             membership: self.membership.clone(),
             services: services.clone(),
+            budgets: self.budgets.clone(),
+            lending: self.lending.clone(),
             links: self.links.clone(),
+            connector: self.connector.on_lane(Lane::LINK),
+            data_dir: self.data_dir.clone(),
+            disk_reserve_bytes: config.disk_reserve_bytes(),
+            enrolment,
+            backups: Site::of(config, self.own),
+            check_restart: self.setup.check_restart.clone(),
+            registration: self.registration(),
+            published,
             level: self.level.clone(),
-            moves: self.connector.moves().clone(),
-            cluster: self.data_dir.identity().cluster,
-            run: self.run,
-            restarter,
-            skips,
+            refusals: Rc::default(),
+            restart: self.exits.restart.clone(),
+            new_role: self.exits.new_role.clone(),
         };
-        Roles::start(self.setup.config, &self.setup.cluster_settings, parts)
-    }
-
-    /// The calls between nodes, with their handlers.
-    pub(super) fn start_calls(
-        &self,
-        services: &Services,
-        roles: &Rc<Roles>,
-        requests: Requests,
-    ) -> Calls {
-        let records = RecordsDriver {
-            client: self.client.clone(),
-            membership: self.membership.clone(),
-            links: self.links.clone(),
-            is_worker: self.setup.config.is_worker(),
-        };
+        let refusals = parts.refusals.clone();
+        let moves = self.connector.moves().clone();
+        let lookups = NodeLookups::new(config.node, catalog, moves, cluster_settings);
+        let driver = Driver::start(manager, lookups, parts, requests);
+        let callee = driver.clone();
         let handlers = Handlers {
-            roles: roles.clone().handler(),
-            records: records.start(requests),
+            manager: Rc::new(move |call| {
+                Box::pin(callee.run(async |node| node.answer(call).await))
+            }),
             prepare: crate::calls::users::preparer(services.clone()),
         };
-        Calls::new(
-            self.client.calls.clone(),
-            self.reporter.clone(),
-            handlers,
-            &self.links,
-            self.run.0,
-        )
+        let queue = self.client.calls.clone();
+        let reporter = self.reporter.clone();
+        (driver, Calls::new(queue, reporter, handlers, &self.links, refusals, self.run.0))
     }
 
-    /// A worker's links to the voters.
-    pub(super) fn uplinks(
-        &self,
-        registration: watch::Receiver<Registration>,
-        refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
-    ) -> Uplinks {
-        Uplinks {
-            registration,
-            connector: self.connector.on_lane(Lane::LINK),
-            known: self.client.members.clone(),
-            links: self.links.clone(),
-            data_dir: self.data_dir.clone(),
-            refusals,
+    /// Describes this node for the placement table.
+    fn registration(&self) -> Registration {
+        let &Setup { config, catalog, .. } = self.setup;
+        let plan = self.budgets.plan();
+        Registration {
+            incarnation: self.data_dir.identity().incarnation,
+            address: self.own.member.clone(),
+            rack: config.rack.clone().unwrap_or_default(),
+            services: plan.shares().map(|(service, _)| service.to_owned()).collect(),
+            published: catalog.member(self.own).published,
+            is_eligible: config.may_become_voter,
+            memory_bytes: plan.resources.memory_bytes,
+            disk_bytes: plan.resources.disk_bytes.unwrap_or(0),
+            build: format!("{}, level {BUILD_LEVEL}", env!("CARGO_PKG_VERSION")),
         }
-    }
-
-    /// Lets a voter accept the links of workers.
-    pub(super) fn admit_workers(&self, lanes: &mut Lanes) {
-        let admission = Admission::start(
-            self.client.members.clone(),
-            self.links.clone(),
-            self.data_dir.is_migrated(),
-            self.membership.clone(),
-        );
-        lanes.open(Lane::LINK, move |worker, channel| {
-            if let Ok(channel) = channel.attach() {
-                spawn_local(admission.clone().serve(worker, channel));
-            }
-        });
-    }
-
-    /// Keeps a voter's row in the placement table up to date.
-    pub(super) fn stay_registered(
-        &self,
-        registration: watch::Receiver<Registration>,
-        groups: &GroupBuilder<'_>,
-    ) {
-        let registering = keep_registered(
-            self.client.own,
-            registration,
-            groups.rows.clone(),
-            self.client.members.watch(),
-            self.data_dir.has_joined(),
-            self.membership.clone(),
-        );
-        spawn_essential("registration", registering);
     }
 
     /// Begins to connect to the members. Also returns what follows the roster's changes.

@@ -104,8 +104,8 @@ impl Connection {
     }
 
     /// Sends a message about the link itself.
-    pub fn send(&self, message: &impl WireFormat) {
-        with_frame(GroupId::SYSTEM, |out| out.put(message), |frame| self.outbox.push(frame));
+    pub fn send(&self, message: &[u8]) {
+        with_frame(GroupId::SYSTEM, |out| out.raw(message), |frame| self.outbox.push(frame));
         self.outbox.flush();
     }
 

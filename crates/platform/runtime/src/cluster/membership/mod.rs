@@ -15,8 +15,8 @@ use quorate_contracts::{EntryId, GroupId};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{
-    Change, Convergence, Edit, List, NotChanged, RecordEdit, Registrar, RegistrarReply,
-    RegistrarRequest, Roster, RosterVersion, TableEdit, Ticket,
+    Change, Convergence, Edit, List, NotChanged, Registrar, RegistrarReply, RegistrarRequest,
+    Roster, RosterVersion, TableEdit, Ticket,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -157,20 +157,21 @@ impl MembershipHandle {
     pub async fn catch_up(&self) -> Result<(), NotChanged> {
         let (answer, caught_up) = oneshot::channel();
         self.queue.push(MembershipRequest::CatchUp(answer));
-        caught_up.await.unwrap_or(Err(NotChanged::Unknown)).map(drop)
+        caught_up.await.unwrap_or(Err(NotChanged::Unknown))?;
+        self.wait_for_table().await;
+        Ok(())
     }
 
     /// Makes a change that leaves the member list as it is.
     pub async fn commit(&self, change: Change) -> Result<(), NotChanged> {
         self.propose(change).await?;
-        // The new table is still in the inbox. The caller sees it once a later question is answered.
-        self.has_converged().await;
+        self.wait_for_table().await;
         Ok(())
     }
 
-    /// Changes records. Call this only on a member.
-    pub async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
-        self.propose(Change { from: None, edit: Edit::Records(edits) }).await.map(drop)
+    /// A new table is still in the inbox. The caller sees it once a later question is answered.
+    async fn wait_for_table(&self) {
+        self.has_converged().await;
     }
 
     /// Returns the roster's version, and whether this node has seen every group commit it.

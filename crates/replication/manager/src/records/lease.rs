@@ -1,0 +1,96 @@
+//! Confirms this node's users, and lets a revocation wait for the other nodes' leases.
+//!
+//! Both ask nodes for the version of their users with an empty request about records. That needs no
+//! leader, so neither an election nor a failure of the system group stops the other services.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::select_all;
+use quorate_node::rpc::CALLS_MAX;
+use quorate_roster::Section;
+use quorate_roster::users::User;
+use quorate_roster::users::lease::{ACCESS_MAX, Verdict};
+
+use super::keeper::Answer;
+use crate::Node;
+use crate::calls::Call;
+
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change may take to get from one node to the next.
+const SPREAD: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(10);
+const USERS_VERSION: Call = Call::Records(Bytes::new());
+
+impl Node {
+    /// Asks half of the voters, of which one belongs to the majority that has stored any revocation.
+    pub async fn check_users(&self) -> Verdict {
+        let mut voters = self.placement().roster.voters();
+        let mut missing = voters.len().div_ceil(2).max(1);
+        if voters.remove(&self.id) && !self.config.is_worker {
+            missing -= 1;
+        }
+        let heard = match self.config.is_worker {
+            true => self.observed().linked.clone(),
+            false => self.heard_members(),
+        };
+        let ask = |voter: &_| self.call(*voter, USERS_VERSION, CHECK_TIMEOUT);
+        let mut calls = Vec::from_iter(voters.intersection(&heard).map(ask));
+        let mut newest = 0;
+        while missing > 0 && !calls.is_empty() {
+            let (answer, _, others) = select_all(calls).await;
+            calls = others;
+            if let Some(version) = answer.as_ref().and_then(version_in) {
+                newest = newest.max(version);
+                missing -= 1;
+            }
+        }
+        match self.timeout(SPREAD, self.until(|| self.records().version() >= newest)).await {
+            None => Verdict::Behind,
+            Some(()) if missing > 0 => Verdict::Isolated,
+            Some(()) => Verdict::Current,
+        }
+    }
+
+    /// The version of the records with the last change of the users.
+    pub(super) fn users_version(&self) -> u64 {
+        self.records().section_version(Section::USERS)
+    }
+
+    /// Waits until every node has this node's users, or has no lease on earlier ones.
+    pub(super) async fn outlast_leases(&self) {
+        let wanted = self.users_version();
+        let everywhere = async {
+            loop {
+                let mut others = Vec::from_iter(self.placement().addresses().into_keys());
+                others.retain(|node| *node != self.id);
+                let mut versions = Vec::new();
+                // Relayed calls all count against the limit of one peer.
+                for batch in others.chunks(CALLS_MAX / 2) {
+                    let answers = self.call_all(batch.to_vec(), USERS_VERSION, REVOCATION_TIMEOUT);
+                    versions.extend(answers.await.values().filter_map(version_in));
+                }
+                let have_all_answered = versions.len() == others.len();
+                if have_all_answered && versions.iter().all(|version| *version >= wanted) {
+                    return;
+                }
+                self.sleep(if have_all_answered { POLL } else { SPREAD }).await;
+            }
+        };
+        self.timeout(ACCESS_MAX + SPREAD, everywhere).await;
+    }
+}
+
+fn version_in(json: &Bytes) -> Option<u64> {
+    serde_json::from_slice::<Answer>(json).ok().map(|(version, _)| version)
+}
+
+/// Whether a change of a user's record may end some access.
+pub(super) fn is_revocation(old: &User, new: Option<&User>) -> bool {
+    !new.is_some_and(|new| {
+        old.grants.is_subset(&new.grants)
+            && old.credentials.iter().all(|it| new.credentials.contains(it))
+            && old.access_keys.iter().all(|it| new.access_keys.contains(it))
+    })
+}

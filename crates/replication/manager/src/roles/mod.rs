@@ -1,0 +1,28 @@
+//! Gathers what `quorate_controller` needs to know, and carries out what that decides. A node's own restart in
+//! another role is in `workers::switch`.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `reporting` | this node's report, and surveys of the others |
+//! | `leading` | each member's round, in which the system group's leader takes the next steps |
+//! | `operations` | what operators ask for; a worker forwards it to a voter |
+//! | `guarding` | checks that a change of the members keeps the majority, and that a removal keeps all data |
+//! | `draining` | what a draining node holds; hands its leaderships over |
+//! | `restarting` | this node's own restart |
+//! | `skipping` | skips an entry of a parked group; passes the skips to this node's groups |
+//! | `stored_skips` | the node's own copy of the skips |
+
+mod draining;
+mod guarding;
+mod leading;
+mod operations;
+mod reporting;
+mod restarting;
+mod skipping;
+mod stored_skips;
+
+pub use operations::{
+    Completed, Operation, OperationError, RestartBegun, RestartProgress, RoleList,
+};
+pub use skipping::{SkipRequest, Skipped};
+pub use stored_skips::StoredSkips;
