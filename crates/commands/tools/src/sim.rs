@@ -39,13 +39,16 @@ use files::TraceFiles;
   quorate sim raft --seed 1 --seeds 1000 --situations --json")]
 #[command(mut_subcommands(with_example))]
 pub enum Sim {
+    /// Test a whole cluster with ZooKeeper, etcd, Redis and files, while an operator changes it under
+    /// faults
+    Cluster(ScenarioOptions),
     /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
     Raft(Members),
     /// Test membership changes across multiple Raft groups under faults
     Roster(ScenarioOptions),
     /// Test the replacement of dead voters by workers under faults
     Replacement(ScenarioOptions),
-    /// Test the controller: joins, roles, restarts, upgrades and rotations overlap under faults
+    /// Test the nodes' management: joins, roles, restarts, upgrades and rotations overlap under faults
     Management(ScenarioOptions),
     /// Test a rolling upgrade that adds a Raft group
     Upgrade(ScenarioOptions),
@@ -196,6 +199,7 @@ impl Sim {
                 let scenario = |seed, options: &RunOptions| raft::run_over(nodes, seed, options);
                 recorded.storm.run_with(raft::NAME, recorded.history.as_deref(), &scenario)
             }
+            Self::Cluster(storm) => storm.run(quorate_scenarios::cluster::NAME),
             Self::Roster(storm) => storm.run(roster::NAME),
             Self::Replacement(storm) => storm.run(roster::replacement::NAME),
             Self::Management(storm) => storm.run(management::NAME),

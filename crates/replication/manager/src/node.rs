@@ -152,7 +152,7 @@ impl Node {
     }
 
     /// Proposes a change, and waits until this node has applied it. Call it only on a member.
-    pub(crate) async fn propose(&self, change: Change) -> Result<(), NotChanged> {
+    pub async fn propose(&self, change: Change) -> Result<(), NotChanged> {
         if let Edit::Records(edits) = &change.edit
             && self.lookups.check_edits(&self.records(), edits).is_err()
         {

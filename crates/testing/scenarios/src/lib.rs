@@ -5,7 +5,8 @@
 //! | --- | --- |
 //! | [`raft`] | a [`ledger`] of unique values on three to seven servers, under all faults |
 //! | [`roster`] | three groups that follow one member list under faults |
-//! | [`management`] | the controller: joins, roles, restarts, upgrades and rotations overlap under faults |
+//! | [`cluster`] | all of a node but jobs and guests, while an operator changes the cluster under faults |
+//! | [`management`] | the nodes' management: joins, roles, restarts, upgrades and rotations overlap under faults |
 //! | [`labs`] | every test of the MIT 6.824 Raft labs, under its own name |
 //! | [`zk`] | the coordination service, with checks of its client guarantees |
 //! | [`regressions`] | bugs reported in other Raft implementations |
@@ -40,6 +41,7 @@ pub mod all_services;
 pub mod chain;
 mod check_history;
 pub mod clocks;
+pub mod cluster;
 pub mod divergence;
 mod faults;
 pub mod files;
@@ -89,6 +91,7 @@ pub fn by_name(name: &str) -> Option<Scenario> {
         chain::shared_lease::NAME => chain::shared_lease::run,
         chain::supervised::NAME => chain::supervised::run,
         clocks::NAME => clocks::run,
+        cluster::NAME => cluster::run,
         divergence::NAME => divergence::run,
         files::NAME => files::run,
         files::OBJECTS => files::run_with_objects,

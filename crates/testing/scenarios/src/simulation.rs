@@ -23,7 +23,6 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(5);
 const RECOVERY_STEP: Duration = Duration::from_millis(100);
 
 /// What a scenario runs on the cluster's hosts, together with its clients and its checks.
-#[allow(dead_code, reason = "no scenario asks for holdings, losses or shortfalls yet")]
 pub(crate) trait Workload {
     /// Empties its mailboxes, and takes its groups' replies. It is called whenever any workload has got something.
     fn poll(&mut self, _: &mut Cluster) -> Checked {
@@ -163,6 +162,8 @@ impl Phases {
         Self { tick: plan::TICK, storm: STORM, recovery: Duration::from_secs(150) };
 }
 
+type Epilogue<W> = Box<dyn FnOnce(&mut Simulation<W>) -> Checked>;
+
 /// One run of a script.
 pub(crate) struct Simulation<W> {
     pub(crate) script: Script,
@@ -171,7 +172,7 @@ pub(crate) struct Simulation<W> {
     /// Whether the recovery makes every member a voter again. A membership change of the plan sets it.
     pub(crate) restores_voters: bool,
     phases: Phases,
-    epilogue: fn(&mut Self) -> Checked,
+    epilogue: Option<Epilogue<W>>,
     tick_at: Time,
 }
 
@@ -183,14 +184,17 @@ impl<W: Workload> Simulation<W> {
             workload,
             restores_voters: false,
             phases,
-            epilogue: |_| Ok(()),
+            epilogue: None,
             tick_at: Time::ZERO,
         }
     }
 
     /// Adds scripted steps, which run on the recovered cluster before the final checks.
-    pub(crate) fn with_epilogue(self, epilogue: fn(&mut Self) -> Checked) -> Self {
-        Self { epilogue, ..self }
+    pub(crate) fn with_epilogue(
+        self,
+        epilogue: impl FnOnce(&mut Self) -> Checked + 'static,
+    ) -> Self {
+        Self { epilogue: Some(Box::new(epilogue)), ..self }
     }
 
     /// Lets time pass, without the plan.
@@ -265,7 +269,7 @@ impl<W: Workload> Scripted for Simulation<W> {
         }
         self.run_until(Time::ZERO + self.phases.storm)?;
         self.heal_and_recover()?;
-        (self.epilogue)(self)?;
+        self.epilogue.take().map_or(Ok(()), |epilogue| epilogue(self))?;
         self.workload.check(&mut self.cluster)
     }
 

@@ -235,7 +235,7 @@ impl Driver {
                 Ok(()) = placement.changed() => {}
                 Ok(()) = records.changed() => {}
                 Ok(()) = stuck_at.changed() => {}
-                Ok(()) = published.changed() => _ = self.registration.replace(self.node.registration()),
+                Ok(()) = published.changed() => *self.registration.borrow_mut() = self.node.registration(),
                 () = self.node.budgets.demand_changed() => self.demand_changes.update(|it| it + 1),
             }
             self.input(None);

@@ -77,8 +77,7 @@ mod tests {
             (Some(9), 9, "snapshot"),
             (Some(10), 10, "10@3"),
         ] {
-            let mut stored = StoredSkips::default();
-            stored.system_stuck_at = stuck_at.map(id);
+            let stored = StoredSkips { system_stuck_at: stuck_at.map(id), ..Default::default() };
             skip_file::write(&data_dir.skips(), &stored).unwrap();
             let outcome = skip_system_entry(&data_dir, LogIndex(index));
             let skipped = skip_file::read(&data_dir.skips()).unwrap().decided().count();

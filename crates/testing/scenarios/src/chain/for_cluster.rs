@@ -35,7 +35,6 @@ pub(crate) fn add_groups(groups: &mut Groups, _seed: u64) -> Handles {
 
 /// Each node must [register](Workload::register) the service. With a tick of 20 ms, each chain gets
 /// about two commands per second.
-#[allow(dead_code, reason = "no scenario combines it with other workloads yet")]
 pub(crate) fn new(views: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn Workload> {
     Box::new(chains(views, cluster, seed))
 }

@@ -94,6 +94,7 @@ pub(crate) enum Action {
     /// A server restarts with an empty disk, if it has left all groups.
     ReplaceDisk { node: NodeId },
     /// An operation or a fault that only a workload can perform. `pick` seeds its random choices.
+    /// Node 0 stands for none.
     Custom { name: &'static str, node: NodeId, pick: u64 },
     /// A server crashes, and starts with a monotonic clock that is drawn from `pick`.
     Reboot { node: NodeId, pick: u64 },
@@ -558,7 +559,8 @@ impl fmt::Display for Action {
             }
             Self::Upgrade { node } => write!(f, "upgrade {node}"),
             Self::ReplaceDisk { node } => write!(f, "replace the disk of {node}, if it has left"),
-            Self::Custom { name, node, .. } => write!(f, "{name} at {node}"),
+            Self::Custom { name, node: NodeId(0), .. } => f.write_str(name),
+            Self::Custom { name, node, .. } => write!(f, "{name}: {node}"),
         }
     }
 }

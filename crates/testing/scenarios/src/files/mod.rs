@@ -30,7 +30,6 @@ mod disk_cases;
 #[cfg(test)]
 mod drain_cases;
 mod faults;
-#[cfg_attr(not(test), expect(dead_code, reason = "no scenario combines it with others yet"))]
 pub(crate) mod for_cluster;
 mod host;
 mod io;

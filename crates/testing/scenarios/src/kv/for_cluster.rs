@@ -16,7 +16,6 @@ pub(crate) fn add_groups(groups: &mut Groups, seed: u64) -> Handles {
 }
 
 /// With a tick of 20 ms, the clients begin about five operations per second. `seed` must be that of [`add_groups`].
-#[cfg_attr(not(test), expect(dead_code, reason = "only a test uses it so far"))]
 pub(crate) fn new(group: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn Workload> {
     cluster.require_counts([OPERATION]);
     let load = Load { clerks_max: 2, busy_ppm: 100_000 };

@@ -1,143 +1,156 @@
 //! Once the faults stop, every operation must end, and every guard must allow what is safe.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
-use quorate_controller::joining::{self, Enrolled};
+use quorate_contracts::{NodeId, Time};
+use quorate_controller::backups::Schedule;
+use quorate_controller::draining::DrainProgress;
+use quorate_controller::joining::Enrolled;
+use quorate_controller::lending::Claims;
 use quorate_controller::levels::Level;
 use quorate_controller::restarts::{self, End};
 use quorate_controller::stored::users;
 use quorate_controller::{RunId, hosts};
-use quorate_roster::{Records, Role, Section};
+use quorate_manager::Node;
+use quorate_manager::roles::Operation;
+use quorate_roster::{Role, Section};
+use quorate_sim::Cluster;
 
-use super::host::{DAY_S, Trust};
-use super::site::{Knowledge, Then};
-use super::{OPERATION_EVERY, Run};
+use super::authority::{Authority, DAY_S};
+use super::operator::{BORROWER, rolling_restart};
+use super::plan::Request;
+use super::site::{Newest, Site};
 use crate::Failure;
+use crate::simulation::Awaited;
 
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
+const STAGE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Pauses and late proposals end within this time.
-const QUIET: Duration = Duration::from_secs(12);
+pub(crate) const QUIET: Duration = Duration::from_secs(12);
+const ATTEMPT_EVERY: Duration = Duration::from_millis(900);
 
-/// What is still missing, if anything.
-type Missing = Result<Option<String>, Failure>;
+/// Says what is still missing, and asks a member for it.
+type Stage = fn(&mut Site, &mut Cluster, NodeId, &Newest) -> Option<String>;
 
-impl Run {
-    pub(super) fn run_until(
-        &mut self,
-        property: &'static str,
-        mut missing: impl FnMut(&mut Self) -> Missing,
-    ) -> Result<(), Failure> {
-        let end = self.site.now() + RECOVERY_TIMEOUT;
-        while let Some(what) = missing(self)? {
-            if self.site.now() >= end {
-                return Err(Failure::liveness(property, what));
+const STAGES: &[(&str, Stage)] = &[
+    ("late proposals end", Site::wait_for_quiet),
+    ("a lost host can be removed", Site::remove_lost),
+    ("every node gets its role and its address", Site::unsettled),
+    ("an upgrade can be finished", Site::unfinished_upgrade),
+    ("a drain ends", Site::unfinished_drain),
+    ("the former authority can be retired", Site::retire),
+    ("a rolling restart ends", Site::unfinished_restart),
+    ("a whole cluster can be restarted", Site::restart_all),
+    ("exactly the voters' hosts have administrators", Site::wrong_administrator),
+    ("a backup that was asked for is taken", Site::missing_backup),
+    ("a service's claim follows its demand", Site::wrong_claim),
+    ("every operation ends", Site::unanswered),
+];
+
+/// The progress of the recovery.
+#[derive(Default)]
+pub(super) struct Calm {
+    stage: usize,
+    stage_began: Time,
+    attempt_at: Time,
+    missing: String,
+    drained: BTreeSet<NodeId>,
+    /// The version of the records and the nodes' runs before the last rolling restart.
+    before_restart: Option<(u64, BTreeMap<NodeId, RunId>)>,
+}
+
+impl Site {
+    pub(super) fn end_faults(&mut self, cluster: &mut Cluster) {
+        self.calm = Some(Calm { stage_began: cluster.now(), ..Calm::default() });
+        self.operator.joins.give_up();
+        for node in self.ids() {
+            let host = self.host(node);
+            host.clock_error_s = 0;
+            host.has_broken_file = false;
+            host.disk_hangs_until = Time::ZERO;
+            self.install(cluster, node, self.operator.build());
+        }
+    }
+
+    pub(super) fn next_stage(&mut self, cluster: &mut Cluster) -> Awaited {
+        let now = cluster.now();
+        loop {
+            let calm = self.calm();
+            let Some(&(property, stage)) = STAGES.get(calm.stage) else { return Ok(None) };
+            if now < calm.attempt_at {
+                let failure = Failure::liveness(property, calm.missing.clone());
+                return if now < calm.stage_began + STAGE_TIMEOUT {
+                    Ok(Some(failure))
+                } else {
+                    Err(failure)
+                };
             }
-            self.run_for(3 * OPERATION_EVERY)?;
-        }
-        Ok(())
-    }
-
-    /// Repeats a request at any member until nothing is missing in the newest state.
-    fn repeat_until_done(
-        &mut self,
-        property: &'static str,
-        mut attempt_request: impl FnMut(&mut Self, NodeId, &Knowledge) -> Missing,
-    ) -> Result<(), Failure> {
-        self.run_until(property, |run| {
-            run.site.ids().into_iter().for_each(|node| run.start_unless_restarting(node));
-            let newest = run.site.newest();
-            match run.site.any_member() {
-                Some(at) => attempt_request(run, at, &newest),
-                None => Ok(Some("no member runs".into())),
+            let newest = self.newest(cluster);
+            let mut members = newest.placement.roster.voters();
+            members.retain(|it| cluster.is_awake(*it) && !cluster.is_worker(*it));
+            let missing = match super::operator::pick(&mut self.random, &Vec::from_iter(members)) {
+                Some(at) => stage(self, cluster, at, &newest),
+                None => Some("no voter runs".into()),
+            };
+            let calm = self.calm();
+            match missing {
+                Some(what) => (calm.missing, calm.attempt_at) = (what, now + ATTEMPT_EVERY),
+                None => (calm.stage, calm.stage_began) = (calm.stage + 1, now),
             }
-        })
-    }
-
-    fn start_unless_restarting(&mut self, node: NodeId) {
-        if !self.site.hosts[&node].is_restarting() {
-            self.site.start(node);
         }
     }
 
-    pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
-        self.site.cluster.annotate(None, || "the faults stop".into());
-        self.site.end_faults();
-        self.operator.joiners.clear();
-        let placement = self.site.newest().placement;
-        let (late, listed): (Vec<NodeId>, Vec<NodeId>) = (self.site.ids().into_iter())
-            .partition(|it| placement.role(*it).is_none() && !self.site.is_awake(*it));
-        self.start_with_new_build(&listed)?;
-        if !late.is_empty() {
-            self.rotate_before_start()?;
+    fn calm(&mut self) -> &mut Calm {
+        self.calm.as_mut().expect("the faults have stopped")
+    }
+
+    /// A host that has joined and never started waits, while the operator tries a whole rotation.
+    fn wait_for_quiet(&mut self, cluster: &mut Cluster, at: NodeId, _: &Newest) -> Option<String> {
+        let mut late = self.ids();
+        late.retain(|it| cluster.is_off(*it) && !self.hosts[it].is_restarting);
+        let waited = cluster.now().since(self.calm().stage_began);
+        if late.is_empty() || waited >= QUIET {
+            late.into_iter().for_each(|node| cluster.switch_on(node));
+        } else if self.is_enrolled {
+            self.renew_users(cluster, at);
+            self.rotate(cluster, at, Request::Rotate);
         }
-        self.start_with_new_build(&late)?;
-        self.run_for(QUIET)?;
+        let has_all =
+            self.ids().into_iter().all(|it| cluster.records(it).version() > 0 || !self.is_enrolled);
+        if waited < QUIET || !has_all {
+            return Some("a node has no records".into());
+        }
         // The hosts that have never got their answer lose their places.
-        self.site.skipped_s += 2 * DAY_S;
-        self.repeat_until_done("a lost host can be removed", Self::remove_lost)?;
-        self.repeat_until_done("every node gets its role and its address", |run, _, newest| {
-            Ok(run.unsettled(newest))
-        })?;
-        self.repeat_until_done("an upgrade can be finished", Self::finish_upgrade)?;
-        self.repeat_until_done("a drain ends", Self::finish_drains)?;
-        self.repeat_until_done("the former authority can be retired", Self::retire)?;
-        self.repeat_until_done("a rolling restart ends", |_, _, newest| {
-            let running = restarts::last(newest.view()).filter(|restart| restart.end.is_none());
-            Ok(running.map(|restart| format!("{restart:?}")))
-        })?;
-        self.restart_all()?;
-        self.repeat_until_done(
-            "exactly the voters' hosts have administrators",
-            |run, _, newest| Ok(run.wrong_administrator(newest)),
-        )?;
-        self.check_writes()
+        self.skipped_s += 2 * DAY_S;
+        None
     }
 
-    fn start_with_new_build(&mut self, nodes: &[NodeId]) -> Result<(), Failure> {
-        for node in nodes {
-            self.upgrade(*node, None, u64::MAX)?;
-            self.start_unless_restarting(*node);
-        }
-        Ok(())
+    fn remove_lost(
+        &mut self,
+        cluster: &mut Cluster,
+        at: NodeId,
+        newest: &Newest,
+    ) -> Option<String> {
+        let node = newest.placement.addresses().into_keys().find(|it| self.hosts[it].is_lost)?;
+        self.operate(cluster, at, Request::RemoveLost, Operation::Remove { node, force: false });
+        Some(format!("{node} is still listed"))
     }
 
-    /// Tries a whole rotation before a host that has joined gets started.
-    fn rotate_before_start(&mut self) -> Result<(), Failure> {
-        let end = self.site.now() + QUIET;
-        while self.site.now() < end {
-            if let Some(at) = self.site.any_member() {
-                self.site.renew_user(at);
-                self.site.rotate(at, false);
-            }
-            self.run_for(3 * OPERATION_EVERY)?;
-        }
-        Ok(())
-    }
-
-    fn remove_lost(&mut self, at: NodeId, newest: &Knowledge) -> Missing {
-        let mut listed = newest.placement.addresses().into_keys();
-        let Some(lost) = listed.find(|node| self.site.hosts[node].is_lost) else { return Ok(None) };
-        if let Ok(change) = joining::removal(self.site.survey_all(at).survey(), lost) {
-            self.site.propose(at, "removes a lost host", change, Then::Nothing);
-        }
-        Ok(Some(format!("{lost} is still listed")))
-    }
-
-    fn unsettled(&self, newest: &Knowledge) -> Option<String> {
+    fn unsettled(&mut self, cluster: &mut Cluster, _: NodeId, newest: &Newest) -> Option<String> {
         let placement = &newest.placement;
         let addresses = placement.addresses();
-        for node in self.site.ids() {
-            let host = &self.site.hosts[&node];
-            let wanted = if host.is_worker { Role::Worker } else { Role::Voter };
-            if placement.role(node) != Some(wanted) {
-                return Some(format!(
-                    "{node} runs as a {wanted:?}, and is {:?}",
-                    placement.role(node)
-                ));
+        for node in self.ids() {
+            let host = &self.hosts[&node];
+            let wanted = if cluster.is_worker(node) { Role::Worker } else { Role::Voter };
+            let role = placement.role(node);
+            if role != Some(wanted) {
+                return Some(format!("{node} runs as a {wanted:?}, and is {role:?}"));
             }
             if addresses.get(&node) != Some(&host.applicant.address) || !host.is_announced {
                 return Some(format!("{node} is not listed at {}", host.applicant.address));
+            }
+            if !cluster.is_worker(node) && !cluster.has_converged(node) {
+                return Some(format!("the groups of {node} lack the newest members"));
             }
         }
         for (node, enrolled) in Enrolled::all(&newest.records) {
@@ -148,102 +161,142 @@ impl Run {
             }
         }
         let is_set = newest.records.section_version(Section::SETTINGS) > 0;
-        let has_vacancy = is_set && self.voters > Some(placement.roster.voters().len());
+        let has_vacancy = is_set && self.operator.voters > Some(placement.roster.voters().len());
         let idle = placement.workers().find(|(_, row)| has_vacancy && !row.is_draining);
-        let idle = idle.map(|(worker, _)| format!("{worker} does not fill a vacancy"));
-        idle.or(self.site.cluster.agreement().err())
+        idle.map(|(worker, _)| format!("{worker} does not fill a vacancy"))
     }
 
-    fn finish_upgrade(&mut self, at: NodeId, newest: &Knowledge) -> Missing {
+    fn unfinished_upgrade(
+        &mut self,
+        cluster: &mut Cluster,
+        at: NodeId,
+        newest: &Newest,
+    ) -> Option<String> {
         let Level { level, is_held } = Level::of(newest.view());
-        let holds = self
-            .site
-            .ids()
-            .iter()
-            .any(|it| self.site.hosts[it].has_hold_file && !self.site.is_worker(*it));
+        let holds =
+            self.ids().iter().any(|it| self.hosts[it].has_hold_file && !cluster.is_worker(*it));
         // Without a hold, the level must rise by itself.
         if is_held {
-            self.operator.finish_upgrade(&mut self.site, at);
+            self.finish_upgrade(cluster, at);
         }
         let lagging =
-            self.site.ids().into_iter().find(|it| self.site.hosts[it].level < self.builds[1]);
-        Ok((is_held || holds || lagging.is_some())
-            .then(|| format!("the level is {level}; {lagging:?} lags")))
+            self.ids().into_iter().find(|it| self.hosts[it].level < self.operator.build());
+        (is_held || holds || lagging.is_some())
+            .then(|| format!("the level is {level}; {lagging:?} lags"))
     }
 
-    fn finish_drains(&mut self, at: NodeId, newest: &Knowledge) -> Missing {
-        let mut left = None;
-        for node in self.site.ids().into_iter().filter(|it| newest.placement.is_draining(*it)) {
-            self.site.move_chunks(newest, node);
-            let progress = self.site.drain_progress(at, node);
-            if !progress.as_ref().is_some_and(|it| it.drained || it.obstacle.is_some()) {
-                left = Some(format!("{progress:?}"));
+    /// The data needs three nodes that are not draining, so the operator ends the drains beyond that.
+    fn unfinished_drain(
+        &mut self,
+        cluster: &mut Cluster,
+        at: NodeId,
+        newest: &Newest,
+    ) -> Option<String> {
+        let (mut draining, others): (Vec<_>, Vec<_>) =
+            self.ids().into_iter().partition(|it| newest.placement.is_draining(*it));
+        if let Some(&node) = draining.first().filter(|_| others.len() < 3) {
+            self.operate(cluster, at, Request::Undrain, Operation::Drain(node, false));
+            return Some(format!("{node} is still draining"));
+        }
+        draining.retain(|it| !self.calm().drained.contains(it));
+        let node = *draining.first()?;
+        let ask = async move |voter: &Node| voter.operate(Operation::Progress(node)).await;
+        self.request(cluster, at, ask, move |site, cluster, answer| {
+            let progress =
+                answer.ok().and_then(|it| serde_json::from_value::<DrainProgress>(it).ok());
+            cluster.annotate(Some(at), || format!("{progress:?}"));
+            if progress.is_some_and(|it| it.drained || it.obstacle.is_some()) {
+                cluster.count("finished drain");
+                site.calm().drained.insert(node);
             }
-        }
-        Ok(left)
+            Ok(())
+        });
+        Some(format!("{node} is not drained"))
     }
 
-    fn retire(&mut self, at: NodeId, newest: &Knowledge) -> Missing {
-        let is_rotating =
-            |records: &Records| Trust::read(records).is_some_and(|it| it.former.is_some());
-        if is_rotating(&self.site.hosts[&at].records) {
-            self.site.renew_user(at);
-            self.site.rotate(at, false);
+    fn retire(&mut self, cluster: &mut Cluster, at: NodeId, newest: &Newest) -> Option<String> {
+        Authority::read(&newest.records)?.former?;
+        if Authority::read(cluster.records(at)).is_some_and(|it| it.former.is_some()) {
+            self.renew_users(cluster, at);
+            self.rotate(cluster, at, Request::Rotate);
         }
-        Ok(is_rotating(&newest.records).then(|| "it is still trusted".into()))
+        Some("it is still trusted".into())
+    }
+
+    fn unfinished_restart(
+        &mut self,
+        _: &mut Cluster,
+        _: NodeId,
+        newest: &Newest,
+    ) -> Option<String> {
+        restarts::last(newest.view()).filter(|it| it.end.is_none()).map(|it| format!("{it:?}"))
     }
 
     /// A whole cluster of three or more voters restarts every node.
-    fn restart_all(&mut self) -> Result<(), Failure> {
-        let runs = |run: &Self| -> Vec<(NodeId, Option<RunId>)> {
-            let run_of = |node| run.site.hosts[&node].process.as_ref().map(|it| it.run);
-            run.site.ids().into_iter().map(|node| (node, run_of(node))).collect()
+    fn restart_all(
+        &mut self,
+        cluster: &mut Cluster,
+        at: NodeId,
+        newest: &Newest,
+    ) -> Option<String> {
+        if newest.placement.roster.voters().len() < 3 || !self.is_enrolled {
+            return None;
+        }
+        let run =
+            |(id, host): (&NodeId, &super::host::Host)| Some((*id, host.process.as_ref()?.run));
+        let runs = BTreeMap::from_iter(self.hosts.iter().filter_map(run));
+        let first = (newest.records.version(), runs.clone());
+        let (first_id, before) = self.calm().before_restart.get_or_insert(first).clone();
+        let Some(restart) = restarts::last(newest.view()).filter(|it| it.id >= first_id) else {
+            self.operate(cluster, at, Request::RollingRestart, rolling_restart(600));
+            return Some("the restart does not begin".into());
         };
-        let before = runs(self);
-        let first_id = self.site.newest().records.version();
-        self.repeat_until_done("a whole cluster can be restarted", |run, at, newest| {
-            if newest.placement.roster.voters().len() < 3 {
-                return Ok(None);
-            }
-            let Some(restart) = restarts::last(newest.view()).filter(|it| it.id >= first_id) else {
-                run.site.begin_restart(at, 600);
-                return Ok(Some("the restart does not begin".into()));
-            };
-            let same = runs(run).into_iter().find(|it| before.contains(it));
-            let is_done = restart.end == Some(End::Done) && same.is_none();
-            Ok((!is_done).then(|| format!("{restart:?}; {same:?} has not restarted")))
-        })
+        let same = runs.iter().find(|(node, run)| before.get(node) == Some(run));
+        let is_done = restart.end == Some(End::Done) && same.is_none();
+        (!is_done).then(|| format!("{restart:?}; {same:?} has not restarted"))
     }
 
-    fn wrong_administrator(&self, newest: &Knowledge) -> Option<String> {
+    fn wrong_administrator(
+        &mut self,
+        _: &mut Cluster,
+        _: NodeId,
+        newest: &Newest,
+    ) -> Option<String> {
         let voters = newest.placement.roster.voters();
-        let hosts = users(&newest.records).filter_map(|user| user.host());
-        if let Some(former) = hosts.into_iter().find(|node| !voters.contains(node)) {
+        let mut hosts = users(&newest.records).filter_map(|user| user.host());
+        if let Some(former) = hosts.find(|node| !voters.contains(node)) {
             return Some(format!("{former} does not vote, but has an administrator"));
         }
-        let issuer = Trust::read(&newest.records)?.issuer();
+        let issuer = Authority::read(&newest.records)?.issuer();
         let is_usable = |voter: &NodeId| {
-            let held = self.site.hosts[voter].credential.as_ref();
-            let mut all = users(&newest.records).flat_map(|user| user.credentials);
-            let left_s = |until_s: u64| until_s.saturating_sub(self.site.unix_s());
-            all.any(|it| {
-                Some(&it.id) == held
-                    && it.issuer == issuer
-                    && left_s(it.expires_unix_s) > hosts::LIFETIME_S / 3
+            let held = self.hosts[voter].credential.as_ref();
+            users(&newest.records).flat_map(|user| user.credentials).any(|it| {
+                let left_s = it.expires_unix_s.saturating_sub(newest.view().unix_s);
+                Some(&it.id) == held && it.issuer == issuer && left_s > hosts::LIFETIME_S / 3
             })
         };
         voters.iter().find(|voter| !is_usable(voter)).map(|voter| format!("{voter} has none"))
     }
 
-    fn check_writes(&mut self) -> Result<(), Failure> {
-        const LAST: u64 = 1 << 40;
-        self.run_until("all groups agree", |run| Ok(run.site.cluster.agreement().err()))?;
-        let voters = self.site.cluster.newest().voters();
-        let voter = voters.first().copied().unwrap_or(NodeId(1));
-        self.site.cluster.write(voter, LAST)?;
-        self.run_until("progress", |run| {
-            Ok((!run.site.cluster.has_written(LAST)).then(|| format!("{voter} cannot write")))
-        })?;
-        self.site.cluster.check_ledgers(voter)
+    fn missing_backup(&mut self, _: &mut Cluster, _: NodeId, newest: &Newest) -> Option<String> {
+        let schedule = Schedule::read(&newest.records)?;
+        let is_waiting = schedule.running.is_some() || schedule.is_due(newest.view());
+        (is_waiting || schedule.runs.is_empty()).then(|| format!("{schedule:?}"))
+    }
+
+    fn wrong_claim(&mut self, _: &mut Cluster, _: NodeId, newest: &Newest) -> Option<String> {
+        let demands = self.operator.memory_demands(true);
+        let claims = Claims::read(&newest.records).expect("a manager has written them");
+        let mut wanted = claims.clone();
+        demands.pool.claim(&mut wanted, BORROWER, demands.services[BORROWER].request, true);
+        (self.is_enrolled && wanted != claims).then(|| format!("{claims:?} should be {wanted:?}"))
+    }
+
+    fn unanswered(&mut self, _: &mut Cluster, _: NodeId, _: &Newest) -> Option<String> {
+        let began = self.calm().stage_began;
+        let is_busy = |it: &super::host::Process| it.requests.values().any(|at| *at <= began);
+        let (node, _) =
+            self.hosts.iter().find(|(_, host)| host.process.as_ref().is_some_and(is_busy))?;
+        Some(format!("{node} still works on a request"))
     }
 }

@@ -1,31 +1,55 @@
-//! Compares the controller's decisions and their results with what has really happened.
+//! Compares the managers' decisions and their results with what has really happened.
+//!
+//! A decision rests on answers that are older than itself. So it is checked against all that has happened since the
+//! node began to ask.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_contracts::{NodeId, Time};
 use quorate_controller::joining::Enrolled;
 use quorate_controller::levels::Level;
+use quorate_controller::restarts;
 use quorate_controller::stored::users;
-use quorate_controller::{Step, restarts};
-use quorate_roster::{Edit, Promotion, Role, RoleChange, node_name};
+use quorate_manager::inputs::{Observation, Status};
+use quorate_roster::{Change, Edit, Promotion, Role, RoleChange, Table, TableEdit, node_name};
+use quorate_sim::Cluster;
 
-use super::host::Trust;
-use super::site::{Knowledge, Site};
+use super::authority::Authority;
+use super::host::Host;
+use super::site::{Newest, Site};
 use crate::Failure;
 use crate::report::ensure;
+use crate::simulation::{Checked, Workload};
 
-type Checked = Result<(), Failure>;
+/// Something that was true of a node at some time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fact {
+    Awake,
+    /// It was neither restarting nor impaired.
+    Well,
+    /// It knew of no data that lacks replicas.
+    Repaired,
+    /// No service had anything on it.
+    Empty,
+    /// This other node did not hear it.
+    UnheardBy(NodeId),
+}
 
 /// What the checks remember.
 #[derive(Default)]
 pub(super) struct Checks {
-    /// When the first node last heard the second.
-    heard_at: BTreeMap<(NodeId, NodeId), Time>,
+    /// When each fact was last seen.
+    seen_at: BTreeMap<(NodeId, Fact), Time>,
+    /// The newest table so far.
+    pub(super) table: Arc<Table>,
+    /// The newest version of the records that a proposer has seen.
+    pub(super) acknowledged_records: u64,
     /// The id of the rolling restart that was under way at the last check.
     restart: Option<u64>,
     /// The newest version of the records at that time.
     records: u64,
-    trust: Option<Trust>,
+    authority: Option<Authority>,
     /// The level that an operator was told is held, until the operator finishes the upgrade.
     pub(super) held: Option<u32>,
     /// The credentials of hosts that have stopped voting since they got them.
@@ -33,94 +57,186 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub(super) fn note_heard(&mut self, now: Time, node: NodeId, heard: &BTreeSet<NodeId>) {
-        self.heard_at.extend(heard.iter().map(|other| ((node, *other), now)));
+    pub(super) fn note_status(&mut self, now: Time, node: NodeId, host: &Host, status: &Status) {
+        if status.impairment.is_none() && !host.is_restarting {
+            self.seen_at.insert((node, Fact::Well), now);
+        }
+        if status.shortfall.is_none() {
+            self.seen_at.insert((node, Fact::Repaired), now);
+        }
+    }
+
+    fn held_since(&self, since: Time, node: NodeId, fact: Fact) -> bool {
+        self.seen_at.get(&(node, fact)).is_some_and(|at| *at >= since)
     }
 }
 
+/// Checks that no group has a node as a voter on all its most up-to-date running replicas.
+pub(super) fn check_release(cluster: &Cluster, node: NodeId) -> Checked {
+    for group in cluster.group_ids() {
+        let rafts = cluster.ids().into_iter().filter_map(|id| cluster.raft(group, id));
+        let newest = rafts.max_by_key(|raft| (raft.commit(), !raft.membership().is_voter(node)));
+        if newest.is_some_and(|raft| raft.membership().is_voter(node)) {
+            let what = format!("{node} becomes a worker, but is a voter of group {group}");
+            return Err(Failure::safety("no voter discards its log", what));
+        }
+    }
+    Ok(())
+}
+
 impl Site {
-    pub(super) fn check_step(&self, known: &Knowledge, step: &Step) -> Checked {
-        let change = match step {
-            Step::Restart { node, .. } => return self.check_restart(known, *node),
-            Step::Propose(decision) => &decision.change,
+    /// Runs before each step of a manager.
+    pub(super) fn check_observation(
+        &mut self,
+        cluster: &Cluster,
+        node: NodeId,
+        state: &Observation,
+    ) -> Checked {
+        let now = cluster.now();
+        let seen_at = &mut self.checks.seen_at;
+        seen_at.insert((node, Fact::Awake), now);
+        let is_heard = |it: &&NodeId| state.heard.contains(it) || state.linked.contains(it);
+        for other in self.hosts.keys().filter(|it| **it != node && !is_heard(it)) {
+            seen_at.insert((*other, Fact::UnheardBy(node)), now);
+        }
+        if state.placement.table.version > self.checks.table.version {
+            self.checks.table = state.placement.table.clone();
+        }
+        if cluster.are_records_usable(node)
+            && let Some(awaited) = self.process(node).and_then(|it| it.awaited_records.take())
+        {
+            let version = state.records.version();
+            ensure(
+                version >= awaited,
+                "a starting node judges no client by earlier users",
+                || {
+                    format!(
+                        "{node} uses version {version} of the records, and started after version {awaited}"
+                    )
+                },
+            )?;
+        }
+        self.check_operations(cluster, state.records.version())
+    }
+
+    pub(super) fn note_holdings(&mut self, cluster: &Cluster, node: NodeId) {
+        let voters = cluster.member_ids().into_iter().filter(|it| cluster.is_up(*it));
+        let mut held = voters.flat_map(|voter| self.services.holdings(cluster, voter, node));
+        let mut kinds = BTreeMap::new();
+        held.by_ref()
+            .for_each(|(what, count)| *kinds.entry(what).or_insert(false) |= count == Some(0));
+        if kinds.values().all(|is_empty| *is_empty) {
+            self.checks.seen_at.insert((node, Fact::Empty), cluster.now());
+        }
+    }
+
+    /// When a node has begun the oldest work that may have led to its present step.
+    fn asking_since(&self, node: NodeId) -> Time {
+        let requests = self.hosts[&node].process.iter().flat_map(|it| it.requests.values());
+        requests.copied().fold(self.since, Time::min)
+    }
+
+    pub(super) fn check_proposal(&self, cluster: &Cluster, at: NodeId, change: &Change) -> Checked {
+        let since = self.asking_since(at);
+        let was = |node, fact| self.checks.held_since(since, node, fact);
+        let voters = cluster.placement(at).roster.voters();
+        let keeps_majority_without = |node: NodeId| {
+            let staying = Vec::from_iter(voters.iter().filter(|it| **it != node));
+            let up = staying.iter().filter(|voter| was(***voter, Fact::Awake)).count();
+            ensure(up > staying.len() / 2, "a vote is given up only if a majority stays", || {
+                format!("{node} leaves, and {up} of {staying:?} run")
+            })
         };
-        match change.edit {
-            Edit::Role(RoleChange::Begin(Promotion { replaces: Some(old), .. })) => {
-                let voters = known.placement.roster.voters();
-                let has_just_heard = |voter: &&NodeId| {
-                    self.checks.heard_at.get(&(**voter, old)).is_some_and(|at| *at == self.now())
-                };
-                let deaf = voters.len() - voters.iter().filter(has_just_heard).count();
+        match &change.edit {
+            &Edit::Role(RoleChange::Begin(Promotion { replaces: Some(old), .. })) => {
+                let is_deaf =
+                    |it: &&NodeId| was(old, Fact::UnheardBy(**it)) || !cluster.is_awake(**it);
+                let deaf = voters.iter().filter(is_deaf).count();
                 ensure(deaf > voters.len() / 2, "only a dead voter is replaced", || {
                     format!("{old} is replaced, though a majority hears it")
                 })
             }
-            Edit::Role(RoleChange::Finish(node)) => {
-                ensure(self.cluster.has_every_log(node), "a new voter has caught up", || {
+            &Edit::Role(RoleChange::Finish(node)) => {
+                let has_log = |group| cluster.raft(group, node).is_some_and(|it| it.commit().0 > 0);
+                let is_same_run =
+                    self.hosts[&node].process.as_ref().is_some_and(|it| it.started_at < since);
+                let is_behind = is_same_run && !cluster.group_ids().into_iter().all(has_log);
+                ensure(!is_behind, "a new voter has caught up", || {
                     format!("{node} is promoted before it has every group's log")
                 })
             }
-            Edit::Role(RoleChange::Demote(node)) => self.check_majority_without(known, node),
+            &Edit::Role(RoleChange::Demote(node)) => keeps_majority_without(node),
+            Edit::Merge { leaving, .. } => {
+                leaving.iter().copied().try_for_each(keeps_majority_without)
+            }
+            &Edit::Table(TableEdit::RemoveWorker(node)) => {
+                let is_revoked = cluster.records(at).is_revoked(&node_name(node));
+                let may_go = is_revoked || was(node, Fact::Empty) || was(node, Fact::UnheardBy(at));
+                let is_voter = voters.contains(&at);
+                ensure(may_go || !is_voter, "a running worker leaves only when empty", || {
+                    format!("{node} holds {:?}", self.services.holdings(cluster, at, node))
+                })
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_restart(&self, known: &Knowledge, node: NodeId) -> Checked {
-        let property = "a node restarts only while the others are well";
-        for other in known.placement.addresses().into_keys() {
-            let host = &self.hosts[&other];
-            let is_well = self.is_awake(other)
-                && !host.is_restarting()
-                && host.disk_hangs_until <= self.now();
-            ensure(other == node || is_well, property, || format!("{node} stops without {other}"))?;
-            ensure(host.repairs_until <= self.now(), "no node restarts during a repair", || {
-                format!("{node} stops while data of {other} lacks replicas")
+    /// Checks the removal of a node in whose place a new one has joined.
+    pub(super) fn check_replaced(&self, since: Time, at: NodeId, dead: NodeId) -> Checked {
+        let is_dead = dead != at && self.checks.held_since(since, dead, Fact::UnheardBy(at));
+        ensure(is_dead, "only a dead node is replaced", || format!("{at} hears {dead}"))
+    }
+
+    pub(super) fn check_restart(&self, cluster: &Cluster, leader: NodeId, node: NodeId) -> Checked {
+        let was = |node, fact| self.checks.held_since(self.since, node, fact);
+        let placement = cluster.placement(leader);
+        for other in placement.addresses().into_keys() {
+            let property = "a node restarts only while the others are well";
+            ensure(other == node || was(other, Fact::Well), property, || {
+                format!("{node} stops without {other}")
+            })?;
+            ensure(was(other, Fact::Repaired), "no node restarts during a repair", || {
+                format!("{node} stops while {other} knows of data that lacks replicas")
             })?;
         }
-        let voters = known.placement.roster.voters();
+        let voters = placement.roster.voters();
         ensure(!voters.contains(&node) || voters.len() > 2, "a restart keeps a majority", || {
             format!("{node} stops, and the voters are {voters:?}")
         })
     }
 
-    pub(super) fn check_majority_without(&self, known: &Knowledge, node: NodeId) -> Checked {
-        let mut staying = known.placement.roster.voters();
-        staying.remove(&node);
-        let up = staying.iter().filter(|voter| self.is_awake(**voter)).count();
-        ensure(up > staying.len() / 2, "a vote is given up only if a majority stays", || {
-            format!("{node} leaves, and {up} of {staying:?} run")
-        })
-    }
-
-    /// Checks the newest state.
-    pub(super) fn check(&mut self) -> Checked {
-        let newest = self.newest();
-        self.check_levels(&newest)?;
-        self.check_authority(&newest)?;
-        self.check_administrators(&newest)
-    }
-
-    /// It must see each operation end, so it runs after every tick.
-    pub(super) fn check_operations(&mut self) -> Checked {
+    /// It must see each operation end, so it runs whenever a node has newer records than all before.
+    fn check_operations(&mut self, cluster: &Cluster, version: u64) -> Checked {
         let property = "one operation runs at a time";
-        let restarting = self.ids().into_iter().filter(|it| self.hosts[it].is_restarting());
-        let restarting: Vec<NodeId> = restarting.collect();
-        ensure(restarting.len() <= 1, property, || format!("{restarting:?} restart together"))?;
-        let version = self.hosts.values().map(|host| host.records.version()).max().unwrap_or(0);
-        if std::mem::replace(&mut self.checks.records, version) == version {
+        let restarting = || self.hosts.iter().filter(|(_, it)| it.is_restarting).map(|(id, _)| id);
+        ensure(restarting().count() <= 1, property, || {
+            format!("{:?} restart together", Vec::from_iter(restarting()))
+        })?;
+        if version <= self.checks.records {
             return Ok(());
         }
-        let last = restarts::last(self.newest().view());
+        let newest = self.newest(cluster);
+        self.checks.records = version;
+        let last = restarts::last(newest.view());
         if let Some(id) = self.checks.restart {
             let is_kept = last.as_ref().is_some_and(|restart| restart.id == id);
             ensure(is_kept, property, || format!("the restart {id} is displaced"))?;
         }
         self.checks.restart =
             last.filter(|restart| restart.end.is_none()).map(|restart| restart.id);
-        Ok(())
+        self.check_authority(&newest)
     }
 
-    fn check_levels(&self, newest: &Knowledge) -> Checked {
+    /// Runs in each round.
+    pub(super) fn check_state(&mut self, newest: &Newest) -> Checked {
+        self.check_levels(newest)?;
+        let mut voters = newest.placement.roster.voters().into_iter();
+        let revoked = voters.find(|node| newest.records.is_revoked(&node_name(*node)));
+        ensure(revoked.is_none(), "no voter is revoked", || format!("{revoked:?}"))?;
+        self.check_administrators(newest)
+    }
+
+    fn check_levels(&self, newest: &Newest) -> Checked {
         let Level { level, .. } = Level::of(newest.view());
         ensure(self.checks.held.is_none_or(|held| level <= held), "a held level stays", || {
             format!("the level is {level}, though {:?} is held", self.checks.held)
@@ -133,32 +249,28 @@ impl Site {
         })
     }
 
-    fn check_authority(&mut self, newest: &Knowledge) -> Checked {
-        let Some(trust) = Trust::read(&newest.records) else { return Ok(()) };
-        let before = self.checks.trust.replace(trust);
-        let is_retired = |before: Trust| before.signer == trust.signer && before.former.is_some();
-        if trust.former.is_none() && before.is_some_and(is_retired) {
+    fn check_authority(&mut self, newest: &Newest) -> Checked {
+        let Some(authority) = Authority::read(&newest.records) else { return Ok(()) };
+        let before = self.checks.authority.replace(authority);
+        let is_retired = |it: Authority| it.signer == authority.signer && it.former.is_some();
+        if authority.former.is_none() && before.is_some_and(is_retired) {
+            let issuer = authority.issuer();
             let stale = users(&newest.records)
-                .find(|user| user.credentials.last().is_some_and(|it| it.issuer != trust.issuer()));
+                .find(|user| user.credentials.last().is_some_and(|it| it.issuer != issuer));
             ensure(stale.is_none(), "a retirement locks out no user", || format!("{stale:?}"))?;
         }
         let is_enrolled = |node: &NodeId| Enrolled::read(&newest.records, *node).is_some();
-        for node in self.ids().into_iter().filter(is_enrolled) {
-            let own = &self.hosts[&node].certificate;
-            let is_accepted = own.accepts(&trust.issue("", newest.view().unix_s), 0);
-            ensure(
-                is_accepted || own.trust.generation > trust.generation,
-                "a retirement locks out no node",
-                || format!("{node} has {:?}, and the cluster {trust:?}", own.trust),
-            )?;
-        }
-        let mut members = newest.placement.roster.voters().into_iter();
-        let revoked = members.find(|node| newest.records.is_revoked(&node_name(*node)));
-        ensure(revoked.is_none(), "no voter is revoked", || format!("{revoked:?}"))
+        self.ids().into_iter().filter(is_enrolled).try_for_each(|node| {
+            let own = self.hosts[&node].certificate.authority;
+            let is_accepted = own.accepts(authority) || own.generation > authority.generation;
+            ensure(is_accepted, "a retirement locks out no node", || {
+                format!("{node} has {own:?}, and the cluster {authority:?}")
+            })
+        })
     }
 
     /// Once a voter's host has a credential, it never is without a valid one.
-    fn check_administrators(&mut self, newest: &Knowledge) -> Checked {
+    fn check_administrators(&mut self, newest: &Newest) -> Checked {
         let listed = users(&newest.records).flat_map(|user| user.credentials);
         let listed: BTreeSet<String> = listed.map(|credential| credential.id).collect();
         for (node, host) in &self.hosts {

@@ -3,90 +3,96 @@
 //! The guard must refuse. In half of the runs it has agreed just before the failure, and the groups
 //! must then keep both running voters. Either way, the silent voter can be removed afterwards.
 
-use std::collections::BTreeSet;
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_controller::guard::{MemberChange, may_change};
+use quorate_manager::Node;
 use quorate_roster::{Change, Convergence, Edit, List};
+use quorate_sim::Handle;
 
 use super::site::Site;
 use crate::Failure;
-use crate::faults::plan::TICK;
-use crate::ledger::{LedgerReply, LedgerRequest};
+use crate::agreement::follows_roster;
+use crate::faults::plan::{Action, TICK};
+use crate::ledger::Clerk;
 use crate::report::ensure;
+use crate::simulation::{Checked, Simulation};
 
 /// Long enough to notice a failure and to elect leaders, or to change the members.
 const SETTLE: Duration = Duration::from_secs(10);
 const FOR_EVER: Duration = Duration::from_secs(86_400);
 const VALUE: u64 = 1 << 41;
 
-impl Site {
-    /// Needs three voters that are well, and leaves fewer.
-    pub(crate) fn remove_beside_silent_voter(&mut self) -> Result<(), Failure> {
-        self.delay = None;
-        self.pass(SETTLE)?;
-        let mut voters = Vec::from_iter(self.cluster.newest().voters());
-        voters.rotate_left(self.random.below(3) as usize);
-        let [at, other, silent] = voters[..] else { unreachable!("there are three voters") };
-        let early = self.removal(at, other);
-        ensure(early.is_some(), "a safe removal is allowed", || format!("{other} must stay"))?;
+/// Needs three voters that are well, and leaves fewer.
+pub(crate) fn remove_beside_silent_voter(
+    run: &mut Simulation<Site>,
+    ledger: &Handle<Clerk>,
+) -> Checked {
+    run.workload.lookups.0.set(None);
+    run.run_for(SETTLE)?;
+    let mut voters = Vec::from_iter(run.cluster.newest_roster().voters());
+    voters.rotate_left(run.workload.random.below(3) as usize);
+    let [at, other, silent] = voters[..] else { unreachable!("there are three voters") };
+    let early = removal(run, at, other)?;
+    ensure(early.is_some(), "a safe removal is allowed", || format!("{other} must stay"))?;
 
-        self.cluster.annotate(Some(silent), || "falls silent".into());
-        match self.random.below(3) {
-            0 => self.crash(silent),
-            1 => self.cluster.pause(silent, FOR_EVER),
-            _ => self.cluster.isolate(silent),
-        }
-        self.pass(SETTLE)?;
-        ensure(
-            self.removal(at, other).is_none(),
-            "a vote is given up only if a majority stays",
-            || format!("{other} may leave while {silent} is silent"),
-        )?;
-        if let Some(change) = early.filter(|_| self.random.chance_ppm(500_000)) {
-            self.cluster
-                .annotate(Some(at), || format!("removes {other}, as the guard had allowed"));
-            self.cluster.change(at, change)?;
-            self.pass(SETTLE)?;
-        }
-        self.check_write(at)?;
-
-        if let Some(change) = self.removal(at, silent) {
-            self.cluster.change(at, change)?;
-        }
-        self.pass(SETTLE)?;
-        self.cluster
-            .agreement()
-            .map_err(|it| Failure::liveness("a silent voter can be removed", it))
+    run.cluster.annotate(Some(silent), || "falls silent".into());
+    match run.workload.random.below(3) {
+        0 => run.cluster.crash(silent, false),
+        1 => run.cluster.pause(silent, FOR_EVER),
+        _ => run.cluster.isolate(silent),
+    }
+    run.run_for(SETTLE)?;
+    ensure(
+        removal(run, at, other)?.is_none(),
+        "a vote is given up only if a majority stays",
+        || format!("{other} may leave while {silent} is silent"),
+    )?;
+    if let Some(change) = early
+        && run.workload.random.chance_ppm(500_000)
+    {
+        run.cluster.annotate(Some(at), || format!("removes {other}, as the guard had allowed"));
+        run.cluster.propose(at, change, |_, _| {})?;
+        run.run_for(SETTLE)?;
     }
 
-    /// The change that removes a member, if the guard of `at` allows it.
-    fn removal(&self, at: NodeId, node: NodeId) -> Option<Change> {
-        let known = self.survey_all(at);
-        let edit = Edit::Merge { joining: List::new(), leaving: [node].into() };
-        let members = &edit.applied_to(&known.placement.roster.members)?;
-        let change =
-            MemberChange { members, stage: Convergence::Waiting, applicants: &BTreeSet::new() };
-        may_change(known.survey(), change).ok().map(|()| known.view().change(edit))
+    run.perform(&Action::Write { node: at, value: VALUE })?;
+    run.run_for(SETTLE)?;
+    if run.cluster.replica(ledger, at).is_none_or(|it| !it.machine().values().contains(&VALUE)) {
+        return Err(Failure::liveness(
+            "two running voters of three serve",
+            format!("{at} cannot write"),
+        ));
     }
 
-    fn check_write(&mut self, at: NodeId) -> Result<(), Failure> {
-        self.cluster.ask(0, at, LedgerRequest::Write(VALUE))?;
-        self.pass(SETTLE)?;
-        let mut replies = self.cluster.take_ledger_replies().into_iter();
-        if replies.any(|(_, it)| matches!(it, LedgerReply::Written { value: VALUE, .. })) {
-            return Ok(());
-        }
-        Err(Failure::liveness("two running voters of three serve", format!("{at} cannot write")))
+    if let Some(change) = removal(run, at, silent)? {
+        run.cluster.propose(at, change, |_, _| {})?;
     }
+    run.run_for(SETTLE)?;
+    follows_roster(&run.cluster, ledger)
+        .map_err(|it| Failure::liveness("a silent voter can be removed", it))
+}
 
-    fn pass(&mut self, duration: Duration) -> Result<(), Failure> {
-        let end = self.now() + duration;
-        while self.now() < end {
-            self.cluster.run_for(TICK)?;
-            self.tick()?;
-        }
-        Ok(())
+/// The change that removes a member, if the guard of `at` allows it.
+fn removal(
+    run: &mut Simulation<Site>,
+    at: NodeId,
+    node: NodeId,
+) -> Result<Option<Change>, Failure> {
+    let roster = run.cluster.roster(at);
+    let edit = Edit::Merge { joining: List::new(), leaving: [node].into() };
+    let Some(members) = edit.applied_to(&roster.members) else { return Ok(None) };
+    let verdict = Rc::new(Cell::new(None));
+    let answer = verdict.clone();
+    let guard = async move |voter: &Node| {
+        answer.set(Some(voter.guard(&members, Convergence::Waiting).await.is_ok()))
+    };
+    run.workload.request(&mut run.cluster, at, guard, |_, _, ()| Ok(()));
+    let end = run.cluster.now() + SETTLE;
+    while verdict.get().is_none() && run.cluster.now() < end {
+        run.run_for(TICK)?;
     }
+    Ok((verdict.get() == Some(true)).then_some(Change { from: Some(roster.version), edit }))
 }

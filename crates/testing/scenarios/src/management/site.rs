@@ -1,141 +1,136 @@
-//! The hosts of a cluster, their connections, and the requests that they have under way. Whatever is
-//! decided here is decided by `quorate_controller`; `chores` and `leading` are the rest of its shell.
+//! Runs a `quorate_manager::Manager` on each host, beside the scenario's services.
 
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, GroupId, LOWEST_LEVEL, NodeId, Random, Time};
-use quorate_controller::levels::Level;
-use quorate_controller::{Impairment, Report, RosterReport, RunId, Step, Survey, View};
-use quorate_roster::{Change, Convergence, Edit, Placement, Records};
+use quorate_contracts::{ClusterId, Incarnation, LOWEST_LEVEL, NodeId, Process as _, Random, Time};
+use quorate_controller::{RunId, View};
+use quorate_manager::enrolment::Claim;
+use quorate_manager::inputs::{Config, Observation};
+use quorate_manager::{ConnectionId, Done, Event, Manager, Node, Task, duties};
+use quorate_roster::{Placement, Records, Registration};
+use quorate_sim::{Cluster, ConnectionEvent, HostEvent, Mailbox};
 
+use super::authority::{Authority, Certificate, SharedLookups};
+use super::calm::Calm;
 use super::checks::Checks;
-use super::host::{Certificate, Host, Trust, applicant};
-use crate::Failure;
-use crate::roster::FOUNDERS;
-use crate::roster::cluster::Cluster;
+use super::host::{Host, Process, applicant};
+use super::operator::Operator;
+use crate::simulation::{Checked, Workload};
 
-const ROUND: Duration = Duration::from_millis(200);
-/// A step takes effect up to this long after the survey that it is based on.
-const DELAY_MS_MAX: u64 = 400;
-/// How long a node waits to see its change applied.
-const TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_DAY_S: u64 = 1_800_000_000;
+pub(super) const CLUSTER: ClusterId = ClusterId(1);
 
-/// What a node does once it has seen its change of the records applied.
-#[derive(Clone, Debug)]
-pub(super) enum Then {
-    Nothing,
-    Propose(Change),
-    /// Puts this credential into the folder of the host's administrator.
-    WriteFolder(String),
-    DeleteHoldFile,
-    /// Tells the operator the level that is held.
-    ReportHeld(u32),
-    /// Gives the host with this key its id and its certificate.
-    Welcome {
-        key: u64,
-        node: NodeId,
-        certificate: Certificate,
-    },
+/// Something that happens later.
+pub(super) type Job = Box<dyn FnOnce(&mut Site, &mut Cluster) -> Checked>;
+
+/// How a scenario sets its cluster up.
+pub(crate) struct Setup {
+    /// The number of hosts that belong to the cluster from the start. The others are off until they join.
+    pub(crate) hosts: u64,
+    /// Whether `init` has created the cluster.
+    pub(crate) is_enrolled: bool,
+    /// The time after which a dead voter is replaced.
+    pub(crate) replacement_delay: Option<Duration>,
 }
 
-/// A step or a request that a node has under way. It ends with the node's run.
-struct Task {
-    node: NodeId,
-    run: RunId,
-    at: Time,
-    state: State,
+pub(crate) struct Site {
+    pub(super) hosts: BTreeMap<NodeId, Host>,
+    pub(crate) services: Vec<Box<dyn Workload>>,
+    pub(super) operator: Operator,
+    pub(super) checks: Checks,
+    /// The recovery, once the faults have stopped.
+    pub(super) calm: Option<Calm>,
+    pub(super) random: Random,
+    pub(super) lookups: SharedLookups,
+    pub(super) is_enrolled: bool,
+    /// The time that has passed without being simulated.
+    pub(super) skipped_s: u64,
+    /// A proposal or a write of a file begins up to this long after the manager has asked for it.
+    pub(super) lag_max: Duration,
+    /// The time of the timer or the request that has led to the present step. The step knows nothing newer for sure.
+    pub(super) since: Time,
+    pub(super) round_at: Time,
+    jobs: Mailbox<Job>,
+    /// What follows from the tasks that have just ended.
+    finished: Rc<RefCell<Vec<Job>>>,
+    host_events: Mailbox<HostEvent>,
+    connection_events: Mailbox<ConnectionEvent>,
+    requests: u64,
 }
 
-enum State {
-    Decided(Step, Then),
-    Proposed(Change, Then),
-}
-
-/// A view and reports that a node has gathered.
-pub(super) struct Knowledge {
-    pub(super) node: NodeId,
+/// The newest state that any host knows.
+pub(super) struct Newest {
     level: u32,
     unix_s: u64,
     pub(super) placement: Placement,
     pub(super) records: Arc<Records>,
-    pub(super) reports: BTreeMap<NodeId, Report>,
 }
 
-impl Knowledge {
+impl Newest {
     pub(super) fn view(&self) -> View<'_> {
-        let Self { node, level, unix_s, ref placement, ref records, .. } = *self;
-        View { node, cluster: ClusterId(1), level, unix_s, placement, records }
+        let Self { level, unix_s, ref placement, ref records } = *self;
+        View { node: NodeId(0), cluster: CLUSTER, level, unix_s, placement, records }
     }
-
-    pub(super) fn survey(&self) -> Survey<'_> {
-        Survey { view: self.view(), reports: &self.reports }
-    }
-}
-
-pub(crate) struct Site {
-    pub(crate) cluster: Cluster,
-    pub(super) hosts: BTreeMap<NodeId, Host>,
-    pub(super) random: Random,
-    /// The time after which a dead voter is replaced.
-    pub(super) delay: Option<Duration>,
-    /// The time that has passed without being simulated.
-    pub(super) skipped_s: u64,
-    pub(super) checks: Checks,
-    /// What requests have led to, for the operator.
-    pub(super) answers: Vec<Then>,
-    tasks: Vec<Task>,
-    round_at: Time,
-    runs: u64,
 }
 
 impl Site {
-    /// Three voters and some workers.
+    /// Call it before the cluster runs.
     pub(crate) fn new(
-        mut cluster: Cluster,
-        random: Random,
-        delay: Option<Duration>,
-        workers: u64,
+        cluster: &mut Cluster,
+        services: Vec<Box<dyn Workload>>,
+        setup: &Setup,
+        mut random: Random,
     ) -> Self {
-        for node in cluster.ids().into_iter().filter(|node| node.0 > FOUNDERS) {
-            cluster.crash(node, true);
+        let mut hosts = BTreeMap::new();
+        for node in cluster.ids() {
+            if node.0 > setup.hosts {
+                cluster.switch_off(node);
+                continue;
+            }
+            let applicant = applicant(node.0, format!("h{}", node.0));
+            let certificate =
+                Certificate::of(&Authority::FIRST.issue(&applicant.hosts, FIRST_DAY_S));
+            hosts.insert(
+                node,
+                Host::new(applicant, certificate, cluster.roster(node), LOWEST_LEVEL),
+            );
         }
-        let mut site = Self {
-            cluster,
-            hosts: BTreeMap::new(),
-            random,
-            delay,
-            skipped_s: 0,
+        Self {
+            hosts,
+            services,
+            operator: Operator::default(),
             checks: Checks::default(),
-            answers: Vec::new(),
-            tasks: Vec::new(),
+            calm: None,
+            lag_max: Duration::from_millis(if random.chance_ppm(500_000) { 400 } else { 5 }),
+            random,
+            lookups: SharedLookups(Rc::new(Cell::new(setup.replacement_delay))),
+            is_enrolled: setup.is_enrolled,
+            skipped_s: 0,
+            since: Time::ZERO,
             round_at: Time::ZERO,
-            runs: 0,
-        };
-        for node in (1..=FOUNDERS + workers).map(NodeId) {
-            let applicant = applicant(node.0);
-            let certificate = Trust::FIRST.issue(&applicant.address, site.unix_s());
-            let host = Host::new(applicant, certificate, LOWEST_LEVEL);
-            site.hosts
-                .insert(node, Host { is_worker: node.0 > FOUNDERS, level: LOWEST_LEVEL, ..host });
-            site.start(node);
+            jobs: Mailbox::default(),
+            finished: Rc::default(),
+            host_events: cluster.watch_hosts(),
+            connection_events: cluster.manage_links(),
+            requests: 0,
         }
-        site
-    }
-
-    pub(super) fn now(&self) -> Time {
-        self.cluster.now()
     }
 
     /// The true time.
-    pub(super) fn unix_s(&self) -> u64 {
-        FIRST_DAY_S + self.skipped_s + self.now().as_nanos() / 1_000_000_000
+    pub(super) fn unix_s(&self, cluster: &Cluster) -> u64 {
+        FIRST_DAY_S + self.skipped_s + cluster.now().as_nanos() / 1_000_000_000
     }
 
     pub(super) fn host(&mut self, node: NodeId) -> &mut Host {
         self.hosts.get_mut(&node).expect("the host exists")
+    }
+
+    pub(super) fn process(&mut self, node: NodeId) -> Option<&mut Process> {
+        self.hosts.get_mut(&node)?.process.as_mut()
     }
 
     /// The hosts that are not lost.
@@ -143,296 +138,318 @@ impl Site {
         self.hosts.iter().filter(|(_, host)| !host.is_lost).map(|(id, _)| *id).collect()
     }
 
-    pub(crate) fn is_worker(&self, node: NodeId) -> bool {
-        self.hosts.get(&node).is_none_or(|host| host.is_worker)
-    }
-
-    /// Whether a node runs and is not paused.
-    pub(super) fn is_awake(&self, node: NodeId) -> bool {
-        let runs = self.hosts.get(&node).is_some_and(|host| host.process.is_some());
-        runs && (self.is_worker(node) || self.cluster.is_awake(node))
-    }
-
-    pub(crate) fn crash(&mut self, node: NodeId) {
-        let Some(host) = self.hosts.get_mut(&node) else { return };
-        host.process = None;
-        if !host.is_worker {
-            self.cluster.crash(node, false);
-        }
-    }
-
-    /// Starts a node, unless it runs or is lost.
-    pub(crate) fn start(&mut self, node: NodeId) {
-        self.notice_crash(node);
-        let Some(host) = self.hosts.get_mut(&node) else { return };
-        if host.is_lost || host.process.is_some() {
-            return;
-        }
-        if !host.is_worker {
-            self.cluster.restart(node);
-        }
-        self.runs += 1;
-        host.start(RunId(self.runs), self.cluster.generation(node));
-        host.repairs_until = self.cluster.now() + Duration::from_millis(self.random.below(3_000));
-    }
-
-    /// Faults crash servers without telling the site.
-    fn notice_crash(&mut self, node: NodeId) {
-        let generation = self.cluster.generation(node);
-        if let Some(host) = self.hosts.get_mut(&node).filter(|host| !host.is_worker) {
-            host.process.take_if(|process| process.generation != generation);
-        }
-    }
-
-    /// Whether one node's messages reach another.
-    pub(super) fn hears(&self, node: NodeId, other: NodeId) -> bool {
-        let is_cut = |from, to| self.cluster.is_cut(from, to);
-        // A worker's link is one connection.
-        let is_link = self.is_worker(node) || self.is_worker(other);
-        let is_open = !(is_cut(other, node) || is_link && is_cut(node, other));
-        node != other && self.is_awake(other) && is_open
-    }
-
-    /// The running nodes that a node can call.
-    pub(super) fn reached(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
-        let others = self.hosts.keys().copied();
-        others.filter(move |other| self.hears(node, *other) && self.hears(*other, node))
-    }
-
-    pub(super) fn heard(&self, node: NodeId) -> BTreeSet<NodeId> {
-        let listed = self.hosts[&node].placement.addresses().into_keys();
-        listed.filter(|other| self.hears(node, *other)).collect()
-    }
-
-    /// What a node knows without asking others.
-    pub(super) fn knowledge(&self, node: NodeId) -> Knowledge {
-        let host = &self.hosts[&node];
-        let voters = host.placement.roster.voters();
-        let agreeing = voters.iter().filter(|it| **it == node || self.hears(node, **it)).count();
-        let error_s = if agreeing > voters.len() / 2 { 0 } else { host.clock_error_s };
-        Knowledge {
-            node,
-            level: host.level,
-            unix_s: self.unix_s() + error_s,
-            placement: host.placement.clone(),
-            records: host.records.clone(),
-            reports: BTreeMap::new(),
-        }
-    }
-
-    pub(super) fn survey(&self, node: NodeId, asked: impl Fn(NodeId) -> bool) -> Knowledge {
-        let answering = self.reached(node).filter(|it| asked(*it)).chain([node]);
-        let reports = answering.filter_map(|it| Some((it, self.report(it)?))).collect();
-        Knowledge { reports, ..self.knowledge(node) }
-    }
-
-    /// Surveys the nodes that a node lists.
-    pub(super) fn survey_all(&self, node: NodeId) -> Knowledge {
-        self.survey(node, |other| self.hosts[&node].placement.role(other).is_some())
-    }
-
-    fn report(&self, node: NodeId) -> Option<Report> {
-        let host = &self.hosts[&node];
-        let process = host.process.as_ref()?;
-        let servers = &self.cluster;
-        let impairment = match () {
-            () if process.stops_at.is_some() => Some(Impairment::Stopping),
-            () if self.now() < host.disk_hangs_until => Some(Impairment::DiskHangs),
-            () => None,
-        };
-        Some(Report {
-            run: process.run,
-            build_level: process.build,
-            holds_level: process.holds_level,
-            roster: RosterReport {
-                version: host.placement.roster.version,
-                has_converged: self.cluster.has_converged(node),
-                silent_ms: process.silences.durations_ms(servers.clock(node)),
-            },
-            records: host.records.version(),
-            hears: self.heard(node),
-            leaderships: self.groups_led(node).len() as u32,
-            issuer: host.certificate.trust.issuer(),
-            impairment,
-            shortfall: (self.now() < host.repairs_until).then(|| "chunks lack replicas".into()),
-            ..Report::default()
-        })
-    }
-
-    pub(super) fn groups_led(&self, node: NodeId) -> Vec<GroupId> {
-        let servers = &self.cluster;
-        let leads = |group: &GroupId| servers.raft(*group, node).is_some_and(|it| it.is_leader());
-        servers.group_ids().into_iter().filter(leads).collect()
-    }
-
-    /// The newest state that any host knows.
-    pub(super) fn newest(&self) -> Knowledge {
-        let hosts = || self.hosts.values();
-        let records = hosts().filter(|it| !it.is_worker).map(|host| &host.records);
-        let records = records.max_by_key(|it| it.version()).cloned().unwrap_or_default();
-        let table = hosts().map(|host| &host.placement.table).max_by_key(|table| table.version);
-        Knowledge {
-            node: NodeId(0),
-            level: hosts().map(|host| host.level).max().unwrap_or(0),
-            unix_s: self.unix_s(),
+    pub(super) fn newest(&self, cluster: &Cluster) -> Newest {
+        let members = self.hosts.iter().filter(|(id, _)| !cluster.is_worker(**id));
+        let records = members.flat_map(|(id, host)| [cluster.records(*id), &host.records]);
+        let tables = self.hosts.keys().map(|id| &cluster.placement(*id).table);
+        let table = tables.chain([&self.checks.table]).max_by_key(|table| table.version);
+        Newest {
+            level: self.hosts.values().map(|host| host.level).max().unwrap_or(0),
+            unix_s: self.unix_s(cluster),
             placement: Placement {
-                roster: self.cluster.newest(),
+                roster: cluster.newest_roster().clone(),
                 table: table.cloned().unwrap_or_default(),
             },
-            records,
-            reports: BTreeMap::new(),
+            records: records.max_by_key(|it| it.version()).cloned().unwrap_or_default(),
         }
     }
 
-    /// Lets a node carry out a step after a random delay.
-    pub(super) fn schedule(&mut self, node: NodeId, step: Step, then: Then) {
-        let Some(run) = self.hosts[&node].process.as_ref().map(|it| it.run) else { return };
-        let at = self.now() + Duration::from_millis(self.random.below(DELAY_MS_MAX));
-        self.tasks.push(Task { node, run, at, state: State::Decided(step, then) });
+    /// Handles all that has arrived for the managers.
+    pub(super) fn take_mail(&mut self, cluster: &mut Cluster) -> Checked {
+        loop {
+            self.since = cluster.now();
+            if let Some((node, event)) = self.host_events.pop() {
+                match event {
+                    HostEvent::Started => self.start_manager(cluster, node)?,
+                    HostEvent::Stopped => {
+                        _ = self.hosts.entry(node).and_modify(|it| it.process = None)
+                    }
+                    HostEvent::Learned => self.input(cluster, node, None)?,
+                }
+            } else if let Some((node, event)) = self.connection_events.pop() {
+                self.take_connection_event(cluster, node, event)?;
+            } else if let Some((_, job)) = self.jobs.pop() {
+                job(self, cluster)?;
+            } else {
+                return Ok(());
+            }
+        }
     }
 
-    pub(super) fn propose(&mut self, node: NodeId, summary: &str, change: Change, then: Then) {
-        let decision = quorate_controller::Decision { change, summary: summary.into() };
-        self.schedule(node, Step::Propose(decision), then);
-    }
-
-    /// Whether a node has decided a step that it has not carried out yet.
-    pub(super) fn is_busy(&self, node: NodeId) -> bool {
-        self.tasks.iter().any(|it| it.node == node && matches!(it.state, State::Decided(..)))
-    }
-
-    pub(super) fn is_writing_folder(&self, node: NodeId) -> bool {
-        let mut own = self.tasks.iter().filter(|task| task.node == node);
-        own.any(|Task { state: State::Decided(_, then) | State::Proposed(_, then), .. }| {
-            matches!(then, Then::WriteFolder(_))
+    fn start_manager(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
+        if !cluster.is_up(node) || !self.hosts.contains_key(&node) {
+            return Ok(());
+        }
+        // What the services publish depends on their own start.
+        self.services.poll(cluster)?;
+        let is_worker = cluster.is_worker(node);
+        let host = self.host(node);
+        host.is_restarting = false;
+        if is_worker {
+            host.records = Arc::new(host.records.shared());
+        }
+        cluster.set_records(node, host.records.clone());
+        let host = &self.hosts[&node];
+        let claim = Claim { address: host.applicant.address.clone(), names: None };
+        let config = Config {
+            node,
+            cluster: CLUSTER,
+            run: RunId(node.0 << 32 | cluster.generation(node)),
+            is_worker,
+            is_enrolled: self.is_enrolled,
+            has_joined: node.0 > crate::roster::FOUNDERS,
+            configured: host.configured.clone(),
+            groups: BTreeMap::new(),
+            build_level: host.installed,
+            worker_level_min: LOWEST_LEVEL,
+            level: host.level,
+            holds_level: host.has_hold_file,
+            skips: host.skips.clone(),
+            unannounced: (!host.is_announced).then_some(claim),
+        };
+        let duties = duties(&config);
+        let registration = Arc::new(self.registration(node, host.installed));
+        let state = self.observe(cluster, node, registration.clone());
+        let process = Process {
+            run: config.run,
+            started_at: cluster.now(),
+            build: config.build_level,
+            manager: Manager::new(
+                cluster.clock(node),
+                config,
+                Box::new(self.lookups.clone()),
+                state,
+            ),
+            registration,
+            demand: (0, false),
+            demand_changes: 0,
+            wake_at: None,
+            connections: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            lease_until: Time::ZERO,
+            awaited_records: (!is_worker).then_some(self.checks.acknowledged_records),
+        };
+        self.host(node).process = Some(process);
+        duties.into_iter().try_for_each(|duty| {
+            let task = Task::new(async move |node| (duty.run)(node).await);
+            self.input(cluster, node, Some(Event::Run(task)))
         })
     }
 
-    /// Lets all nodes act. Call it after each tick of the cluster.
-    pub(crate) fn tick(&mut self) -> Result<(), Failure> {
-        self.ids().into_iter().for_each(|node| self.read_replica(node));
-        self.check_operations()?;
-        self.run_tasks()?;
-        if self.now() < self.round_at {
-            return Ok(());
-        }
-        self.round_at = self.now() + ROUND;
-        self.block_links();
-        for node in self.ids() {
-            self.restart_if_due(node);
-            if self.is_awake(node) {
-                self.run_local_tasks(node)?;
-            }
-        }
-        self.check()
-    }
-
-    fn read_replica(&mut self, node: NodeId) {
-        self.notice_crash(node);
-        let Some(placement) = self.cluster.placement(node) else { return };
-        let records = self.cluster.records(node);
-        let host = self.host(node);
-        host.placement = placement;
-        let newer = |records: &Arc<Records>| {
-            records.version() >= host.records.version() && !Arc::ptr_eq(records, &host.records)
+    pub(super) fn registration(&self, node: NodeId, build: u32) -> Registration {
+        let mut registration = Registration {
+            incarnation: Incarnation(node.0),
+            address: self.hosts[&node].applicant.address.clone(),
+            rack: format!("r{}", node.0 % 3),
+            is_eligible: true,
+            build: format!("level {build}"),
+            ..Registration::default()
         };
-        if let Some(records) = records.filter(newer) {
-            let stored = Level::stored(&records).expect("the controller has written it");
-            host.level = host.level.max(stored.level.min(host.build()));
-            host.records = records;
+        self.services.register(node, &mut registration);
+        registration
+    }
+
+    /// The members whose messages reach a member. Each connects only to those in its own roster.
+    pub(super) fn heard(cluster: &Cluster, node: NodeId) -> BTreeSet<NodeId> {
+        let is_heard = |other: &NodeId| {
+            let connects = !cluster.is_worker(*other)
+                && cluster.placement(*other).roster.members.contains_key(&node);
+            *other != node && connects && cluster.is_awake(*other) && !cluster.is_cut(*other, node)
+        };
+        let members = cluster.placement(node).roster.members.keys().copied();
+        if cluster.is_worker(node) { BTreeSet::new() } else { members.filter(is_heard).collect() }
+    }
+
+    pub(super) fn observe(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        registration: Arc<Registration>,
+    ) -> Observation {
+        let placement = cluster.placement(node).clone();
+        let heard = Self::heard(cluster, node);
+        let linked = BTreeSet::from_iter(cluster.link_peers(node));
+        let voters = placement.roster.voters();
+        let agrees = |it: &&NodeId| **it == node || heard.contains(it) || linked.contains(it);
+        let is_time_agreed = voters.iter().filter(agrees).count() > voters.len() / 2;
+        let error_s = if is_time_agreed { 0 } else { self.hosts[&node].clock_error_s };
+        Observation {
+            placement,
+            records: cluster.records(node).clone(),
+            registration,
+            stuck_at: None,
+            demand_changes: self.hosts[&node].process.as_ref().map_or(0, |it| it.demand_changes),
+            heard,
+            linked,
+            applicants: BTreeSet::new(),
+            unix_s: self.unix_s(cluster) + error_s,
+            is_time_agreed,
+            is_stopping: false,
         }
     }
 
-    fn run_tasks(&mut self) -> Result<(), Failure> {
-        for task in std::mem::take(&mut self.tasks) {
-            let Task { node, run, at, .. } = task;
-            if self.hosts[&node].process.as_ref().is_none_or(|it| it.run != run) {
-                continue;
-            }
-            match task.state {
-                _ if !self.is_awake(node) && self.now() < at + TIMEOUT => self.tasks.push(task),
-                State::Decided(..) if self.now() < at => self.tasks.push(task),
-                State::Decided(Step::Restart { node: to, run }, _) => {
-                    self.order_restart(node, to, run)?;
-                }
-                State::Decided(Step::Propose(decision), then) => {
-                    self.cluster.annotate(Some(node), || format!("proposes: {}", decision.summary));
-                    self.submit(node, decision.change.clone())?;
-                    if !matches!(then, Then::Nothing) {
-                        let state = State::Proposed(decision.change, then);
-                        self.tasks.push(Task { node, run, at: self.now(), state });
-                    }
-                }
-                State::Proposed(ref change, _)
-                    if !is_applied(&self.hosts[&node].records, change) =>
-                {
-                    self.tasks.extend((self.now() < at + TIMEOUT).then_some(task));
-                }
-                State::Proposed(_, then) => self.finish(node, then)?,
-            }
+    /// Gives a node's manager an input, and carries out its effects.
+    pub(super) fn input(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        event: Option<Event>,
+    ) -> Checked {
+        let run = RunId(node.0 << 32 | cluster.generation(node));
+        let Some(process) = self.process(node).filter(|it| it.run == run) else { return Ok(()) };
+        let registration = process.registration.clone();
+        let state = self.observe(cluster, node, registration);
+        self.check_observation(cluster, node, &state)?;
+        let process = self.process(node).expect("it runs");
+        let effects = process.manager.handle(cluster.clock(node), state, event);
+        let wake_at = process.manager.deadline().map(|(at, _)| cluster.true_time(node, at));
+        if let Some(at) = wake_at
+            && process.wake_at.is_none_or(|planned| at < planned)
+        {
+            process.wake_at = Some(at);
+            let wake = move |site: &mut Self, cluster: &mut Cluster| match site
+                .process(node)
+                .and_then(|it| it.wake_at.take_if(|planned| *planned == at))
+            {
+                Some(_) => site.input(cluster, node, None),
+                None => Ok(()),
+            };
+            cluster.post(at, node, &self.jobs, Box::new(wake));
         }
-        Ok(())
+        cluster.record_step(node.0 ^ (effects.len() as u64) << 8);
+        effects.into_iter().try_for_each(|effect| self.perform(cluster, node, effect))?;
+        self.finished.take().into_iter().try_for_each(|job| job(self, cluster))
     }
 
-    /// A node changes the roster only while the groups have taken up the last change.
-    pub(super) fn submit(&mut self, node: NodeId, change: Change) -> Result<(), Failure> {
-        let is_settled = self.cluster.convergence(node) > Some(Convergence::Unsettled);
-        if is_settled || matches!(change.edit, Edit::Records(_) | Edit::Table(_)) {
-            self.cluster.change(node, change)?;
-        }
-        Ok(())
+    /// Runs a job on a host after a delay. It waits for the end of a pause, and a crash cancels it.
+    pub(super) fn later(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        delay: Duration,
+        job: impl FnOnce(&mut Self, &mut Cluster) -> Checked + 'static,
+    ) {
+        let job = self.continuation(job);
+        cluster.post(cluster.now() + delay, node, &self.jobs, job);
     }
 
-    fn finish(&mut self, node: NodeId, then: Then) -> Result<(), Failure> {
-        let host = self.host(node);
-        match then {
-            Then::Nothing => {}
-            Then::Propose(change) => self.submit(node, change)?,
-            Then::WriteFolder(credential) => host.credential = Some(credential),
-            Then::DeleteHoldFile => {
-                host.has_hold_file = false;
-                host.process.iter_mut().for_each(|process| process.holds_level = false);
-            }
-            answer @ (Then::ReportHeld(_) | Then::Welcome { .. }) => self.answers.push(answer),
+    /// Like [`Self::later`], outside the hosts.
+    pub(super) fn after(
+        &mut self,
+        cluster: &mut Cluster,
+        delay: Duration,
+        job: impl FnOnce(&mut Self, &mut Cluster) -> Checked + 'static,
+    ) {
+        cluster.post_to_client(cluster.now() + delay, &self.jobs, Box::new(job));
+    }
+
+    /// Returns the function with which the cluster starts a job, once the system group has answered.
+    pub(super) fn on_answer<
+        T: 'static,
+        F: FnOnce(&mut Self, &mut Cluster, T) -> Checked + 'static,
+    >(
+        &self,
+        node: NodeId,
+        job: F,
+    ) -> impl FnOnce(&mut Cluster, T) + use<T, F> {
+        let jobs = self.jobs.clone();
+        let since = self.since;
+        move |cluster, answer| {
+            let job = move |site: &mut Self, cluster: &mut Cluster| {
+                site.since = since;
+                job(site, cluster, answer)
+            };
+            cluster.post(cluster.now(), node, &jobs, Box::new(job));
         }
-        Ok(())
+    }
+
+    fn continuation(&self, job: impl FnOnce(&mut Self, &mut Cluster) -> Checked + 'static) -> Job {
+        let since = self.since;
+        Box::new(move |site, cluster| {
+            site.since = since;
+            job(site, cluster)
+        })
+    }
+
+    /// Gives a manager the result of an effect after a delay.
+    pub(super) fn finish<T: 'static>(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        delay: Duration,
+        done: Done<T>,
+        result: T,
+    ) {
+        self.later(cluster, node, delay, move |site, cluster| match done.is_wanted() {
+            true => site.input(cluster, node, Some(Event::Finished(done.with(result)))),
+            false => Ok(()),
+        });
+    }
+
+    /// Lets a node work on a request, and passes the result on. There is none if the node is down, or crashes first.
+    pub(super) fn request<T: 'static>(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        work: impl AsyncFnOnce(&Node) -> T + 'static,
+        then: impl FnOnce(&mut Self, &mut Cluster, T) -> Checked + 'static,
+    ) {
+        self.requests += 1;
+        let id = self.requests;
+        let finished = self.finished.clone();
+        let task = Task::new(async move |manager| {
+            let result = work(manager).await;
+            finished.borrow_mut().push(Box::new(move |site: &mut Self, cluster: &mut Cluster| {
+                site.process(node).map(|process| process.requests.remove(&id));
+                then(site, cluster, result)
+            }));
+        });
+        self.later(cluster, node, Duration::ZERO, move |site, cluster| {
+            site.process(node).map(|process| process.requests.insert(id, cluster.now()));
+            site.input(cluster, node, Some(Event::Run(task)))
+        });
+    }
+
+    fn take_connection_event(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        event: ConnectionEvent,
+    ) -> Checked {
+        let Some(Process { connections, .. }) = self.process(node) else { return Ok(()) };
+        let event = match event {
+            ConnectionEvent::Accepted(link, peer) => {
+                let id = ConnectionId::Accepted(link.0);
+                connections.insert(link, id);
+                Some(Event::Run(Task::new(async move |node| node.serve_link(id, peer).await)))
+            }
+            ConnectionEvent::Message(link, body) => {
+                connections.get(&link).map(|id| Event::Received(*id, body))
+            }
+            ConnectionEvent::Closed(link) => connections.remove(&link).map(Event::Closed),
+        };
+        self.input(cluster, node, event)
     }
 
     /// Cuts the links over which a node has a wrong address, or a certificate is refused.
-    fn block_links(&mut self) {
-        let unix_s = self.unix_s();
+    pub(super) fn block_links(&mut self, cluster: &mut Cluster) {
+        let unix_s = self.unix_s(cluster);
         for from in self.ids() {
             let host = &self.hosts[&from];
+            let roster = &cluster.placement(from).roster;
             let is_blocked = |(to, other): &(&NodeId, &Host)| {
-                let is_found = host.address_of(**to).is_none_or(|address| {
-                    *address == other.applicant.address && *address == other.certificate.address
-                });
-                **to != from
-                    && !(is_found
-                        && host.certificate.accepts(&other.certificate, unix_s)
-                        && other.certificate.accepts(&host.certificate, unix_s))
+                let is_open = host.finds(roster, **to, other)
+                    && host.certificate.accepts(&other.certificate, unix_s)
+                    && other.certificate.accepts(&host.certificate, unix_s);
+                **to != from && !is_open
             };
-            let blocked: BTreeSet<NodeId> =
-                self.hosts.iter().filter(is_blocked).map(|(to, _)| *to).collect();
+            let blocked =
+                BTreeSet::from_iter(self.hosts.iter().filter(is_blocked).map(|(to, _)| *to));
             let before = std::mem::replace(&mut self.host(from).blocked, blocked.clone());
-            for to in before.difference(&blocked) {
-                self.cluster.network().join(from, *to);
-            }
+            before.difference(&blocked).for_each(|to| cluster.network().join(from, *to));
         }
         for (from, host) in &self.hosts {
-            for to in &host.blocked {
-                self.cluster.network().cut_one_way(*from, *to);
-            }
+            host.blocked.iter().for_each(|to| cluster.network().cut_one_way(*from, *to));
         }
     }
-}
-
-/// Whether the records have been written by a change, as far as their values tell.
-fn is_applied(records: &Records, change: &Change) -> bool {
-    let Edit::Records(edits) = &change.edit else { return false };
-    edits.iter().all(|edit| {
-        let record = records.get(edit.section, &edit.key);
-        record.map(|it| &it.value) == edit.value.as_ref()
-            && record.is_none_or(|it| it.version > edit.expected)
-    })
 }

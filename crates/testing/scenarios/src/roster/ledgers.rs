@@ -12,13 +12,13 @@ use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::simulation::{Awaited, Checked, PAUSE_MAX, Workload};
 
 /// The property that all groups converge on the newest member list.
-pub(super) const CONVERGENCE: &str = "every group has the members of the list";
+pub(crate) const CONVERGENCE: &str = "every group has the members of the list";
 /// The value of the write that shows progress after the faults.
 const LAST: u64 = 1 << 40;
 
 /// Performs the plan's writes on one group. It has recovered once the group matches the list and accepts a write.
 pub(crate) struct LedgerWriters {
-    group: Handle<Clerk>,
+    pub(super) group: Handle<Clerk>,
     acknowledged: BTreeSet<u64>,
     /// When the pauses are over, so that any member can accept the last write.
     awake_at: Time,

@@ -14,7 +14,6 @@
 //! The simulator does not reject connections from non-members, so removed servers can still
 //! communicate.
 
-pub(crate) mod cluster;
 pub(crate) mod ledgers;
 mod operator;
 pub mod replacement;

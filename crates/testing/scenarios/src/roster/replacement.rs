@@ -1,7 +1,7 @@
 //! Tests the replacement of dead voters under faults (RAFT-22). Three voters and three workers suffer
 //! the usual crashes and partitions, and outages that last longer than the delay.
 //!
-//! The controller decides, on the hosts of the scenario `management`.
+//! The nodes' real management decides, as in the scenario `management`.
 //! Raft's properties, which exclude two majorities, must hold in every group after each step. Every
 //! roster must have three voters and at most one learner.
 //!
@@ -9,183 +9,136 @@
 //! return by themselves. When the dead come back they must become workers, and no acknowledged write
 //! may be lost. Finally a voter falls silent, and an operator tries to remove another one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Random, Time};
+use quorate_contracts::{GroupId, NodeId, Random, Time};
+use quorate_sim::{Cluster, Handle};
 
-use super::cluster::Cluster;
+use super::ledgers::LedgerWriters;
 use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
+use crate::agreement::follows_roster;
 use crate::faults::plan::{Action, TICK};
-use crate::management::Site;
-use crate::raft::STORM;
-use crate::script::{self, Keep, Script, Scripted};
+use crate::ledger::Clerk;
+use crate::management::silent_voter::remove_beside_silent_voter;
+use crate::management::{self, QUIET, Setup, Site};
+use crate::report::ensure;
+use crate::script::{self, Keep, Script};
+use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
 use crate::{Failure, Report, RunOptions, Summary};
 
 /// The scenario's name.
 pub const NAME: &str = "replacement";
 
+const OUTAGE: &str = "switch a member off for some seconds";
+
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    script::run(draw(NAME, seed), options, Run::new)
+    let script = draw(NAME, seed)
+        .without(|action| action.changes_members() || action.harms_disk())
+        .with_actions(OUTAGE, 6_000, |_, random| Action::Custom {
+            name: OUTAGE,
+            node: NodeId(0),
+            pick: random.next_u64(),
+        });
+    script::run(script, options, simulation)
 }
 
-struct Run {
-    script: Script,
-    site: Site,
-    random: Random,
-    /// The nodes that do not restart, and until when.
-    outages: BTreeMap<NodeId, Time>,
+fn simulation(script: Script, keep: Keep) -> Simulation<Site> {
+    let (mut groups, registry) = management::system_group();
+    let ledgers =
+        Vec::from_iter((1..=LEDGERS).map(|id| LedgerWriters::new(&mut groups, GroupId(id))));
+    let ledger = ledgers[0].group.clone();
+    let mut services: Vec<Box<dyn Workload>> = vec![registry];
+    services.extend(ledgers.into_iter().map(|it| Box::new(it) as Box<dyn Workload>));
+    services.push(Box::new(Outages::default()));
+    let mut cluster = script.cluster(keep, management::world(&script, keep), groups);
+    let mut random = Random::new(script.seed).derive("replacement");
+    let delay = Duration::from_millis(random.between(500, 3_000));
+    let setup = Setup { hosts: SERVERS, is_enrolled: false, replacement_delay: Some(delay) };
+    let site = Site::new(&mut cluster, services, &setup, random.derive("site"));
+    Simulation::new(script, Phases::USUAL, cluster, site).with_epilogue(move |run| {
+        lose_a_voter(run, &ledger, &mut random)?;
+        // From here on, the operator lowers the number of voters.
+        run.workload.services.pop();
+        remove_beside_silent_voter(run, &ledger)
+    })
 }
 
-impl Run {
-    fn new(script: Script, keep: Keep) -> Self {
-        let mut random = Random::new(script.seed).derive("outages");
-        let cluster = Cluster::new(script.seed, &script.profile, keep.trace, LEDGERS);
-        let delay = Duration::from_millis(random.between(500, 3_000));
-        let site = Site::new(cluster, random.derive("site"), Some(delay), SERVERS - FOUNDERS);
-        Self { script, site, random, outages: BTreeMap::new() }
+/// The hosts that are switched off, and until when.
+#[derive(Default)]
+struct Outages(Vec<(NodeId, Time)>);
+
+impl Workload for Outages {
+    fn tick(&mut self, cluster: &mut Cluster) -> Checked {
+        let now = cluster.now();
+        self.0
+            .extract_if(.., |(_, until)| *until <= now)
+            .for_each(|(node, _)| cluster.switch_on(node));
+        let roster = cluster.newest_roster();
+        let is_orderly =
+            roster.voters().len() == FOUNDERS as usize && roster.observers().len() <= 1;
+        ensure(is_orderly, "one voter is replaced at a time", || format!("{roster:?}"))
     }
 
-    fn tick(&mut self) -> Result<(), Failure> {
-        self.site.cluster.run_for(TICK)?;
-        self.site.cluster.take_changes();
-        self.site.cluster.take_ledger_replies();
-        self.site.tick()?;
-        let roster = self.site.cluster.newest();
-        if roster.voters().len() != FOUNDERS as usize || roster.observers().len() > 1 {
-            return Err(Failure::safety("one voter is replaced at a time", format!("{roster:?}")));
+    /// A second outage at the same time is rare.
+    fn perform(&mut self, cluster: &mut Cluster, action: &Action) -> Checked {
+        if let Action::Custom { name: OUTAGE, pick, .. } = *action {
+            let mut random = Random::new(pick);
+            if self.0.is_empty() || random.chance_ppm(150_000) {
+                let node = cluster.any_member(&mut random);
+                cluster.switch_off(node);
+                self.0.push((
+                    node,
+                    cluster.now() + Duration::from_millis(random.between(500, 6_000)),
+                ));
+            }
         }
         Ok(())
     }
 
-    fn run_until(
-        &mut self,
-        property: &'static str,
-        mut holds: impl FnMut(&mut Self) -> Result<(), String>,
-    ) -> Result<(), Failure> {
-        let end = self.site.cluster.now() + RECOVERY_TIMEOUT;
-        loop {
-            self.tick()?;
-            match holds(self) {
-                Ok(()) => return Ok(()),
-                Err(what) if self.site.cluster.now() >= end => {
-                    return Err(Failure::liveness(property, what));
-                }
-                Err(_) => {}
-            }
-        }
-    }
-
-    fn perform(&mut self, action: &Action) -> Result<(), Failure> {
-        match *action {
-            Action::Restart { node } if self.outages.contains_key(&node) => {}
-            Action::Restart { node } => self.site.start(node),
-            Action::Crash { node, .. } if self.site.is_worker(node) => {
-                self.site.crash(node);
-            }
-            _ => self.site.cluster.perform(action, &self.script.profile)?,
-        }
-        Ok(())
-    }
-
-    /// Ends the outages that are over, and sometimes begins one.
-    fn cause_outages(&mut self) {
-        let now = self.site.cluster.now();
-        for (node, _) in self.outages.extract_if(.., |_, until| *until <= now) {
-            self.site.start(node);
-        }
-        if self.random.chance_ppm(if self.outages.is_empty() { 30_000 } else { 1_000 }) {
-            let node = self.any_member();
-            self.outages.insert(node, now + Duration::from_millis(self.random.between(500, 6_000)));
-            self.site.crash(node);
-        }
-    }
-
-    fn any_member(&mut self) -> NodeId {
-        let members: Vec<NodeId> = self.site.cluster.newest().members.into_keys().collect();
-        members[self.random.below(members.len() as u64) as usize]
-    }
-
-    /// Checks that three voters run and agree, and that no promotion is under way.
-    fn is_whole(&mut self) -> Result<(), String> {
-        let learners = self.site.cluster.newest().observers();
-        if !learners.is_empty() {
-            return Err(format!("{learners:?} is still a learner"));
-        }
-        self.site.cluster.agreement()
-    }
-
-    /// Starts all nodes, and waits until those outside the roster are workers.
-    fn converge(&mut self) -> Result<(), Failure> {
-        for node in (1..=SERVERS).map(NodeId) {
-            self.site.start(node);
-        }
-        // Pauses and late proposals end within this time.
-        let quiet = self.site.cluster.now() + Duration::from_secs(12);
-        while self.site.cluster.now() < quiet {
-            self.tick()?;
-        }
-        self.run_until("every node has the role that the roster gives it", |run| {
-            run.is_whole()?;
-            let members = run.site.cluster.newest().members;
-            let is_wrong = |id: &NodeId| run.site.is_worker(*id) == members.contains_key(id);
-            let wrong = (1..=SERVERS).map(NodeId).find(is_wrong);
-            wrong.map_or(Ok(()), |id| Err(format!("{id} has the wrong role for {members:?}")))
-        })
-    }
-
-    /// Kills a voter, and in some runs the first candidate too.
-    fn lose_a_voter(&mut self) -> Result<(), Failure> {
-        let voter = self.any_member();
-        let mut kills_candidate = self.random.chance_ppm(300_000);
-        self.site.crash(voter);
-        self.run_until("the number of voters returns", |run| {
-            let learner = run.site.cluster.newest().observers().first().copied();
-            if let Some(candidate) = learner.filter(|_| kills_candidate) {
-                kills_candidate = false;
-                run.site.crash(candidate);
-            }
-            run.is_whole()
-        })
-    }
-
-    fn check_writes(&mut self) -> Result<(), Failure> {
-        const LAST: u64 = 1 << 40;
-        let member = self.any_member();
-        self.site.cluster.write(member, LAST)?;
-        self.run_until("progress", |run| {
-            let is_done = run.site.cluster.has_written(LAST);
-            is_done.then_some(()).ok_or_else(|| format!("{member} cannot write to every group"))
-        })?;
-        self.site.cluster.check_ledgers(member)
+    fn recover(&mut self, _: &mut Cluster) -> Awaited {
+        Ok(None)
     }
 }
 
-impl Scripted for Run {
-    fn run(&mut self) -> Result<(), Failure> {
-        let mut plan = std::mem::take(&mut self.script.plan).into_iter().peekable();
-        while self.site.cluster.now() < Time::ZERO + STORM {
-            self.tick()?;
-            while let Some(planned) = plan.next_if(|planned| planned.at <= self.site.cluster.now())
-            {
-                self.perform(&planned.action)?;
-            }
-            if self.site.cluster.now() > Time::from_millis(2_000) {
-                self.cause_outages();
-            }
-        }
-        self.site.cluster.stop_faults();
-        self.converge()?;
-        self.lose_a_voter()?;
-        self.converge()?;
-        self.check_writes()?;
-        self.site.remove_beside_silent_voter()
+/// Checks that three voters run and agree, and that no promotion is under way.
+fn is_whole(cluster: &Cluster, ledger: &Handle<Clerk>) -> Result<(), String> {
+    let roster = cluster.newest_roster();
+    match roster.members.iter().find(|(id, member)| !member.votes || cluster.is_off(**id)) {
+        Some((id, _)) => Err(format!("{id} is a learner, or dead")),
+        None => follows_roster(cluster, ledger),
     }
+}
 
-    fn cluster(&self) -> &quorate_sim::Cluster {
-        &self.site.cluster
-    }
+/// Kills a voter, and in some runs the first candidate too. They come back once they have been replaced.
+fn lose_a_voter(
+    run: &mut Simulation<Site>,
+    ledger: &Handle<Clerk>,
+    random: &mut Random,
+) -> Checked {
+    let mut kills_candidate = random.chance_ppm(300_000);
+    run.cluster.switch_off(run.cluster.any_member(random));
+    run.wait(RECOVERY_TIMEOUT, TICK, |run| {
+        if let Some(&candidate) = run.cluster.newest_roster().observers().first()
+            && std::mem::take(&mut kills_candidate)
+        {
+            run.cluster.switch_off(candidate);
+        }
+        let missing = is_whole(&run.cluster, ledger).err();
+        Ok(missing.map(|what| Failure::liveness("the number of voters returns", what)))
+    })?;
+    run.cluster.ids().into_iter().for_each(|node| run.cluster.switch_on(node));
+    run.run_for(QUIET)?;
+    run.wait(RECOVERY_TIMEOUT, TICK, |Simulation { cluster, .. }| {
+        let members = &cluster.newest_roster().members;
+        let wrong =
+            cluster.ids().into_iter().find(|id| cluster.is_worker(*id) == members.contains_key(id));
+        let missing = wrong.map(|id| format!("{id} has the wrong role for {members:?}"));
+        let property = "every node has the role that the roster gives it";
+        Ok(missing
+            .or(is_whole(cluster, ledger).err())
+            .map(|what| Failure::liveness(property, what)))
+    })
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ pub(crate) fn add_groups(groups: &mut Groups, _seed: u64) -> Handles {
 }
 
 /// One client publishes configurations. The other two do everything else, one of them with linearizable reads.
-#[cfg_attr(not(test), expect(dead_code, reason = "only a test uses it so far"))]
 pub(crate) fn new(group: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn Workload> {
     cluster.require_counts([super::workload::OPERATION]);
     let load = Load { clients: 3, pause_ms: (200, 800), ..Load::BUSY };

@@ -225,7 +225,8 @@ impl Cluster {
     fn config(&self, id: NodeId) -> Config {
         let options = &self.env.options;
         let founders = options.founder_count();
-        let incarnation = self.incarnation(id);
+        let machine = self.env.machines.get(id);
+        let incarnation = machine.map_or(Incarnation::FOUNDER, |machine| machine.incarnation);
         let known = (1..=founders).map(NodeId).filter(|_| incarnation == Incarnation::FOUNDER);
         let mut config = Config::new(id, known);
         config.incarnation = incarnation;
@@ -402,7 +403,7 @@ impl Cluster {
 
     /// A server's incarnation, which changes when it is [replaced](Self::replace).
     pub fn incarnation(&self, id: NodeId) -> Incarnation {
-        self.env.machines.get(id).map_or(Incarnation::FOUNDER, |machine| machine.incarnation)
+        self.env.machines.get(id).map_or(Incarnation::FOUNDER, |machine| machine.directory)
     }
 
     /// Whether a server is up.
@@ -537,6 +538,14 @@ impl Cluster {
     /// added to the cluster. The old server must already [have left](Self::has_left) the cluster.
     pub fn replace(&mut self, id: NodeId) {
         self.annotate(Some(id), || "gets an empty disk".to_string());
+        if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
+            machine.directory.0 += 1;
+        }
+        self.discard_log(id);
+    }
+
+    /// Deletes a stopped server's Raft state, as a member does when it becomes a worker. Its other files stay.
+    pub fn discard_log(&mut self, id: NodeId) {
         if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.replace();
             self.env.groups.iter_mut().for_each(|(_, watched)| watched.safety.forget(id));

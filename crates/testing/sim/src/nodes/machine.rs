@@ -43,6 +43,8 @@ pub(crate) struct Machine {
     pub(crate) skips: BTreeMap<GroupId, Skips>,
     /// Whether the server has been upgraded to a build that can host newly introduced groups.
     pub(crate) is_upgraded: bool,
+    /// Changes when all its files are lost, and not only the log.
+    pub(crate) directory: Incarnation,
     pub(crate) is_up: bool,
     /// The process generation. Events scheduled for an earlier generation are dropped.
     pub(crate) generation: u64,
@@ -89,6 +91,7 @@ impl Machine {
             placement: Placement::default(),
             records: Arc::default(),
             are_records_usable: false,
+            directory: Incarnation::FOUNDER,
             is_worker: id.0 > options.nodes - options.workers,
             is_off: false,
             skips: BTreeMap::new(),
