@@ -154,12 +154,14 @@ impl Harness {
         })
     }
 
-    pub(super) fn begin(&mut self, program: Program) {
+    /// Submits a job at once, so that no measurement includes the wait for a tick.
+    pub(super) fn begin(&mut self, program: Program) -> Checked {
         self.workload.submit(program, self.cluster.now(), None);
+        self.workload.call_all(&mut self.cluster)
     }
 
     pub(super) fn job(&mut self, program: Program) -> Result<JobStatus, Failure> {
-        self.begin(program);
+        self.begin(program)?;
         self.finish()
     }
 
@@ -228,7 +230,7 @@ fn parallelism(harness: &mut Harness, kind: Kind) -> Checked {
 fn job_count(harness: &mut Harness) -> Checked {
     let late = [NodeId(4), NodeId(5)];
     late.into_iter().for_each(|node| harness.cluster.crash(node, true));
-    harness.begin(lab((2_000, 5_000)));
+    harness.begin(lab((2_000, 5_000)))?;
     harness.run_ms(4_000)?;
     late.into_iter().for_each(|node| harness.cluster.restart(node));
     let job = harness.finish()?;
@@ -238,7 +240,7 @@ fn job_count(harness: &mut Harness) -> Checked {
 /// The output must be complete when the client learns that the job has finished, and must not
 /// change afterwards.
 fn early_exit(harness: &mut Harness) -> Checked {
-    harness.begin(lab((10, 3_000)));
+    harness.begin(lab((10, 3_000)))?;
     harness.wait_until("every job ends", |harness| harness.workload.is_done())?;
     let first = harness.workload.hosts.folders[&1].published.clone();
     harness.run_ms(5_000)?;
@@ -248,7 +250,7 @@ fn early_exit(harness: &mut Harness) -> Checked {
 }
 
 fn crash(harness: &mut Harness) -> Checked {
-    harness.begin(lab((50, 300)).unreliable(333_000));
+    harness.begin(lab((50, 300)).unreliable(333_000))?;
     for _ in 0..10 {
         let node = harness.workload.any_member();
         harness.run_ms(1_500)?;
@@ -267,7 +269,7 @@ fn locality(harness: &mut Harness) -> Checked {
 /// happens.
 fn killed_worker(harness: &mut Harness) -> Checked {
     let base_ms = harness.job(sort())?.elapsed_ms;
-    harness.begin(sort());
+    harness.begin(sort())?;
     let moment = harness.workload.random.below(base_ms * 9 / 10);
     harness.run_ms(moment)?;
     harness.bounce(NodeId(5))?;
@@ -295,7 +297,7 @@ fn killed_leader(harness: &mut Harness) -> Checked {
     let base_ms = harness.job(program.clone())?.elapsed_ms;
     for (kind, within_ms) in [(Kind::Map, 2_000), (Kind::Reduce, 1_000), (Kind::Commit, 2)] {
         let began = harness.cluster.now();
-        harness.begin(program.clone());
+        harness.begin(program.clone())?;
         harness.reach(kind)?;
         let moment = harness.workload.random.below(within_ms);
         harness.run_ms(moment)?;
@@ -325,7 +327,7 @@ fn killed_leader(harness: &mut Harness) -> Checked {
 /// The job completes while a worker is paused. That worker's attempt finishes during the pause and
 /// is reported too late.
 fn paused_worker(harness: &mut Harness) -> Checked {
-    harness.begin(lab((300, 600)));
+    harness.begin(lab((300, 600)))?;
     harness.run_ms(800)?;
     harness.cluster.pause(NodeId(2), Duration::from_secs(30));
     let ms = harness.finish()?.elapsed_ms;
@@ -338,7 +340,7 @@ fn hanging_disk(harness: &mut Harness) -> Checked {
     program.policy.timeout_ms = 0;
     program.policy.reduce.backups = false;
     for node in [NodeId(1), NodeId(2)] {
-        harness.begin(program.clone());
+        harness.begin(program.clone())?;
         harness.reach(Kind::Reduce)?;
         harness.workload.hosts.hanging = Some(node);
         harness.cluster.request(&harness.workload.group, node, Request::DiskHangs(true))?;
@@ -357,7 +359,7 @@ fn hanging_disk(harness: &mut Harness) -> Checked {
 /// A slow map task and its backup finish at the same instant.
 fn photo_finish(harness: &mut Harness) -> Checked {
     harness.workload.hosts.slow = Some(NodeId(2));
-    harness.begin(Program::new(3, 1, (1_000, 1_000)));
+    harness.begin(Program::new(3, 1, (1_000, 1_000)))?;
     harness.wait_until("a straggler gets a backup", |harness| {
         harness.attempts(1).iter().any(|it| it.is_backup)
     })?;
@@ -371,7 +373,7 @@ fn photo_finish(harness: &mut Harness) -> Checked {
 
 /// A running worker loses its map output while reduce tasks occupy all slots.
 fn lost_map_output(harness: &mut Harness) -> Checked {
-    harness.begin(lab((300, 300)));
+    harness.begin(lab((300, 300)))?;
     harness.reach(Kind::Reduce)?;
     let deleted = std::mem::take(&mut harness.workload.hosts.host(NodeId(2)).outputs).len() as u64;
     let job = harness.finish()?;
@@ -398,7 +400,7 @@ fn blocked_shuffle(harness: &mut Harness) -> Checked {
 }
 
 fn fair_share(harness: &mut Harness) -> Checked {
-    harness.begin(Program::new(100, 0, (400, 600)));
+    harness.begin(Program::new(100, 0, (400, 600)))?;
     harness.run_ms(1_000)?;
     let ms = harness.job(Program::new(2, 1, (50, 50)))?.elapsed_ms;
     harness.expect(

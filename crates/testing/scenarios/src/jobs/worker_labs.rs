@@ -65,7 +65,7 @@ pub(super) fn rack_locality(harness: &mut Harness) -> Checked {
 /// A worker begins to drain while it runs its first two maps.
 pub(super) fn draining(harness: &mut Harness) -> Checked {
     let node = NodeId(4);
-    harness.begin(Program::new(16, 4, (1_000, 1_000)));
+    harness.begin(Program::new(16, 4, (1_000, 1_000)))?;
     harness.reach(Kind::Map)?;
     harness.workload.edit_table(node, |it| it.is_draining = true);
     let running = harness.ask_holdings(node)?;
@@ -95,7 +95,7 @@ pub(super) fn hundred_kills(harness: &mut Harness) -> Checked {
     let mut program = Program::new(600, 240, (1_000, 3_000));
     program.policy.map.failures_max = 1;
     program.policy.reduce.failures_max = 1;
-    harness.begin(program);
+    harness.begin(program)?;
     let mut workers = harness.workers();
     for kill in 0..100 {
         let node = workers[harness.workload.random.below(workers.len() as u64) as usize];
@@ -112,7 +112,7 @@ pub(super) fn hundred_kills(harness: &mut Harness) -> Checked {
     let was_running = !harness.workload.is_done();
     let job = harness.finish()?;
     let lost = harness.count(&job, |it| it.state == AttemptState::Lost);
-    let figure = format!("{lost} attempts lost; the job took {} ms", job.elapsed_ms);
+    let figure = format!("{lost} attempts lost");
     harness.expect("a sort outlasts its workers", was_running && lost > 100, figure)
 }
 

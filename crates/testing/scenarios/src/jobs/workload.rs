@@ -235,6 +235,11 @@ impl JobService {
         self.schedule(cluster, node, due);
     }
 
+    /// Lets each client call whose time has come.
+    pub(super) fn call_all(&mut self, cluster: &mut Cluster) -> Checked {
+        (0..self.clients.len()).try_for_each(|client| self.call(cluster, client))
+    }
+
     fn call(&mut self, cluster: &mut Cluster, number: usize) -> Checked {
         let now = cluster.now();
         let client = &mut self.clients[number];
@@ -350,7 +355,7 @@ impl Workload for JobService {
             }
         }
         cluster.ids().into_iter().try_for_each(|node| self.drive(cluster, node))?;
-        (0..self.clients.len()).try_for_each(|client| self.call(cluster, client))
+        self.call_all(cluster)
     }
 
     fn perform(&mut self, _: &mut Cluster, action: &Action) -> Checked {
