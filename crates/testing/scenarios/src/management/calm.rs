@@ -22,7 +22,7 @@ use super::operator::{BORROWER, rolling_restart};
 use super::plan::Request;
 use super::site::{Newest, Site};
 use crate::Failure;
-use crate::simulation::Awaited;
+use crate::simulation::{Awaited, Workload};
 
 const STAGE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Pauses and late proposals end within this time.
@@ -78,12 +78,12 @@ impl Site {
             let calm = self.calm();
             let Some(&(property, stage)) = STAGES.get(calm.stage) else { return Ok(None) };
             if now < calm.attempt_at {
-                let failure = Failure::liveness(property, calm.missing.clone());
-                return if now < calm.stage_began + STAGE_TIMEOUT {
-                    Ok(Some(failure))
-                } else {
-                    Err(failure)
-                };
+                let mut what = calm.missing.clone();
+                if now < calm.stage_began + STAGE_TIMEOUT {
+                    return Ok(Some(Failure::liveness(property, what)));
+                }
+                what.extend(self.ids().into_iter().map(|node| self.describe(cluster, node)));
+                return Err(Failure::liveness(property, what));
             }
             let newest = self.newest(cluster);
             let mut members = newest.placement.roster.voters();
@@ -98,6 +98,28 @@ impl Site {
                 None => (calm.stage, calm.stage_began) = (calm.stage + 1, now),
             }
         }
+    }
+
+    /// A node's state, as a line of a failure's report.
+    fn describe(&self, cluster: &Cluster, node: NodeId) -> String {
+        let placement = cluster.placement(node);
+        let mut line = format!(
+            "\n  {node}: {:?}, roster {}, records {}",
+            placement.role(node),
+            placement.roster.version.0,
+            cluster.records(node).version()
+        );
+        let blocked = &self.hosts[&node].blocked;
+        line.extend(placement.is_draining(node).then_some(", draining"));
+        line.extend((!blocked.is_empty()).then(|| format!(", cannot dial {blocked:?}")));
+        line.extend(self.services.shortfall(cluster, node).map(|it| format!(", {it}")));
+        if !cluster.is_worker(node) && !cluster.has_converged(node) {
+            for group in cluster.group_ids() {
+                let state = cluster.raft(group, node).map(|it| (it.leader(), it.commit(), it.membership()));
+                line += &format!("\n    group {group}: leader, commit and members are {state:?}");
+            }
+        }
+        line
     }
 
     fn calm(&mut self) -> &mut Calm {

@@ -90,6 +90,10 @@ impl Site {
         if request.is_about_a_node() && !self.ids().contains(&node) {
             return Ok(());
         }
+        cluster.annotate(Some(at), || match request.is_about_a_node() {
+            true => format!("{}: {node}", request.name()),
+            false => request.name().into(),
+        });
         let placement = self.newest(cluster).placement;
         let has_spare_voter = placement.roster.voters().len() > 2;
         let is_worker = placement.role(node) == Some(Role::Worker);
