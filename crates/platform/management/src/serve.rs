@@ -361,14 +361,12 @@ fn start(
         handles.start_manager(&groups, &services, published.subscribe(), skips, opened.records.1);
     groups.add(calls);
     groups.add(timekeeping);
-    if !config.is_worker() {
-        let manager = manager.clone();
-        lanes.open(Lane::LINK, move |worker, channel| {
-            if let Ok(channel) = channel.attach() {
-                spawn_local(manager.clone().accept_link(worker, channel));
-            }
-        });
-    }
+    let driver = manager.clone();
+    lanes.open(Lane::LINK, move |peer, channel| {
+        if let Ok(channel) = channel.attach() {
+            spawn_local(driver.clone().accept_link(peer, channel));
+        }
+    });
 
     let traffic = Traffic::default();
     let events = Queue::new(waker.clone());

@@ -38,6 +38,9 @@ impl Node {
     pub async fn serve_link(&self, id: ConnectionId, peer: NodeId) {
         let connection = Connection::new(self, id, peer);
         let Some(body) = connection.next().await else { return };
+        if self.config.is_worker {
+            return connection.send(&Control::Redirect(self.placement().roster));
+        }
         let served = match Control::from_bytes(&body) {
             _ if body.len() > REGISTRATION_BYTES_MAX => {
                 Err("its addresses and rack are longer than 8 KiB")

@@ -42,6 +42,9 @@ enum Control {
     Released(Roster),
     /// The changes of the records.
     Records(RecordsUpdate),
+    /// A worker's answer to any first message: its roster. The other node may have been away while all members that
+    /// it knows were replaced.
+    Redirect(Roster),
 }
 
 wire_format!(enum Control {
@@ -51,4 +54,5 @@ wire_format!(enum Control {
     4 => AskRelease(directory),
     5 => Released(roster),
     6 => Records(update),
+    7 => Redirect(roster),
 });

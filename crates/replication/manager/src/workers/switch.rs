@@ -4,6 +4,7 @@
 //! others stop sending it once the member has left, and refuse its control connection. So it asks
 //! each member that it does not hear whether it may go, on the lane that is open to workers.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -38,11 +39,15 @@ impl Node {
     }
 
     async fn released(&self) -> Roster {
+        // The newest roster that a former member has redirected this node to.
+        let redirected = &RefCell::new(Roster::default());
         loop {
             self.sleep(ASK_EVERY).await;
-            let members = self.members_to_ask();
+            let members = self.members_to_ask(redirected.borrow().clone());
             let ask = |(member, address)| {
-                Box::pin(async move { self.ask_for_release(member, address).await.ok_or(()) })
+                Box::pin(async move {
+                    self.ask_for_release(member, address, redirected).await.ok_or(())
+                })
             };
             if !members.is_empty()
                 && let Some(Ok((roster, _))) =
@@ -53,8 +58,9 @@ impl Node {
         }
     }
 
-    fn members_to_ask(&self) -> BTreeMap<NodeId, String> {
-        let mut members = self.placement().roster.members;
+    fn members_to_ask(&self, redirected: Roster) -> BTreeMap<NodeId, String> {
+        let own = self.placement().roster;
+        let mut members = if redirected.version > own.version { redirected } else { own }.members;
         let connected = self.heard_members();
         let has_left = members.remove(&self.id).is_none();
         members.retain(|id, _| has_left || !connected.contains(id));
@@ -66,13 +72,22 @@ impl Node {
     }
 
     /// Returns a member's roster if that member releases this node.
-    async fn ask_for_release(&self, member: NodeId, address: String) -> Option<Roster> {
+    async fn ask_for_release(
+        &self,
+        member: NodeId,
+        address: String,
+        redirected: &RefCell<Roster>,
+    ) -> Option<Roster> {
         let connection = Connection::dial(self, member, &address).await.ok()?;
         let directory = self.observed().registration.incarnation;
         connection.send(&Control::AskRelease(directory));
         match Control::from_bytes(&connection.next().await?) {
             Ok(Control::Released(theirs)) if self.placement().roster.accepts_release(&theirs) => {
                 Some(theirs)
+            }
+            Ok(Control::Redirect(theirs)) if theirs.version > redirected.borrow().version => {
+                redirected.replace(theirs);
+                None
             }
             _ => None,
         }

@@ -100,6 +100,11 @@ impl Node {
                     }
                     self.publish(Update::RecordsAreUsable);
                 }
+                Ok(Control::Redirect(roster))
+                    if roster.version > self.placement().roster.version =>
+                {
+                    return self.publish(Update::Roster(roster));
+                }
                 Ok(Control::Refused(reason)) => return self.record_refusal(voter, Some(reason)),
                 Ok(_) | Err(_) => return,
             }

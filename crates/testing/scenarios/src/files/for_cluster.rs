@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_contracts::{GroupId, NodeId, Random, RequestId};
 use quorate_files::{Config, HOLDINGS, Master, State, describe_loss, describe_shortfall};
 use quorate_raft::Replica;
-use quorate_roster::Departure;
+use quorate_roster::{Departure, Registration};
 use quorate_sim::{Cluster, Groups, Handle};
 
 use super::audit;
@@ -122,6 +122,10 @@ impl Workload for Files {
         Ok(self.clients.finish())
     }
 
+    fn register(&self, _: NodeId, registration: &mut Registration) {
+        registration.services.insert(quorate_files::SERVICE.into());
+    }
+
     fn holdings(
         &self,
         cluster: &Cluster,
@@ -150,7 +154,7 @@ impl Workload for Files {
 #[cfg(test)]
 mod tests {
     use quorate_contracts::Time;
-    use quorate_roster::{Change, Edit, Registration, TableEdit};
+    use quorate_roster::{Change, Edit, TableEdit};
     use quorate_sim::WorldOptions;
 
     use super::*;

@@ -115,7 +115,8 @@ impl Site {
         line.extend(self.services.shortfall(cluster, node).map(|it| format!(", {it}")));
         if !cluster.is_worker(node) && !cluster.has_converged(node) {
             for group in cluster.group_ids() {
-                let state = cluster.raft(group, node).map(|it| (it.leader(), it.commit(), it.membership()));
+                let state =
+                    cluster.raft(group, node).map(|it| (it.leader(), it.commit(), it.membership()));
                 line += &format!("\n    group {group}: leader, commit and members are {state:?}");
             }
         }
@@ -137,8 +138,10 @@ impl Site {
             self.renew_users(cluster, at);
             self.rotate(cluster, at, Request::Rotate);
         }
-        let has_all =
-            self.ids().into_iter().all(|it| cluster.records(it).version() > 0 || !self.is_enrolled);
+        let has_all = self
+            .ids()
+            .into_iter()
+            .all(|it| Authority::read(cluster.records(it)).is_some() || !self.is_enrolled);
         if waited < QUIET || !has_all {
             return Some("a node has no records".into());
         }

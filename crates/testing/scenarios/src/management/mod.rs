@@ -41,6 +41,7 @@ use crate::roster::{FOUNDERS, member};
 use crate::script::{self, Keep, Script};
 use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
 use crate::{Failure, Report, RunOptions, Summary, files};
+use authority::Authority;
 pub(crate) use calm::QUIET;
 use plan::{Request, Theme, themes};
 pub(crate) use site::{Setup, Site};
@@ -169,7 +170,7 @@ impl Site {
             }
         }
         if self.is_enrolled
-            && newest.records.version() == 0
+            && Authority::read(&newest.records).is_none()
             && let Some(leader) = cluster.leader().filter(|it| cluster.is_awake(*it))
         {
             cluster.propose(leader, self.first_records(cluster), |_, _| {})?;

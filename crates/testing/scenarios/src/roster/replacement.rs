@@ -15,7 +15,7 @@ use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_sim::{Cluster, Handle};
 
 use super::ledgers::LedgerWriters;
-use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
+use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, draw};
 use crate::agreement::follows_roster;
 use crate::faults::plan::{Action, TICK};
 use crate::ledger::Clerk;
@@ -54,7 +54,8 @@ fn simulation(script: Script, keep: Keep) -> Simulation<Site> {
     let mut cluster = script.cluster(keep, management::world(&script, keep), groups);
     let mut random = Random::new(script.seed).derive("replacement");
     let delay = Duration::from_millis(random.between(500, 3_000));
-    let setup = Setup { hosts: SERVERS, is_enrolled: false, replacement_delay: Some(delay) };
+    let setup =
+        Setup { hosts: script.profile.nodes, is_enrolled: false, replacement_delay: Some(delay) };
     let site = Site::new(&mut cluster, services, &setup, random.derive("site"));
     Simulation::new(script, Phases::USUAL, cluster, site).with_epilogue(move |run| {
         lose_a_voter(run, &ledger, &mut random)?;
@@ -149,5 +150,26 @@ mod tests {
     #[test]
     fn dead_voters_are_replaced_under_random_faults() {
         crate::must_pass(run, 1..=10);
+    }
+
+    #[test]
+    fn nodes_that_were_away_while_all_voters_were_replaced_find_the_new_ones() {
+        let empty = Script::empty(1);
+        let mut run =
+            simulation(Script { profile: empty.profile.over(Some(7)), ..empty }, Keep::default());
+        let [voter, worker] = [1, 7].map(NodeId);
+        run.run_for(QUIET).unwrap();
+        for node in [7, 1, 2, 3] {
+            run.cluster.switch_off(NodeId(node));
+            run.run_for(3 * QUIET).unwrap();
+        }
+        let voters = [4, 5, 6].map(NodeId);
+        assert_eq!(run.cluster.newest_roster().voters(), voters.into());
+        for nodes in [[2, 3], [1, 7]] {
+            nodes.into_iter().for_each(|node| run.cluster.switch_on(NodeId(node)));
+            run.run_for(QUIET).unwrap();
+        }
+        assert!(run.cluster.is_worker(voter));
+        assert_eq!([voter, worker].map(|it| run.cluster.link_peers(it)), [voters; 2]);
     }
 }

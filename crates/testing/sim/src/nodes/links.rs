@@ -235,10 +235,10 @@ impl Cluster {
         self.links.management.get_or_insert_default().clone()
     }
 
-    /// Opens a connection to a member, if that answers.
+    /// Opens a connection to a host, if that answers.
     pub fn dial(&mut self, from: NodeId, to: NodeId) -> Option<ConnectionId> {
         let is_cut = self.is_cut(from, to) || self.is_cut(to, from);
-        if is_cut || !self.is_awake(to) || self.is_worker(to) {
+        if is_cut || !self.is_awake(to) {
             return None;
         }
         self.links.connections += 1;
