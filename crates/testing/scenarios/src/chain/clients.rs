@@ -18,6 +18,7 @@ use super::register::{
 };
 use super::setting::Setting;
 use crate::Failure;
+use crate::faults::chains::ChainAction;
 use crate::simulation::Checked;
 
 pub(super) type RequestOf<C> = <<C as ChainClients>::Service as Service>::Request;
@@ -43,9 +44,9 @@ pub(super) trait ChainClients: Sized + 'static {
     /// Whether the service has writes that a graceful shutdown waits for.
     fn is_busy(service: &Self::Service) -> bool;
 
-    /// The request that changes a replica's state silently.
-    fn corrupt(_error: u64) -> RequestOf<Self> {
-        unreachable!("only a service that diverges is corrupted")
+    /// Performs a fault that only these clients know. Returns the request that the replica must get for it.
+    fn perform(&mut self, _now: Time, _: ChainAction) -> Option<RequestOf<Self>> {
+        None
     }
 
     /// Returns the requests to send and their destinations.

@@ -69,8 +69,9 @@ impl ChainClients for Adders {
         false
     }
 
-    fn corrupt(error: u64) -> Request {
-        Request::Corrupt(error)
+    fn perform(&mut self, _: Time, action: ChainAction) -> Option<Request> {
+        let ChainAction::Corrupt(error) = action else { return None };
+        Some(Request::Corrupt(error))
     }
 
     fn act(&mut self, _: Time, route: Route<'_>) -> Vec<(NodeId, Request)> {

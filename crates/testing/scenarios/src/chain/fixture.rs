@@ -59,9 +59,7 @@ pub(super) fn run_script(
         Ok(()) => {
             Ok(Summary { elections, committed: fixture.number, ..Summary::of(seed, cluster) })
         }
-        Err(it) => {
-            Err(Box::new(Report::of(name.into(), seed, format!("{setting:?}"), it, cluster)))
-        }
+        Err(it) => Err(Box::new(Report::of(name.into(), seed, setting.describe(), it, cluster))),
     }
 }
 

@@ -54,6 +54,8 @@ const OUTAGE: Duration = Duration::from_secs(3);
 
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    let base = Setting::of_seed(seed);
+    let one_way = base.rates.one_way;
     let mut setting = Setting {
         layout: Layout::Placed,
         nodes: NODES,
@@ -61,9 +63,9 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
         reports_intact: true,
         clients: 2,
         phases: Phases { tick: TICK, storm: Duration::from_secs(12), recovery: 2 * SETTLE_MAX },
-        rates: ChainRates { kill: 25_000, drain: 1_250, ..ChainRates::default() },
+        rates: ChainRates { one_way, kill: 25_000, drain: 1_250, ..ChainRates::default() },
         disk_faults: Default::default(),
-        ..Setting::of_seed(seed)
+        ..base
     };
     let faults = &mut setting.faults;
     for ppm in [&mut faults.crash_ppm, &mut faults.stop_ppm, &mut faults.partition_ppm] {

@@ -91,6 +91,24 @@ mod tests {
         crate::must_pass(run, 1..=200);
     }
 
+    /// A chain in `memory` mode loses its data once all three replicas have crashed.
+    #[test]
+    fn a_failure_shrinks_to_the_faults_that_cause_it() {
+        let mut setting = setting::Setting::quiet(3);
+        setting.durability = quorate_chain::Durability::Memory;
+        setting.clients = 1;
+        setting.phases.storm = std::time::Duration::from_secs(2);
+        setting.faults.restart_ppm = 400_000;
+        setting.rates.blackout = 4_000;
+        setting.rates.jump = 20_000;
+        let options = RunOptions { shrink_runs: 100, ..RunOptions::default() };
+        let failure = |seed| run::run::<clients::Clients>(NAME, seed, setting, &options).err();
+        let report = (1..=20).find_map(failure).expect("some seed has a late blackout");
+        let actions = report.shrunk.as_ref().map_or(&[][..], |it| &it.actions);
+        let is_cause = |it: &String| it.contains("crash") || it.contains("restart");
+        assert!((3..=5).contains(&actions.len()) && actions.iter().all(is_cause), "{report}");
+    }
+
     /// The same seed gives the same run.
     #[test]
     fn the_same_seed_gives_the_same_trace() {

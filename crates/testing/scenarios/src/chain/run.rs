@@ -122,14 +122,13 @@ impl<C: ChainClients> ChainsAlone<C> {
         let may_lose_disk = self.may_lose_disk(cluster, node);
         let Setting { rates, .. } = self.chains.hosts.setting;
         let may_leave = !rates.loses_nodes() || self.others_serve(cluster, node);
-        let Chains { hosts, control, .. } = &mut self.chains;
+        let Chains { hosts, control, clients, .. } = &mut self.chains;
         let (to, command) = match (action, control) {
             (ChainAction::Jump(by), _) => (node, Command::Jump(by)),
             (ChainAction::HoldUpdates(true), _) => (node, Command::Hold(Hold::Updates)),
             (ChainAction::HoldUpdates(false), _) => (node, Command::Hold(Hold::Nothing)),
             (ChainAction::BackUp, _) => (node, Command::BackUp),
             (ChainAction::Remove { by }, _) if may_leave => (by, Command::Remove(node)),
-            (ChainAction::Corrupt(error), _) => (node, Command::Client(C::corrupt(error))),
             (ChainAction::Stop, control) if may_leave && hosts.replica(node, chain).is_some() => {
                 control.iter_mut().for_each(|control| control.stop(node));
                 self.stopping.insert(node, cluster.generation(node));
@@ -156,7 +155,10 @@ impl<C: ChainClients> ChainsAlone<C> {
                 self.doomed = control.row().into_iter().rfind(|id| cluster.is_worker(*id));
                 return self.doomed.into_iter().for_each(|node| cluster.switch_off(node));
             }
-            _ => return,
+            _ => match clients[chain].perform(cluster.now(), action) {
+                Some(request) => (node, Command::Client(request)),
+                None => return,
+            },
         };
         cluster.annotate(Some(node), || action.to_string());
         hosts.command(cluster, to, chain, command);
@@ -267,8 +269,8 @@ impl<C: ChainClients> Workload for ChainsAlone<C> {
         self.chains.history()
     }
 
-    fn setting(&self, _: String) -> String {
-        format!("{:?}", self.chains.hosts.setting)
+    fn setting(&self, profile: String) -> String {
+        format!("{profile}; {}", self.chains.hosts.setting.describe())
     }
 
     fn summarize(&self, summary: &mut Summary) {

@@ -114,13 +114,14 @@ impl Setting {
         it.faults.crash_ppm = some_of(random, 80_000);
         it.faults.restart_ppm = random.between(40_000, 400_000) as u32;
         it.faults.stop_ppm = some_of(random, 60_000);
-        it.faults.stop_ms_max = random.between(200, 2_000);
-        it.faults.partition_ppm = some_of(random, 80_000) + some_of(random, 40_000);
+        it.faults.stop_ms_max = random.between(200, 1_500);
+        it.faults.partition_ppm = some_of(random, 80_000);
         it.faults.heal_ppm = random.between(8_000, 240_000) as u32;
         it.disk_faults.sync_failure_ppm = some_of(random, 1_000);
         it.disk_faults.shortage_ppm = some_of(random, 200_000);
         it.rates = ChainRates {
             blackout: some_of(random, 3_000),
+            one_way: some_of(random, 20_000),
             strand: some_of(random, 3_000),
             jump: some_of(random, 10_000),
             slow_disk: some_of(random, 10_000),
@@ -153,8 +154,8 @@ impl Setting {
         // Replicas move only while the chain works, so half of the runs have rarer faults.
         if random.chance_ppm(500_000) {
             let FaultProfile { crash_ppm, stop_ppm, partition_ppm, .. } = &mut it.faults;
-            let ChainRates { blackout, leader, .. } = &mut it.rates;
-            for ppm in [crash_ppm, stop_ppm, partition_ppm, blackout, leader] {
+            let ChainRates { blackout, one_way, leader, .. } = &mut it.rates;
+            for ppm in [crash_ppm, stop_ppm, partition_ppm, blackout, one_way, leader] {
                 *ppm /= 4;
             }
         }
@@ -197,6 +198,19 @@ impl Setting {
             storage: DiskOptions::default().storage,
             terms: self.terms,
         }
+    }
+
+    /// Describes what the fault profile does not.
+    pub(super) fn describe(&self) -> String {
+        let Self { layout, terms, durability, config, clients, .. } = self;
+        let rates = format!("{:?}", self.rates);
+        let rates = rates.split(['{', ',', '}']).filter(|it| it.contains(':')).map(str::trim);
+        let rates = Vec::from_iter(rates.filter(|it| !it.ends_with(": 0")));
+        format!(
+            "replicas: {layout:?}, durability {durability:?}, lease {:?}, {} for a write, \
+             {clients} clients; in ppm per 5 ms: {rates:?}",
+            terms.length, config.writes_min,
+        )
     }
 
     /// Plans the faults.

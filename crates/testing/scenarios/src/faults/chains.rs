@@ -27,6 +27,8 @@ pub(crate) enum ChainAction {
     HoldUpdates(bool),
     /// The replica's state changes silently.
     Corrupt(u64),
+    /// A connection from a gateway stalls or is reset. The number chooses which, and how.
+    GatewayLink(u64),
     /// The replica's process is killed.
     Kill,
     /// The process stays in one round. Without an end, that is a hang.
@@ -56,6 +58,8 @@ pub(crate) struct ChainRates {
     pub(crate) strand: u32,
     /// The leader of the views is replaced right after the next view change.
     pub(crate) leader: u32,
+    /// One direction of a link is cut. A chain's neighbours then disagree about each other.
+    pub(crate) one_way: u32,
     /// The link between two nodes breaks or stalls, if they have one.
     pub(crate) break_link: u32,
     pub(crate) jump: u32,
@@ -63,6 +67,7 @@ pub(crate) struct ChainRates {
     pub(crate) full_disk: u32,
     pub(crate) disk_loss: u32,
     pub(crate) corrupt: u32,
+    pub(crate) gateway_link: u32,
     pub(crate) kill: u32,
     pub(crate) hang: u32,
     pub(crate) break_process: u32,
@@ -105,6 +110,11 @@ impl ChainRates {
             if random.chance_ppm(self.blackout) {
                 let crash = |&node| Action::Crash { node, noticed: false };
                 actions.extend(targets.nodes.iter().map(crash));
+            }
+            if random.chance_ppm(self.one_way) {
+                let hosts = targets.nodes[targets.nodes.len() - 1].0;
+                let [from, to] = [(); 2].map(|()| NodeId(random.between(1, hosts)));
+                actions.push(Action::CutOneWay { from, to });
             }
             if random.chance_ppm(self.break_link) && node > by {
                 let fault = match random.below(8) {
@@ -150,6 +160,7 @@ impl ChainRates {
             (self.full_disk, ChainAction::FillDisk(pick % 10 < 4)),
             (self.disk_loss, ChainAction::LoseDisk),
             (self.corrupt, ChainAction::Corrupt(pick)),
+            (self.gateway_link, ChainAction::GatewayLink(pick)),
             (self.kill, ChainAction::Kill),
             (self.hang, ChainAction::Hang { ends_after, is_working: pick.is_multiple_of(2) }),
             (self.break_process, ChainAction::Break(millis(3_000))),
@@ -183,6 +194,7 @@ impl fmt::Display for ChainAction {
             Self::HoldUpdates(true) => f.write_str("view updates are held back"),
             Self::HoldUpdates(false) => f.write_str("view updates arrive again"),
             Self::Corrupt(_) => f.write_str("the state changes silently"),
+            Self::GatewayLink(_) => f.write_str("a gateway's connection stalls or is reset"),
             Self::Kill => f.write_str("the process is killed"),
             Self::Hang { ends_after: Some(end), .. } => write!(f, "a round takes {end:?}"),
             Self::Hang { ends_after: None, .. } => f.write_str("the process hangs"),

@@ -139,6 +139,7 @@ impl FaultProfile {
         Self {
             nodes,
             late_ms_max: 1_000,
+            snapshot_log_bytes: 1 << 30,
             tail_entries,
             partitions_workers: true,
             ..Self::default()

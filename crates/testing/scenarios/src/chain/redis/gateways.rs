@@ -23,8 +23,6 @@ pub(super) struct Gateways {
     /// The links by their ids at the replicas.
     links: BTreeMap<ConnectionId, Link>,
     dials: u64,
-    /// The probability per tick that a link breaks, and that one of its directions stalls.
-    pub(super) fault_ppm: u32,
 }
 
 struct Link {
@@ -94,8 +92,7 @@ impl Gateways {
             gateway.set_replicas(replicas.clone());
             (node, (gateway, Vec::new()))
         });
-        let fault_ppm = [0, 2_000, 10_000, 30_000][random.below(4) as usize];
-        Self { random, all: all.into(), links: BTreeMap::new(), dials: 0, fault_ppm }
+        Self { random, all: all.into(), links: BTreeMap::new(), dials: 0 }
     }
 
     pub(super) fn submit(&mut self, gateway: NodeId, request: Request) {
@@ -127,7 +124,6 @@ impl Gateways {
 
     pub(super) fn tick(&mut self, now: Time, is_running: impl Fn(NodeId) -> bool) -> Traffic {
         let mut traffic = Traffic::default();
-        self.inject_faults(now);
         for link in self.links.values_mut().filter(|link| !link.is_dead) {
             let request = link.down.deliver(now, link.id, &mut self.random);
             self.all.entry(link.gateway).and_modify(|(_, input)| input.extend(request));
@@ -146,16 +142,15 @@ impl Gateways {
         traffic
     }
 
-    fn inject_faults(&mut self, now: Time) {
-        for link in self.links.values_mut() {
-            if !self.random.chance_ppm(self.fault_ppm) {
-                continue;
-            }
-            match self.random.below(4) {
-                0 => link.up.stall(now, &mut self.random),
-                1 => link.down.stall(now, &mut self.random),
-                _ => link.down.reset(),
-            }
+    /// Resets a link, or stalls one of its directions.
+    pub(super) fn disturb_link(&mut self, now: Time, pick: u64) {
+        let random = &mut Random::new(pick);
+        let index = random.below(self.links.len().max(1) as u64) as usize;
+        let Some(link) = self.links.values_mut().nth(index) else { return };
+        match random.below(4) {
+            0 => link.up.stall(now, random),
+            1 => link.down.stall(now, random),
+            _ => link.down.reset(),
         }
     }
 

@@ -28,6 +28,7 @@ use quorate_redis::{Config, ConnectionId, Dialect, Peer, Port, Request, Response
 
 use super::clients::{ChainClients, Route};
 use super::setting::{Layout, Setting};
+use crate::faults::chains::ChainAction;
 use crate::{Failure, Report, RunOptions, Summary};
 use commands::Command;
 use connection::Connection;
@@ -62,6 +63,10 @@ fn run_clients<const RELAYS: bool>(
     let mut setting = Setting::of_seed(seed);
     setting.config.writes_min = if seed.is_multiple_of(2) { 2 } else { 1 };
     setting.config.digest_interval = seed.is_multiple_of(3).then_some(Duration::from_millis(200));
+    if RELAYS {
+        let rate = Random::new(seed).derive("gateways").below(4) as usize;
+        setting.rates.gateway_link = [0, 5_000, 25_000, 75_000][rate];
+    }
     let name = if RELAYS { GATEWAY_NAME } else { NAME };
     super::run::run::<Clients<RELAYS>>(name, seed, setting, options)
 }
@@ -297,6 +302,13 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
         self.gateways.receive(response).map_or(Ok(()), |response| self.deliver(now, response))
     }
 
+    fn perform(&mut self, now: Time, action: ChainAction) -> Option<Vec<Request>> {
+        if let ChainAction::GatewayLink(pick) = action {
+            self.gateways.disturb_link(now, pick);
+        }
+        None
+    }
+
     fn set_running(&mut self, node: NodeId, is_running: bool) {
         self.gateways.set_running(node, is_running);
         if is_running {
@@ -312,7 +324,6 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
     fn set_stopped(&mut self, is_stopped: bool) {
         self.is_stopping = is_stopped;
         self.record.require_final_reads();
-        self.gateways.fault_ppm = 0;
     }
 
     fn are_idle(&self) -> bool {
