@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 
 # This relies on rustfmt's layout. A function's closing brace has the indentation of its first line.
-FUNCTION = re.compile(r"^( *)(?:pub\S* )?fn (?:.*[^;{}\n]\n)*?.*\{\n(?P<body>(?:.*\n)*?)\1\}$", re.MULTILINE)
+FUNCTION = re.compile(r"^( *)(?:pub\S* )?(?:async )?fn (?:.*[^;{}\n]\n)*?.*\{\n(?P<body>(?:.*\n)*?)\1\}$", re.MULTILINE)
 SWITCH = 'if {{ static ON: std::sync::OnceLock<bool> = std::sync::OnceLock::new(); *ON.get_or_init(|| std::env::var("MUTANT").as_deref() == Ok("{}")) }}'
 Place = tuple[Path, int]
 
