@@ -12,7 +12,7 @@ pytestmark = pytest.mark.long
 
 # The seeds of one run. Every run tries others, and --scale multiplies them.
 SEEDS = {
-    "raft": 1000, "roster": 100, "upgrade": 100, "replacement": 100, "management": 200, "isolation": 200, "together": 100,
+    "cluster": 200, "raft": 1000, "roster": 100, "upgrade": 100, "replacement": 100, "management": 200, "isolation": 200, "together": 100,
     "clocks": 500, "views": 100, "loads": 200, "divergence": 100, "lab": 10, "regression": 10,
     "zk": 100, "ready-file": 100, "kv": 100, "kv-locks": 200, "kv-lab": 2,
     "files": 200, "files-workers": 200, "s3": 200, "pages": 50, "namespace": 50,

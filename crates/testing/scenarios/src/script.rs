@@ -10,6 +10,7 @@ use crate::faults::fault_profile::FaultProfile;
 use crate::faults::plan::{self, Action, Planned};
 use crate::raft::STORM;
 use crate::shrinking::shrink;
+use crate::simulation::{Simulation, Workload};
 use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary, guarded};
 
 /// The complete input of a run.
@@ -100,9 +101,9 @@ impl Script {
     }
 
     /// Builds the report for a failed run of this script.
-    pub(crate) fn report(&self, run: &impl Scripted, failure: Failure) -> Report {
-        let setting = run.setting(self.profile.to_string());
-        Report::of(self.name.clone(), self.seed, setting, failure, run.cluster())
+    pub(crate) fn report(&self, run: &Simulation<impl Workload>, failure: Failure) -> Report {
+        let setting = run.workload.setting(self.profile.to_string());
+        Report::of(self.name.clone(), self.seed, setting, failure, &run.cluster)
     }
 
     /// Configures a new world's network to filter and record message faults as requested.
@@ -116,53 +117,21 @@ impl Script {
     }
 }
 
-/// One run of a script.
-pub(crate) trait Scripted {
-    /// Runs the fault phase, the recovery phase and the final checks.
-    fn run(&mut self) -> Result<(), Failure>;
-
-    /// The simulated servers.
-    fn cluster(&self) -> &Cluster;
-
-    /// The true simulation time.
-    fn now(&self) -> Time {
-        self.cluster().now()
-    }
-
-    /// The recorded message faults. There are none without [`Script::prepare`].
-    fn message_faults(&self) -> Vec<MessageFault> {
-        self.cluster().message_faults().to_vec()
-    }
-
-    /// The client history, if the scenario records one.
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    /// Adds the scenario's own settings to the description of the fault profile.
-    fn setting(&self, profile: String) -> String {
-        profile
-    }
-
-    /// Adds the scenario's own numbers to the summary of a run that has passed.
-    fn summarize(&self, _: &mut Summary) {}
-}
-
 /// Runs a script, shrinking any violation if `options` allows it. An undecided run is not shrunk,
 /// because a smaller run would be easier to decide.
-pub(crate) fn run<R: Scripted>(
+pub(crate) fn run<W: Workload>(
     script: Script,
     options: &RunOptions,
-    make: impl Fn(Script, Keep) -> R,
+    make: impl Fn(Script, Keep) -> Simulation<W>,
 ) -> Result<Summary, Box<Report>> {
     let script = Script { checker_steps: options.checker_steps, ..script };
     let mut run = make(script.clone(), Keep { trace: options.trace, message_faults: false });
     let outcome = guarded(|| run.run());
-    let history = if options.history { run.history() } else { None };
+    let history = if options.history { run.workload.history() } else { None };
     match outcome {
         Ok(()) => {
-            let mut summary = Summary { history, ..Summary::of(script.seed, run.cluster()) };
-            run.summarize(&mut summary);
+            let mut summary = Summary { history, ..Summary::of(script.seed, &run.cluster) };
+            run.workload.summarize(&mut summary);
             Ok(summary)
         }
         Err(failure) if options.shrink_runs > 0 && !failure.is_undecided() => {

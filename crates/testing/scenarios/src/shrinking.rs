@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use quorate_sim::{MessageFault, MessageFaultKind};
 
 use crate::faults::plan::Planned;
-use crate::script::{Keep, Script, Scripted};
+use crate::script::{Keep, Script};
 use crate::shrink::ddmin;
+use crate::simulation::{Simulation, Workload};
 use crate::{Failure, Report, Shrunk, guarded};
 
 /// A removable part of a run: an action or a message fault.
@@ -19,19 +20,19 @@ enum Decision {
 
 /// Reruns progressively smaller versions of a failing script, up to about `runs_max` times. Reports
 /// the smallest version that fails in the same way.
-pub(crate) fn shrink<R: Scripted>(
+pub(crate) fn shrink<W: Workload>(
     script: Script,
     failure: &Failure,
     runs_max: u32,
-    make: &dyn Fn(Script, Keep) -> R,
+    make: &dyn Fn(Script, Keep) -> Simulation<W>,
 ) -> Report {
     let mut run = make(script.clone(), Keep { message_faults: true, trace: false });
     let _ = guarded(|| run.run());
-    let end = run.now();
+    let end = run.cluster.now();
     // Drop the actions scheduled after the failure, since they cannot have caused it.
     let actions = script.plan.iter().filter(|planned| planned.at <= end).cloned();
     let mut decisions: Vec<Decision> = actions.map(Decision::Action).collect();
-    decisions.extend(run.message_faults().into_iter().map(Decision::Network));
+    decisions.extend(run.cluster.message_faults().iter().copied().map(Decision::Network));
     let before = decisions.len();
 
     let mut shrinking = Shrinking { script, failure, runs: runs_max, make };
@@ -57,15 +58,15 @@ pub(crate) fn shrink<R: Scripted>(
     report
 }
 
-struct Shrinking<'a, R> {
+struct Shrinking<'a, W> {
     script: Script,
     failure: &'a Failure,
     /// The number of runs left in the budget.
     runs: u32,
-    make: &'a dyn Fn(Script, Keep) -> R,
+    make: &'a dyn Fn(Script, Keep) -> Simulation<W>,
 }
 
-impl<R: Scripted> Shrinking<'_, R> {
+impl<W: Workload> Shrinking<'_, W> {
     /// Returns a copy of the script that contains only these decisions.
     fn with(&self, decisions: &[Decision]) -> Script {
         let mut script = Script { plan: Vec::new(), ..self.script.clone() };

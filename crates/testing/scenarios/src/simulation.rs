@@ -8,7 +8,7 @@ use quorate_sim::Cluster;
 
 use crate::faults::plan::{self, Action, Planned};
 use crate::raft::STORM;
-use crate::script::{Script, Scripted};
+use crate::script::Script;
 use crate::{Failure, Summary};
 
 pub(crate) type Checked = Result<(), Failure>;
@@ -172,6 +172,7 @@ pub(crate) struct Simulation<W> {
     /// Whether the recovery makes every member a voter again. A membership change of the plan sets it.
     pub(crate) restores_voters: bool,
     phases: Phases,
+    course: fn(&mut Self) -> Checked,
     epilogue: Option<Epilogue<W>>,
     tick_at: Time,
 }
@@ -184,6 +185,7 @@ impl<W: Workload> Simulation<W> {
             workload,
             restores_voters: false,
             phases,
+            course: Self::usual_course,
             epilogue: None,
             tick_at: Time::ZERO,
         }
@@ -195,6 +197,11 @@ impl<W: Workload> Simulation<W> {
         epilogue: impl FnOnce(&mut Self) -> Checked + 'static,
     ) -> Self {
         Self { epilogue: Some(Box::new(epilogue)), ..self }
+    }
+
+    /// Replaces the whole course of the run, for a scenario with several storms.
+    pub(crate) fn with_course(self, course: fn(&mut Self) -> Checked) -> Self {
+        Self { course, ..self }
     }
 
     /// Lets time pass, without the plan.
@@ -259,10 +266,13 @@ impl<W: Workload> Simulation<W> {
             }
         }
     }
-}
 
-impl<W: Workload> Scripted for Simulation<W> {
-    fn run(&mut self) -> Checked {
+    pub(crate) fn run(&mut self) -> Checked {
+        (self.course)(self)
+    }
+
+    /// Runs the fault phase, the recovery, the epilogue and the final checks.
+    fn usual_course(&mut self) -> Checked {
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
             self.perform(&action)?;
@@ -271,21 +281,5 @@ impl<W: Workload> Scripted for Simulation<W> {
         self.heal_and_recover()?;
         self.epilogue.take().map_or(Ok(()), |epilogue| epilogue(self))?;
         self.workload.check(&mut self.cluster)
-    }
-
-    fn cluster(&self) -> &Cluster {
-        &self.cluster
-    }
-
-    fn history(&self) -> Option<String> {
-        self.workload.history()
-    }
-
-    fn setting(&self, profile: String) -> String {
-        self.workload.setting(profile)
-    }
-
-    fn summarize(&self, summary: &mut Summary) {
-        self.workload.summarize(summary);
     }
 }

@@ -20,7 +20,7 @@ use quorate_sim::{Cluster, Groups, LinkProfile, NetworkOptions, Processes, World
 
 use crate::faults::fault_profile::FaultProfile;
 use crate::faults::plan::{self, Action, Planned};
-use crate::script::{self, Keep, Script, Scripted};
+use crate::script::{self, Keep, Script};
 use crate::simulation::{Awaited, Checked, Phases, Simulation, Workload};
 use crate::{CHECKER_STEPS, Failure, Report, RunOptions, Summary};
 use server::{Request, Server};
@@ -53,7 +53,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let name = NAME.to_owned();
     let script =
         Script { name, seed, profile, plan, message_faults: None, checker_steps: CHECKER_STEPS };
-    script::run(script, options, Run::new)
+    script::run(script, options, simulation)
 }
 
 fn start_of(act: u32) -> Time {
@@ -102,95 +102,74 @@ fn pick<T: Copy>(all: &[T], random: &mut Random) -> T {
     all[random.below(all.len() as u64) as usize]
 }
 
-/// Each act has its own faults and its own recovery.
-struct Run(Simulation<Timekeepers>);
-
-impl Run {
-    fn new(script: Script, keep: Keep) -> Self {
-        let FaultProfile { nodes, drift_ppm_max, .. } = script.profile;
-        let options = WorldOptions { nodes, drift_ppm_max, trace: keep.trace, ..<_>::default() };
-        let mut cluster = script.cluster(keep, options, Groups::default());
-        let workload = Timekeepers {
-            processes: Processes::new(script.seed, &mut cluster),
-            voters: nodes - 1,
-            ahead_ms: BTreeMap::new(),
-            new_node: None,
-            may_most_be_wrong: false,
-            is_confirmed: false,
-            calm_until: Time::ZERO,
-        };
-        Self(Simulation::new(
-            script,
-            Phases { tick: TICK, storm: STORM, recovery: CALM },
-            cluster,
-            workload,
-        ))
-    }
-
-    /// Days pass while one node is off, if the others can do without it.
-    fn confirm_a_jump(&mut self, random: &mut Random) -> Checked {
-        let run = &mut self.0;
-        let jump_ms = 3 * DAY_MS;
-        let voters = run.workload.voters;
-        let (last, worker) = (NodeId(voters), NodeId(voters + 1));
-        let absent = if voters > 2 { NodeId(1) } else { worker };
-        run.perform(&Action::Crash { node: absent, noticed: false })?;
-        for node in run.cluster.ids() {
-            run.perform(&Action::SetWallClock { node, ahead_ms: jump_ms })?;
-        }
-        run.run_for(CALM)?;
-        let new = if voters > 1 { last } else { worker };
-        run.workload.new_node = Some(new);
-        run.perform(&Action::Reboot { node: new, pick: random.next_u64() })?;
-        run.run_for(CALM)?;
-        run.cluster.annotate(Some(last), || "an operator confirms the time".to_owned());
-        let confirmation = Request::Confirm(true_unix_ms(&run.cluster) + jump_ms);
-        run.workload.processes.request(&mut run.cluster, last, confirmation);
-        run.workload.is_confirmed = true;
-        run.run_for(CALM)?;
-        run.perform(&Action::Reboot { node: absent, pick: random.next_u64() })?;
-        run.run_for(CALM)?;
-        let unmet =
-            run.workload.unmet_expiry(&run.cluster, "a confirmation reaches every node", jump_ms);
-        unmet.map_or(Ok(()), Err)
-    }
+fn simulation(script: Script, keep: Keep) -> Simulation<Timekeepers> {
+    let FaultProfile { nodes, drift_ppm_max, .. } = script.profile;
+    let options = WorldOptions { nodes, drift_ppm_max, trace: keep.trace, ..<_>::default() };
+    let mut cluster = script.cluster(keep, options, Groups::default());
+    let workload = Timekeepers {
+        processes: Processes::new(script.seed, &mut cluster),
+        voters: nodes - 1,
+        ahead_ms: BTreeMap::new(),
+        new_node: None,
+        may_most_be_wrong: false,
+        is_confirmed: false,
+        calm_until: Time::ZERO,
+    };
+    Simulation::new(script, Phases { tick: TICK, storm: STORM, recovery: CALM }, cluster, workload)
+        .with_course(run_acts)
 }
 
-impl Scripted for Run {
-    fn run(&mut self) -> Checked {
-        let run = &mut self.0;
-        let random = &mut Random::new(run.script.seed).derive("acts");
-        let mut plan = std::mem::take(&mut run.script.plan).into_iter().peekable();
-        run.heal_and_recover()?;
-        for act in 0..=LAST_ACT {
-            run.workload.may_most_be_wrong = act == LAST_ACT;
-            run.cluster.make_network(NetworkOptions::both(LinkProfile {
-                delay_max: Duration::from_millis(random.between(1, 300)),
-                loss_ppm: random.below(200_000) as u32,
-                duplicate_ppm: 20_000,
-                late_ppm: 20_000,
-                late_max: Duration::from_secs(8),
-                ..LinkProfile::default()
-            }));
-            let end = start_of(act) + STORM;
-            while let Some(Planned { at, action }) = plan.next_if(|it| it.at < end) {
-                run.run_until(at)?;
-                run.perform(&action)?;
-            }
-            run.run_until(end)?;
-            run.heal_and_recover()?;
+/// Days pass while one node is off, if the others can do without it.
+fn confirm_a_jump(run: &mut Simulation<Timekeepers>, random: &mut Random) -> Checked {
+    let jump_ms = 3 * DAY_MS;
+    let voters = run.workload.voters;
+    let (last, worker) = (NodeId(voters), NodeId(voters + 1));
+    let absent = if voters > 2 { NodeId(1) } else { worker };
+    run.perform(&Action::Crash { node: absent, noticed: false })?;
+    for node in run.cluster.ids() {
+        run.perform(&Action::SetWallClock { node, ahead_ms: jump_ms })?;
+    }
+    run.run_for(CALM)?;
+    let new = if voters > 1 { last } else { worker };
+    run.workload.new_node = Some(new);
+    run.perform(&Action::Reboot { node: new, pick: random.next_u64() })?;
+    run.run_for(CALM)?;
+    run.cluster.annotate(Some(last), || "an operator confirms the time".to_owned());
+    let confirmation = Request::Confirm(true_unix_ms(&run.cluster) + jump_ms);
+    run.workload.processes.request(&mut run.cluster, last, confirmation);
+    run.workload.is_confirmed = true;
+    run.run_for(CALM)?;
+    run.perform(&Action::Reboot { node: absent, pick: random.next_u64() })?;
+    run.run_for(CALM)?;
+    let unmet =
+        run.workload.unmet_expiry(&run.cluster, "a confirmation reaches every node", jump_ms);
+    unmet.map_or(Ok(()), Err)
+}
+
+/// Each act has its own faults and its own recovery.
+fn run_acts(run: &mut Simulation<Timekeepers>) -> Checked {
+    let random = &mut Random::new(run.script.seed).derive("acts");
+    let mut plan = std::mem::take(&mut run.script.plan).into_iter().peekable();
+    run.heal_and_recover()?;
+    for act in 0..=LAST_ACT {
+        run.workload.may_most_be_wrong = act == LAST_ACT;
+        run.cluster.make_network(NetworkOptions::both(LinkProfile {
+            delay_max: Duration::from_millis(random.between(1, 300)),
+            loss_ppm: random.below(200_000) as u32,
+            duplicate_ppm: 20_000,
+            late_ppm: 20_000,
+            late_max: Duration::from_secs(8),
+            ..LinkProfile::default()
+        }));
+        let end = start_of(act) + STORM;
+        while let Some(Planned { at, action }) = plan.next_if(|it| it.at < end) {
+            run.run_until(at)?;
+            run.perform(&action)?;
         }
-        self.confirm_a_jump(random)
+        run.run_until(end)?;
+        run.heal_and_recover()?;
     }
-
-    fn cluster(&self) -> &Cluster {
-        &self.0.cluster
-    }
-
-    fn setting(&self, _: String) -> String {
-        let voters = self.0.workload.voters;
-        format!("{voters} voters, and the worker {}", NodeId(voters + 1))
-    }
+    confirm_a_jump(run, random)
 }
 
 struct Timekeepers {
@@ -269,6 +248,10 @@ impl Timekeepers {
 }
 
 impl Workload for Timekeepers {
+    fn setting(&self, _: String) -> String {
+        format!("{} voters, and the worker {}", self.voters, NodeId(self.voters + 1))
+    }
+
     fn poll(&mut self, cluster: &mut Cluster) -> Checked {
         self.processes.poll(cluster, |cluster, node, records| {
             let wall = wall_clock(cluster, node, self.ahead_ms.get(&node).copied().unwrap_or(0));

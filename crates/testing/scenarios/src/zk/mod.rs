@@ -86,7 +86,6 @@ mod tests {
     use quorate_sim::TraceEventKind;
 
     use super::*;
-    use crate::script::Scripted;
 
     /// ZK-12: runs only the ready-file protocol, to exercise it more often. Some reads must succeed despite the faults.
     #[test]

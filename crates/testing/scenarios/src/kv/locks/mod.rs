@@ -205,7 +205,6 @@ impl Workload for Locks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::script::Scripted;
 
     /// KV-8: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
