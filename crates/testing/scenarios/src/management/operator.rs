@@ -128,7 +128,7 @@ impl Site {
             }
             Request::Invite => self.invite(cluster, at, random),
             Request::Join => self.add_joiner(cluster, None),
-            Request::Replace if has_spare_voter => self.add_joiner(cluster, Some(node)),
+            Request::Replace if has_spare_voter => self.replace(cluster, node, random),
             Request::AddUser => self.add_user(cluster, at),
             Request::RemoveUser => self.remove_user(cluster, at),
             Request::RenewUsers => self.renew_users(cluster, at),
@@ -160,6 +160,16 @@ impl Site {
             _ => return,
         }
         cluster.count(fault.name());
+    }
+
+    /// Lets a new host take the place of a lost one. By mistake, the operator may name a node that is only cut off.
+    fn replace(&mut self, cluster: &mut Cluster, node: NodeId, random: &mut Random) {
+        if random.chance_ppm(500_000) {
+            self.cause_fault(cluster, Request::LoseDisk, node, random);
+        }
+        let mut listed = self.newest(cluster).placement.addresses().into_keys();
+        let lost = listed.find(|it| self.hosts[it].is_lost);
+        self.add_joiner(cluster, lost.or(Some(node)));
     }
 
     /// One host can be lost, while all its data has other replicas, and no other node is about to leave.
