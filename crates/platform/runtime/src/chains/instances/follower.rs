@@ -144,6 +144,10 @@ impl Follower {
         let placement = self.chains.chain.placement.borrow().clone();
         self.chains.reachable.replace(self.reachable(&placement, shared));
         let version = Some(records.section_version(Section::INSTANCES));
+        // The stored records may list an instance that has been deleted since, whose chain would begin anew.
+        if !*shared.known.watch_records_are_usable().borrow() {
+            return;
+        }
         // Without the table, a node cannot tell which holders of a chain are still in the cluster.
         if self.is_stopping || version == Some(0) || placement.table.nodes.is_empty() {
             return;

@@ -342,7 +342,9 @@ impl Control {
         let placement = site.cluster.placement(site.node).clone();
         let records = site.cluster.records(site.node);
         let version = records.section_version(Section::INSTANCES);
-        if std::mem::replace(&mut own.version, version) != version {
+        if site.cluster.are_records_usable(site.node)
+            && std::mem::replace(&mut own.version, version) != version
+        {
             own.instances = Instances::read(records);
         }
         self.observe(&site.hosts.setting, &placement, own)?;
