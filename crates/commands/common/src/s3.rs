@@ -140,8 +140,8 @@ impl Connection {
                 }
             }
         };
-        self.link =
-            connection.filter(|_| reply.is_ok() && sender.is_ready()).map(|it| (sender, it));
+        let is_reusable = reply.is_ok() && sender.is_ready();
+        self.link = if is_reusable { connection.map(|it| (sender, it)) } else { None };
         reply.map_err(explain)
     }
 

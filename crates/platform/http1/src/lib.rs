@@ -219,7 +219,7 @@ impl Response {
 
     /// The length of the body, if the head states it.
     pub fn length(&self) -> Option<u64> {
-        self.header("content-length").filter(|_| !self.is_chunked())?.parse().ok()
+        if self.is_chunked() { None } else { self.header("content-length")?.parse().ok() }
     }
 
     /// Whether the body is sent in chunks.

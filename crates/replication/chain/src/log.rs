@@ -235,7 +235,8 @@ impl Log {
         while let Some(write) = self.writing.pop_front_if(|write| write.mark <= mark) {
             self.durable = write.last;
         }
-        let (durable, last) = (self.durable, self.last().index);
+        let durable = self.durable;
+        let last = self.last().index;
         assert!(durable <= last, "entry {durable} is durable, and the log ends at {last}");
     }
 }

@@ -406,7 +406,9 @@ impl<S: ChainService> Replica<S> {
 
     /// Asserts how the applied, committed and executed entries relate after each step.
     fn check_positions(&self) {
-        let (applied, executed, commit) = (self.applied.index, self.executed.index, self.commit);
+        let applied = self.applied.index;
+        let executed = self.executed.index;
+        let commit = self.commit;
         assert!(applied <= commit, "entry {applied} is applied, and only {commit} is committed");
         let held = self.executions.held.len() as u64;
         assert_eq!(

@@ -42,9 +42,12 @@ pub(crate) fn follows_roster<S: RaftService + 'static>(
         // The trace covers only the first group.
         let line = |replica: &Replica<S>| {
             let raft = replica.raft();
-            let (node, term, last, commit) = (raft.node(), raft.term(), raft.last(), raft.commit());
             format!(
-                "\n  {node}: term {term}, last {last}, commit {commit}, {:?}",
+                "\n  {}: term {}, last {}, commit {}, {:?}",
+                raft.node(),
+                raft.term(),
+                raft.last(),
+                raft.commit(),
                 raft.membership()
             )
         };
@@ -54,7 +57,8 @@ pub(crate) fn follows_roster<S: RaftService + 'static>(
     let members = leader.membership();
     let found = GroupMembers { voters: members.voters.clone(), learners: members.learners.clone() };
     if !leader.has_settled_membership() || convergence(&found, wanted) != Convergence::Complete {
-        let (version, members) = (wanted.version.0, wanted.members.keys());
+        let version = wanted.version.0;
+        let members = wanted.members.keys();
         return Err(format!("group {id}: {found:?} is not yet list {version}, {members:?}"));
     }
     agreed_state(cluster, group).map(drop).map_err(|what| format!("group {id}: {what}"))

@@ -219,7 +219,9 @@ impl Site {
     ) -> Option<String> {
         let (mut draining, others): (Vec<_>, Vec<_>) =
             self.ids().into_iter().partition(|it| newest.placement.is_draining(*it));
-        if let Some(&node) = draining.first().filter(|_| others.len() < 3) {
+        if let Some(&node) = draining.first()
+            && others.len() < 3
+        {
             self.operate(cluster, at, Request::Undrain, Operation::Drain(node, false));
             return Some(format!("{node} is still draining"));
         }

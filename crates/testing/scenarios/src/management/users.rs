@@ -107,11 +107,13 @@ impl Site {
             at,
             async |node| node.check_users().await,
             move |site, cluster, verdict| {
-                let Some(process) = site.process(at).filter(|_| verdict == Verdict::Current) else {
-                    return Ok(());
-                };
-                process.lease_until = began + LEASE;
-                judge(cluster)
+                if verdict == Verdict::Current
+                    && let Some(process) = site.process(at)
+                {
+                    process.lease_until = began + LEASE;
+                    judge(cluster)?;
+                }
+                Ok(())
             },
         );
         Ok(())

@@ -157,7 +157,8 @@ impl Workload for Operator {
     }
 
     fn check(&mut self, cluster: &mut Cluster) -> Checked {
-        let (acknowledged, newest) = (self.acknowledged.0, cluster.newest_roster().version.0);
+        let acknowledged = self.acknowledged.0;
+        let newest = cluster.newest_roster().version.0;
         ensure(acknowledged <= newest, "nothing acknowledged is lost", || {
             format!("list {acknowledged} was acknowledged, and the newest one is {newest}")
         })
