@@ -32,9 +32,12 @@ pub(super) fn can_delete(
     // A server forgets its fencing token when it restarts. Delay deletions until a deposed leader
     // has had time to notice that it lost leadership.
     let is_steady = cluster.now.since(server.since) >= cluster.config.stale_after;
-    let is_surplus = |health: ChunkHealth<'_>| {
-        is_steady && health.can_spare(server.node, |other| other.is_live() && is_fenced(other))
-    };
+    // A drain can lower the number of wanted replicas to one. That one must not be on a server that failed just
+    // before the drain, and still counts as live.
+    let is_recent = |other: &Server| !server.draining || other.heard > server.changed;
+    let is_trusted = |other: &Server| other.is_live() && is_fenced(other) && is_recent(other);
+    let is_surplus =
+        |health: ChunkHealth<'_>| is_steady && health.can_spare(server.node, is_trusted);
     cluster.is_orphan(id) || cluster.health(id).is_some_and(is_surplus)
 }
 

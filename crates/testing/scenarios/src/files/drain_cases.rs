@@ -86,3 +86,16 @@ fn a_draining_server_takes_chunks_only_while_writes_need_it() {
         assert_eq!(case.holdings(N4), Some(held));
     }
 }
+
+#[test]
+fn a_drain_does_not_rely_on_a_server_that_has_just_failed() {
+    let [stale_after, dead_after] = [6, 10].map(Duration::from_secs);
+    let mut case = cluster(0, 2, 1, &Config { stale_after, dead_after, ..quick_config() });
+    assert_eq!(case.write(4, "/a", create(true), LARGE), DONE);
+    case.wait(10_000);
+    case.cluster.switch_off(NodeId(5));
+    case.wait(100);
+    case.set_draining(N4);
+    case.wait(15_000);
+    assert_eq!(case.chunks_with(1), 1);
+}
