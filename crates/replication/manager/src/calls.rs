@@ -17,7 +17,7 @@ use crate::roles::Operation;
 pub enum Call {
     /// A request about roles.
     Roles(RoleRequest),
-    /// An encoded request about records. An empty one asks only for the version of the users.
+    /// An encoded request about records, or a question about their version.
     Records(Bytes),
     /// Returns the `host:port` at which the receiver lists this member.
     AddressOf(NodeId),

@@ -41,6 +41,8 @@ mod manager;
 mod node;
 mod records;
 pub mod roles;
+#[cfg(test)]
+mod tests;
 mod waiting;
 mod workers;
 

@@ -11,6 +11,7 @@ use quorate_roster::{Change, Edit, NotChanged, Placement, Records, RosterVersion
 
 use crate::effects::{Effect, File, Query, Update};
 use crate::inputs::{Config, Lookups, Observation, Status};
+use crate::records::StoredRecords;
 use crate::roles::StoredSkips;
 use crate::waiting::Waits;
 use crate::workers::{Admissions, Connections};
@@ -27,12 +28,13 @@ pub struct Node {
     /// How often the placement and the records have changed during this run.
     placement_changes: Cell<u64>,
     pub(crate) records_changes: Cell<u64>,
-    /// The value of `records_changes` with which the records were last stored.
-    pub(crate) stored_records: Cell<u64>,
+    pub(crate) stored_records: Cell<StoredRecords>,
     pub(crate) level: Cell<u32>,
     /// Whether the data directory has a hold that the cluster may not know yet.
     pub(crate) holds_level: Cell<bool>,
     pub(crate) has_agreed_to_restart: Cell<bool>,
+    /// Whether the node is still telling the cluster its new address or names.
+    pub(crate) is_announcing: Cell<bool>,
     pub(crate) silences: RefCell<Silences>,
     pub(crate) skips: RefCell<StoredSkips>,
     /// The version of the records whose skips have been stored and sent to the groups.
@@ -56,13 +58,17 @@ impl Node {
             started: now,
             waits: Waits { now: now.into(), ..Waits::default() },
             effects: RefCell::default(),
+            stored_records: Cell::new(StoredRecords {
+                changes: 0,
+                version: state.records.version(),
+            }),
             observed: state.into(),
             placement_changes: Cell::new(0),
             records_changes: Cell::new(0),
-            stored_records: Cell::new(0),
             level: config.level.into(),
             holds_level: config.holds_level.into(),
             has_agreed_to_restart: Cell::new(false),
+            is_announcing: config.unannounced.is_some().into(),
             silences: RefCell::default(),
             skips: config.skips.clone().into(),
             delivered_skips: Cell::new(0),

@@ -32,6 +32,12 @@ impl Node {
     /// Gives a new node its id and its certificates.
     pub async fn join(&self, request: JoinRequest) -> Result<Admission, EnrolError> {
         self.authority()?;
+        // The new node gets the roster's addresses, and at least this voter's must be right.
+        if self.is_announcing.get() {
+            return Err(Unavailable(
+                "the cluster has not recorded this node's new address yet".into(),
+            ));
+        }
         request.verify(|key, text, signature| self.lookups.is_signed(key, text, signature))?;
         let JoinRequest { secret, applicant, replaces, .. } = request;
         let application =

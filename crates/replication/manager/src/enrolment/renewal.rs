@@ -25,6 +25,7 @@ impl Node {
         loop {
             if let Some(pending) = claim.take() {
                 claim = self.announce(pending).await;
+                self.is_announcing.set(claim.is_some());
             }
             let changed = self.records_change();
             let known = self.known_generation();

@@ -10,7 +10,7 @@ use quorate_roster::requests::{RecordError, Reply, Request, update};
 use quorate_roster::users::User;
 use quorate_roster::{Change, Edit, RecordEdit, Records, Section};
 
-use super::lease::is_revocation;
+use super::lease::{STORED_VERSION, USERS_VERSION, is_revocation};
 use crate::Node;
 use crate::calls::Call;
 use crate::effects::{Effect, Signature};
@@ -58,7 +58,7 @@ impl Node {
         let change = Change { from: None, edit: Edit::Records(edits) };
         self.ask(|done| Effect::Propose(change, done)).await?;
         if before.iter().any(|old| is_revocation(old, user(&old.name).as_ref())) {
-            self.outlast_leases().await;
+            self.outlast_leases().await?;
         }
         Ok(())
     }
@@ -82,11 +82,12 @@ impl Node {
         reply
     }
 
-    /// An empty request asks only for the version of the users. An older build refuses it, and names
-    /// the version of all its records, which serves as well.
     pub(crate) async fn answer_about_records(&self, body: &Bytes) -> (u64, Reply) {
-        if body.is_empty() {
+        if *body == USERS_VERSION {
             return (self.users_version(), Ok(None));
+        }
+        if *body == STORED_VERSION {
+            return (self.stored_records.get().version, Ok(None));
         }
         let reply = match Request::from_bytes(body) {
             Ok(Request::Commit(edits)) if edits.iter().any(|it| !it.section.is_shared()) => {

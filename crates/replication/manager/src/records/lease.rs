@@ -1,7 +1,9 @@
 //! Confirms this node's users, and lets a revocation wait for the other nodes' leases.
 //!
-//! Both ask nodes for the version of their users with an empty request about records. That needs no
-//! leader, so neither an election nor a failure of the system group stops the other services.
+//! A check asks half of the voters for the version of their users. That needs no leader, so neither an election nor
+//! a failure of the system group stops the other services. A voter may have a revocation in its log without having
+//! applied it. So a revocation first waits until a majority of the voters has it in the file of its records. Any
+//! check that begins after that meets one of them.
 
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::select_all;
 use quorate_node::rpc::CALLS_MAX;
 use quorate_roster::Section;
+use quorate_roster::requests::RecordError;
 use quorate_roster::users::User;
 use quorate_roster::users::lease::{ACCESS_MAX, Verdict};
 
@@ -21,10 +24,15 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change may take to get from one node to the next.
 const SPREAD: Duration = Duration::from_millis(250);
 const POLL: Duration = Duration::from_millis(10);
-const USERS_VERSION: Call = Call::Records(Bytes::new());
+/// Longer than an election.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The requests that only ask for a version: that of the users, and that of the stored records. Version 0.2.0
+/// refuses the second, and names the version of the records that it has applied.
+pub(super) const USERS_VERSION: Bytes = Bytes::new();
+pub(super) const STORED_VERSION: Bytes = Bytes::from_static(&[0]);
 
 impl Node {
-    /// Asks half of the voters, of which one belongs to the majority that has stored any revocation.
+    /// Asks half of the voters, of which one belongs to the majority that has stored any acknowledged revocation.
     pub async fn check_users(&self) -> Verdict {
         let mut voters = self.placement().roster.voters();
         let mut missing = voters.len().div_ceil(2).max(1);
@@ -35,7 +43,7 @@ impl Node {
             true => self.observed().linked.clone(),
             false => self.heard_members(),
         };
-        let ask = |voter: &_| self.call(*voter, USERS_VERSION, CHECK_TIMEOUT);
+        let ask = |voter: &_| self.call(*voter, Call::Records(USERS_VERSION), CHECK_TIMEOUT);
         let mut calls = Vec::from_iter(voters.intersection(&heard).map(ask));
         let mut newest = 0;
         while missing > 0 && !calls.is_empty() {
@@ -59,8 +67,11 @@ impl Node {
     }
 
     /// Waits until every node has this node's users, or has no lease on earlier ones.
-    pub(super) async fn outlast_leases(&self) {
+    pub(super) async fn outlast_leases(&self) -> Result<(), RecordError> {
         let wanted = self.users_version();
+        let cause = "the change is made, but no majority of the voters has applied it, so the old access may still work";
+        let stored = self.timeout(MAJORITY_TIMEOUT, self.until_majority_has(wanted)).await;
+        stored.ok_or_else(|| RecordError::Unknown(cause.into()))?;
         let everywhere = async {
             loop {
                 let mut others = Vec::from_iter(self.placement().addresses().into_keys());
@@ -68,7 +79,11 @@ impl Node {
                 let mut versions = Vec::new();
                 // Relayed calls all count against the limit of one peer.
                 for batch in others.chunks(CALLS_MAX / 2) {
-                    let answers = self.call_all(batch.to_vec(), USERS_VERSION, REVOCATION_TIMEOUT);
+                    let answers = self.call_all(
+                        batch.to_vec(),
+                        Call::Records(STORED_VERSION),
+                        REVOCATION_TIMEOUT,
+                    );
                     versions.extend(answers.await.values().filter_map(version_in));
                 }
                 let have_all_answered = versions.len() == others.len();
@@ -79,6 +94,28 @@ impl Node {
             }
         };
         self.timeout(ACCESS_MAX + SPREAD, everywhere).await;
+        Ok(())
+    }
+
+    async fn until_majority_has(&self, version: u64) {
+        let until_stored = async |voter| {
+            if voter == self.id {
+                return self.until(|| self.stored_records.get().version >= version).await;
+            }
+            loop {
+                let answer = self.call(voter, Call::Records(STORED_VERSION), CHECK_TIMEOUT).await;
+                match answer.as_ref().and_then(version_in) {
+                    Some(stored) if stored >= version => return,
+                    Some(_) => self.sleep(POLL).await,
+                    None => self.sleep(SPREAD).await,
+                }
+            }
+        };
+        let voters = self.placement().roster.voters();
+        let mut waiting = Vec::from_iter(voters.iter().map(|it| Box::pin(until_stored(*it))));
+        while 2 * waiting.len() >= voters.len() {
+            (_, _, waiting) = select_all(waiting).await;
+        }
     }
 }
 

@@ -18,16 +18,27 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long a starting node's clients wait for newer records than the stored ones.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
+/// Which records are in the node's file.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredRecords {
+    /// How often the records had changed during this run. They can change without a new version.
+    pub(crate) changes: u64,
+    pub(crate) version: u64,
+}
+
 impl Node {
     /// Stores the records after each change.
     pub(crate) async fn keep_records_stored(&self) {
         let mut has_failed = false;
         loop {
-            self.until(|| self.records_changes.get() != self.stored_records.get()).await;
-            let changes = self.records_changes.get();
+            self.until(|| self.records_changes.get() != self.stored_records.get().changes).await;
+            let new = StoredRecords {
+                changes: self.records_changes.get(),
+                version: self.records().version(),
+            };
             let stored = self.write(File::Records(self.records())).await;
             match &stored {
-                Ok(()) => self.stored_records.set(changes),
+                Ok(()) => self.stored_records.set(new),
                 Err(_) if has_failed => self.sleep(RETRY).await,
                 Err(error) => {
                     tracing::warn!(%error, "cannot store the cluster's records; a restart begins with older ones");
