@@ -50,6 +50,12 @@ fn draw_config(random: &mut Random) -> Config {
         piece_bytes: [20_000, 65_536, 100_000][random.below(3) as usize],
         lease: Duration::from_millis(random.between(600, 4_000)),
         dead_after: Duration::from_millis(random.between(1_200, 4_000)),
+        // With the long time, a connection of a vanished node stays open until a new one replaces it.
+        idle_after: Duration::from_secs(if random.derive("idle").chance_ppm(250_000) {
+            3_600
+        } else {
+            1
+        }),
         ..quick_config()
     }
 }

@@ -33,7 +33,7 @@ const ATTEMPT_EVERY: Duration = Duration::from_millis(900);
 type Stage = fn(&mut Site, &mut Cluster, NodeId, &Newest) -> Option<String>;
 
 const STAGES: &[(&str, Stage)] = &[
-    ("late proposals end", Site::wait_for_quiet),
+    ("every node gets the records", Site::wait_for_quiet),
     ("a lost host can be removed", Site::remove_lost),
     ("every node gets its role and its address", Site::unsettled),
     ("an upgrade can be finished", Site::unfinished_upgrade),

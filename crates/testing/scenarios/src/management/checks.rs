@@ -52,7 +52,7 @@ pub(super) struct Checks {
     authority: Option<Authority>,
     /// The level that an operator was told is held, until the operator finishes the upgrade.
     pub(super) held: Option<u32>,
-    /// The credentials of hosts that have stopped voting since they got them.
+    /// The credentials of hosts that have stopped voting since they got them, or whose CA has been retired.
     ended: BTreeSet<String>,
 }
 
@@ -166,8 +166,10 @@ impl Site {
                 })
             }
             &Edit::Role(RoleChange::Demote(node)) => keeps_majority_without(node),
+            // The removal of a silent member takes no working vote away.
             Edit::Merge { leaving, .. } => {
-                leaving.iter().copied().try_for_each(keeps_majority_without)
+                let mut heard = leaving.iter().copied().filter(|it| !was(*it, Fact::UnheardBy(at)));
+                heard.try_for_each(keeps_majority_without)
             }
             &Edit::Table(TableEdit::RemoveWorker(node)) => {
                 let is_revoked = cluster.records(at).is_revoked(&node_name(node));
@@ -258,6 +260,10 @@ impl Site {
             let stale = users(&newest.records)
                 .find(|user| user.credentials.last().is_some_and(|it| it.issuer != issuer));
             ensure(stale.is_none(), "a retirement locks out no user", || format!("{stale:?}"))?;
+            // A host may not have written the folder of its new credential yet. The old one ends with its CA.
+            let listed = listed_credentials(newest);
+            let held = self.hosts.values().filter_map(|host| host.credential.clone());
+            self.checks.ended.extend(held.filter(|it| !listed.contains(it)));
         }
         let is_enrolled = |node: &NodeId| Enrolled::read(&newest.records, *node).is_some();
         self.ids().into_iter().filter(is_enrolled).try_for_each(|node| {
@@ -271,8 +277,7 @@ impl Site {
 
     /// Once a voter's host has a credential, it never is without a valid one.
     fn check_administrators(&mut self, newest: &Newest) -> Checked {
-        let listed = users(&newest.records).flat_map(|user| user.credentials);
-        let listed: BTreeSet<String> = listed.map(|credential| credential.id).collect();
+        let listed = listed_credentials(newest);
         for (node, host) in &self.hosts {
             let Some(credential) = &host.credential else { continue };
             if newest.placement.role(*node) != Some(Role::Voter) {
@@ -285,4 +290,8 @@ impl Site {
         }
         Ok(())
     }
+}
+
+fn listed_credentials(newest: &Newest) -> BTreeSet<String> {
+    users(&newest.records).flat_map(|user| user.credentials).map(|it| it.id).collect()
 }

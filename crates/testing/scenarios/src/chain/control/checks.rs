@@ -25,10 +25,15 @@ impl Control {
     ) -> Checked {
         let version = |it: &Placement| (it.table.version, it.roster.version);
         if version(placement) > version(&self.placement) {
-            self.placement = placement.clone();
-            // A chain cannot be longer than the cluster.
+            let before = std::mem::replace(&mut self.placement, placement.clone());
+            // A chain cannot be longer than the cluster. A draining node keeps a replica, but takes over none from
+            // a node that is removed.
+            let is_removal = before.table.nodes.keys().any(|it| placement.role(*it).is_none());
+            let counts = |it: &&_| {
+                KEY.can_run(placement, **it) && !(is_removal && placement.is_draining(**it))
+            };
             if KEY.row(placement).is_some() {
-                let nodes = placement.table.nodes.keys().filter(|it| KEY.can_run(placement, **it));
+                let nodes = placement.table.nodes.keys().filter(counts);
                 self.length_min = self.length_min.min(nodes.count() as u32);
             }
         }

@@ -342,14 +342,17 @@ impl Control {
         let placement = site.cluster.placement(site.node).clone();
         let records = site.cluster.records(site.node);
         let version = records.section_version(Section::INSTANCES);
-        if site.cluster.are_records_usable(site.node)
-            && std::mem::replace(&mut own.version, version) != version
-        {
+        // Like a real node, it follows no named instance by its stored records.
+        let is_informed = site.cluster.are_records_usable(site.node);
+        if is_informed && std::mem::replace(&mut own.version, version) != version {
             own.instances = Instances::read(records);
         }
         self.observe(&site.hosts.setting, &placement, own)?;
         for (chain, name) in site.hosts.setting.names.iter().enumerate() {
             site.chain = chain;
+            if !is_informed && !self.is_default(chain) {
+                continue;
+            }
             if self.is_default(chain) || !own.instances.is_deleted(name) {
                 self.follow(site, own, &placement);
             } else if own.chains.remove(&chain).is_some() || site.volume().has_files {
@@ -361,7 +364,7 @@ impl Control {
         }
         site.chain = MAIN;
         self.plan_default(site, own, &placement)?;
-        self.plan_instances(site, own, &placement)
+        if is_informed { self.plan_instances(site, own, &placement) } else { Ok(()) }
     }
 
     fn follow<C: ChainClients>(
