@@ -157,7 +157,7 @@ impl Protocol for OnChain {
 
     fn orders(&self) -> Option<NodeId> {
         let head = |id: &NodeId| self.0.status(*id).is_some_and(|status| status.head);
-        self.nodes().into_iter().find(head).filter(|_| self.0.is_whole(MAIN))
+        if self.0.is_whole(MAIN) { self.nodes().into_iter().find(head) } else { None }
     }
 
     fn now(&self) -> Time {

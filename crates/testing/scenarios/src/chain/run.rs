@@ -170,13 +170,15 @@ impl<C: ChainClients> ChainsAlone<C> {
         let Some(leader) = cluster.leader().and_then(|id| cluster.replica(&hosts.views, id)) else {
             return Ok(());
         };
-        let (node, term) = (leader.raft().node(), leader.raft().term());
+        let node = leader.raft().node();
+        let term = leader.raft().term();
         let Some(view) = leader.machine().all().get(hosts.setting.names[MAIN]) else {
             return Ok(());
         };
         let is_changing =
             !view.is_settled() || view.members.iter().any(|it| it.role == Role::Joining);
-        let (epoch, before) = (view.epoch, self.seen);
+        let epoch = view.epoch;
+        let before = self.seen;
         self.seen = (epoch.max(before.0), term.max(before.1));
         if term > before.1 {
             let note = if is_changing { DURING_VIEW_CHANGE } else { "" };

@@ -123,7 +123,8 @@ fn simulation(script: Script, keep: Keep) -> Simulation<Timekeepers> {
 fn confirm_a_jump(run: &mut Simulation<Timekeepers>, random: &mut Random) -> Checked {
     let jump_ms = 3 * DAY_MS;
     let voters = run.workload.voters;
-    let (last, worker) = (NodeId(voters), NodeId(voters + 1));
+    let last = NodeId(voters);
+    let worker = NodeId(voters + 1);
     let absent = if voters > 2 { NodeId(1) } else { worker };
     run.perform(&Action::Crash { node: absent, noticed: false })?;
     for node in run.cluster.ids() {

@@ -109,7 +109,8 @@ pub(crate) fn draw(random: &mut Random, targets: &Targets, storm: Duration) -> V
 impl Targets {
     fn actions(&self, random: &mut Random, kind: Kind, node: NodeId) -> Vec<Action> {
         let is_worker = self.workers.contains(&node.0);
-        let (pick, noticed) = (random.next_u64(), random.below(2) == 0);
+        let pick = random.next_u64();
+        let noticed = random.below(2) == 0;
         match kind {
             Kind::Unlink => {
                 let peers = if is_worker { 1..self.workers.start } else { self.workers.clone() };

@@ -99,7 +99,7 @@ pub(super) fn hundred_kills(harness: &mut Harness) -> Checked {
     let mut workers = harness.workers();
     for kill in 0..100 {
         let node = workers[harness.workload.random.below(workers.len() as u64) as usize];
-        let leader = harness.cluster.leader().filter(|_| kill % 30 == 15);
+        let leader = if kill % 30 == 15 { harness.cluster.leader() } else { None };
         let lost = if kill == 50 { workers.split_off(20) } else { vec![node] };
         for node in lost {
             harness.cluster.crash(node, kill != 50);

@@ -82,7 +82,8 @@ pub(super) fn simulation(
     workers: &[u32],
 ) -> Simulation<JobService> {
     let slots = [members, workers].concat();
-    let (nodes, workers) = (slots.len() as u64, workers.len() as u64);
+    let nodes = slots.len() as u64;
+    let workers = workers.len() as u64;
     let options = WorldOptions { nodes, workers, wall_clock: true, ..options };
     let random = Random::new(script.seed).derive("jobs");
     let hosts = Hosts::new(slots.clone(), random.derive("hosts"));

@@ -94,8 +94,14 @@ impl Site {
             };
             let calm = self.calm();
             match missing {
-                Some(what) => (calm.missing, calm.attempt_at) = (what, now + ATTEMPT_EVERY),
-                None => (calm.stage, calm.stage_began) = (calm.stage + 1, now),
+                Some(what) => {
+                    calm.missing = what;
+                    calm.attempt_at = now + ATTEMPT_EVERY;
+                }
+                None => {
+                    calm.stage += 1;
+                    calm.stage_began = now;
+                }
             }
         }
     }

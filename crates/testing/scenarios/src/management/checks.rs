@@ -121,10 +121,10 @@ impl Site {
 
     pub(super) fn note_holdings(&mut self, cluster: &Cluster, node: NodeId) {
         let voters = cluster.member_ids().into_iter().filter(|it| cluster.is_up(*it));
-        let mut held = voters.flat_map(|voter| self.services.holdings(cluster, voter, node));
         let mut kinds = BTreeMap::new();
-        held.by_ref()
-            .for_each(|(what, count)| *kinds.entry(what).or_insert(false) |= count == Some(0));
+        for (what, count) in voters.flat_map(|voter| self.services.holdings(cluster, voter, node)) {
+            *kinds.entry(what).or_insert(false) |= count == Some(0);
+        }
         if kinds.values().all(|is_empty| *is_empty) {
             self.checks.seen_at.insert((node, Fact::Empty), cluster.now());
         }
@@ -183,7 +183,7 @@ impl Site {
         }
     }
 
-    /// Checks the removal of a node in whose place a new one has joined.
+    /// Checks that a new host has replaced only a dead node.
     pub(super) fn check_replaced(&self, since: Time, at: NodeId, dead: NodeId) -> Checked {
         let is_dead = dead != at && self.checks.held_since(since, dead, Fact::UnheardBy(at));
         ensure(is_dead, "only a dead node is replaced", || format!("{at} hears {dead}"))

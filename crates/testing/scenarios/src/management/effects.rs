@@ -285,7 +285,9 @@ impl Site {
             Update::Records(records) => cluster.set_records(node, records),
             Update::RecordsAreUsable => {
                 // A member that has waited in vain may use its stored copy.
-                self.process(node).map(|process| process.awaited_records.take());
+                if let Some(process) = self.process(node) {
+                    process.awaited_records = None;
+                }
                 cluster.use_records(node);
             }
             Update::Skips(group, skips) => cluster.store_skips(group, node, skips)?,

@@ -400,12 +400,16 @@ impl Site {
         let task = Task::new(async move |manager| {
             let result = work(manager).await;
             finished.borrow_mut().push(Box::new(move |site: &mut Self, cluster: &mut Cluster| {
-                site.process(node).map(|process| process.requests.remove(&id));
+                if let Some(process) = site.process(node) {
+                    process.requests.remove(&id);
+                }
                 then(site, cluster, result)
             }));
         });
         self.later(cluster, node, Duration::ZERO, move |site, cluster| {
-            site.process(node).map(|process| process.requests.insert(id, cluster.now()));
+            if let Some(process) = site.process(node) {
+                process.requests.insert(id, cluster.now());
+            }
             site.input(cluster, node, Some(Event::Run(task)))
         });
     }

@@ -20,7 +20,7 @@ use crate::simulation::Checked;
 #[derive(Default)]
 pub(super) struct Users {
     named: u64,
-    /// The users whose creation, and those whose removal has been acknowledged.
+    /// The acknowledged creations and removals.
     added: Vec<String>,
     removed: BTreeSet<String>,
 }

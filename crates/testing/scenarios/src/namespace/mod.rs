@@ -123,7 +123,8 @@ fn simulation(script: Script, keep: Keep) -> Simulation<Masters> {
     let victim = victim(&script);
     let other = NodeId(victim.0 % options.nodes + 1);
     let in_memory = Rc::new(Cell::new(script.seed.is_multiple_of(2).then_some(other)));
-    let (shared, without_pages) = (disks.clone(), in_memory.clone());
+    let shared = disks.clone();
+    let without_pages = in_memory.clone();
     let mut groups = Groups::default();
     let group = groups.add(GroupId(1), move |node, seed| {
         let state = match without_pages.get() == Some(node) {

@@ -144,7 +144,7 @@ impl Follower {
         let placement = self.chains.chain.placement.borrow().clone();
         self.chains.reachable.replace(self.reachable(&placement, shared));
         let version = Some(records.section_version(Section::INSTANCES));
-        // The stored records may list an instance that has been deleted since, whose chain would begin anew.
+        // The stored records may list an instance that has been deleted since. Its chain would begin anew.
         if !*shared.known.watch_records_are_usable().borrow() {
             return;
         }

@@ -261,7 +261,8 @@ impl Control {
         }
         while let Some((node, event)) = self.notices.pop() {
             let LinkEvent::Message(from, notice) = event else { continue };
-            let (chain, busy) = (usize::from(notice[0]), NodeId(notice[1].into()));
+            let chain = usize::from(notice[0]);
+            let busy = NodeId(notice[1].into());
             let Some(Followed { placer, .. }) = self.followed(node, chain) else { continue };
             if busy == NodeId(0) {
                 placer.mark_used(cluster.now());

@@ -32,7 +32,10 @@ impl Control {
         own: &mut NodeControl,
         placement: &Placement,
     ) -> Checked {
-        let Some(followed) = own.chains.get_mut(&MAIN).filter(|_| self.has_default) else {
+        if !self.has_default {
+            return Ok(());
+        }
+        let Some(followed) = own.chains.get_mut(&MAIN) else {
             return Ok(());
         };
         let placer = &mut followed.placer;
