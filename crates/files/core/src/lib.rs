@@ -52,6 +52,6 @@ pub use master::{DISK_BYTES_PER_BYTE, Master, Reply, Request, Ticket, TurnedAway
 pub use message::Message;
 pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};
 pub use remote::{FromVoter, ToVoter};
-pub use removal::{HOLDINGS, describe_loss, describe_shortfall};
+pub use removal::{HOLDINGS, Removal, describe_loss, describe_shortfall};
 pub use state::{Applied, State, recovery_entry};
 pub use topology::{NodeInfo, Role, SERVICE, Topology};

@@ -1,5 +1,20 @@
 //! What the file system tells the controller before a node stops or leaves.
 
+use std::collections::BTreeSet;
+
+use quorate_contracts::{NodeId, wire_format};
+
+/// A removal of nodes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Removal {
+    /// The nodes that leave.
+    pub leaving: BTreeSet<NodeId>,
+    /// The running nodes that stay. Any other could be removed at the same time, so its replicas do not count.
+    pub staying: BTreeSet<NodeId>,
+}
+
+wire_format!(struct Removal { leaving, staying });
+
 /// What a draining node has to give up, as counted by [`Master::holdings`](crate::Master::holdings).
 pub const HOLDINGS: &str = "chunks";
 

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{
-    DataDriver, Error, FromVoter, Health, Input, Output, PIECE_BYTES_MAX, Replicas, Reply, Request,
-    Ticket, ToVoter, Topology, Transfer,
+    DataDriver, Error, FromVoter, Health, Input, Output, PIECE_BYTES_MAX, Removal, Replicas, Reply,
+    Request, Ticket, ToVoter, Topology, Transfer,
 };
 use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
 use quorate_runtime::net::Detached;
@@ -224,10 +224,10 @@ impl DataPath {
         self.call(move |ticket| Request::Drain(ticket, node, draining), unpack)
     }
 
-    /// Whether these nodes hold the only readable replica of any chunk.
-    pub(super) fn would_lose_data(&self, nodes: Vec<NodeId>) -> impl Call<bool> {
+    /// Whether the leaving nodes hold the only readable replica of any chunk.
+    pub(super) fn would_lose_data(&self, removal: Removal) -> impl Call<bool> {
         let unpack = |reply| if let Reply::WouldLoseData(_, it) = reply { Some(it) } else { None };
-        self.call(move |ticket| Request::WouldLoseData(ticket, nodes), unpack)
+        self.call(move |ticket| Request::WouldLoseData(ticket, removal), unpack)
     }
 
     /// Sends the request at once, so that the future does not have to hold it.

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use hyper::Request;
-use quorate_contracts::NodeId;
+use quorate_files::Removal;
 use quorate_files::webhdfs::{FileAccess, Grant};
 use quorate_namespace::{Command, Extent};
 use tokio::sync::{mpsc, oneshot};
@@ -39,7 +39,7 @@ pub(crate) enum FileCommand {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     S3 { call: Box<(DashboardUser, Request<Body>)>, answer: Answer<Response> },
     Grant { user: String, answer: Answer<Grant> },
-    WouldLoseData { nodes: Vec<NodeId>, answer: Answer<bool> },
+    WouldLoseData { removal: Removal, answer: Answer<bool> },
     Backup { call: BackupCall, answer: Answer<Response> },
 }
 
@@ -113,9 +113,9 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Whether these nodes hold the only readable replica of any chunk.
-    pub(crate) async fn would_lose_data(&self, nodes: Vec<NodeId>) -> io::Result<bool> {
-        self.send(|answer| FileCommand::WouldLoseData { nodes, answer }).await
+    /// Whether the leaving nodes hold the only readable replica of any chunk.
+    pub(crate) async fn would_lose_data(&self, removal: Removal) -> io::Result<bool> {
+        self.send(|answer| FileCommand::WouldLoseData { removal, answer }).await
     }
 
     pub(crate) async fn back_up(&self, call: BackupCall) -> io::Result<Response> {

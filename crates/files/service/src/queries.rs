@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_files::describe_loss;
+use quorate_files::{Removal, describe_loss};
 use quorate_runtime::catalog::query::Query;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::service::Departure;
@@ -51,12 +51,12 @@ pub(super) async fn loss_by(
     file_system: &FileSystem,
     departure: &Departure,
 ) -> Option<String> {
-    let leaving = departure.leaving.iter().copied().collect();
+    let Departure { leaving, staying, .. } = departure.clone();
     let loses = async {
         // A master that has just started knows no chunks yet.
         catch_up(inbox).await.then_some(())?;
         match inbox.query(GROUP, IsUsed).await? {
-            true => file_system.would_lose_data(leaving).await.ok(),
+            true => file_system.would_lose_data(Removal { leaving, staying }).await.ok(),
             false => Some(false),
         }
     };

@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::heartbeat::{CopyOrder, Fence, Heartbeat, Orders};
 use crate::link::Notice;
+use crate::removal::Removal;
 use crate::state::{Item, State};
 use crate::topology::Topology;
 
@@ -147,7 +148,8 @@ impl ChunkManager {
     /// Whether the removed servers may hold a chunk that has no complete replica on another live one.
     /// A server without a complete report may hold any chunk. In a large cluster, the answer is yes for
     /// any server with replicas, until it is down and a later sweep has found no chunk missing.
-    pub(super) fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
+    pub(super) fn would_lose_data(&self, state: &State, removal: &Removal) -> bool {
+        let removed = &removal.leaving;
         let servers = &self.servers;
         let leaving = || removed.iter().map(|node| servers.by_id.get(node));
         let is_known = |it: &Server| it.loaded || (it.is_heard() && !it.is_chunkserver());
@@ -166,7 +168,8 @@ impl ChunkManager {
                 servers.holders(id).filter(|(it, held)| it.is_complete(id, chunk, *held));
             let (going, staying): (Vec<_>, Vec<_>) =
                 complete.map(|(server, _)| server).partition(|it| removed.contains(&it.node));
-            let is_kept = staying.iter().any(|it| it.is_live() && servers.is_in_cluster(it.node));
+            let stays = |node| removal.staying.contains(&node) && servers.is_in_cluster(node);
+            let is_kept = staying.iter().any(|it| it.is_live() && stays(it.node));
             (may_hold_any || !going.is_empty()) && !is_kept
         };
         let mut chunks = state.namespace().chunks_from(ChunkId(0));

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::link::{FromMaster, ToMaster};
 use crate::remote::{FromVoter, ToVoter};
+use crate::removal::Removal;
 use crate::topology::Topology;
 
 /// An id that the driver chooses to match a reply to its request.
@@ -28,9 +29,8 @@ pub enum Request {
     Health(Ticket),
     /// Starts (`true`) or stops (`false`) moving all chunks off a server.
     Drain(Ticket, NodeId, bool),
-    /// Asks whether these servers hold the only readable replica of any chunk. A server that is down
-    /// has no readable replicas, so it can always be replaced.
-    WouldLoseData(Ticket, Vec<NodeId>),
+    /// Asks whether the leaving servers may hold the only readable replica of any chunk.
+    WouldLoseData(Ticket, Removal),
     /// Limits the namespace's size to this many bytes whenever this master leads. Send it only
     /// once all members can read entries of format 2.
     Limit(u64),

@@ -29,6 +29,7 @@ use quorate_namespace::Command;
 use crate::config::Config;
 use crate::health::Health;
 use crate::link::{Call, FromMaster, Notice, ToMaster};
+use crate::removal::Removal;
 use crate::state::{Item, Proposer, State, frees_space, limited};
 use chunk_manager::ChunkManager;
 pub use io::{Reply, Request, Ticket};
@@ -97,9 +98,9 @@ impl Master {
         self.chunk_manager.holdings(now, state, node)
     }
 
-    /// Whether these servers may hold the only readable replica of a chunk.
-    pub fn would_lose_data(&self, state: &State, nodes: &[NodeId]) -> bool {
-        self.chunk_manager.would_lose_data(state, nodes)
+    /// Whether the leaving servers may hold the only readable replica of a chunk.
+    pub fn would_lose_data(&self, state: &State, removal: &Removal) -> bool {
+        self.chunk_manager.would_lose_data(state, removal)
     }
 
     /// The approximate memory of the chunks' locations. The time to compute it grows with the chunks.
@@ -152,11 +153,8 @@ impl Master {
                 return Some(Reply::Located(ticket, replicas.collect()));
             }
             Request::Health(ticket) => return Some(Reply::Health(ticket, self.health(now, state))),
-            Request::WouldLoseData(ticket, nodes) => {
-                return Some(Reply::WouldLoseData(
-                    ticket,
-                    self.chunk_manager.would_lose_data(state, &nodes),
-                ));
+            Request::WouldLoseData(ticket, removal) => {
+                return Some(Reply::WouldLoseData(ticket, self.would_lose_data(state, &removal)));
             }
             Request::Data(ToMaster(call)) => return self.call(now, self.node, call, state),
             Request::Topology(topology) => self.chunk_manager.set_topology(topology),

@@ -146,7 +146,7 @@ impl Master {
             Question::Locate(chunks) => Request::Locate(ticket, chunks),
             Question::Health => Request::Health(ticket),
             Question::Drain(node, draining) => Request::Drain(ticket, node, draining),
-            Question::WouldLoseData(nodes) => Request::WouldLoseData(ticket, nodes),
+            Question::WouldLoseData(removal) => Request::WouldLoseData(ticket, removal),
             Question::Allocate { replication, avoid } => {
                 let call = Call::Allocate { stream: ticket, replication, avoid };
                 return self.call(now, from.node(), call, state);

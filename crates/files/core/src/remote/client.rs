@@ -162,8 +162,8 @@ impl RemoteMaster {
             Request::Drain(id, node, draining) => {
                 (Requester::Client(id), Question::Drain(node, draining))
             }
-            Request::WouldLoseData(id, nodes) => {
-                (Requester::Client(id), Question::WouldLoseData(nodes))
+            Request::WouldLoseData(id, removal) => {
+                (Requester::Client(id), Question::WouldLoseData(removal))
             }
             Request::Data(ToMaster(call)) => match call {
                 Call::Commit(job, command) => {

@@ -8,6 +8,7 @@ use quorate_namespace::{Answer, ChunkId, Command, Done, Extent, Query};
 use crate::error::Error;
 use crate::health::{Census, Health, Liveness, Replicas, ServerHealth};
 use crate::heartbeat::{Heartbeat, Orders};
+use crate::removal::Removal;
 
 /// A message for a voter's master.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,7 +55,7 @@ pub(crate) enum Question {
     Drain(NodeId, bool),
     Allocate { replication: u16, avoid: Vec<NodeId> },
     Sources(ChunkId),
-    WouldLoseData(Vec<NodeId>),
+    WouldLoseData(Removal),
 }
 
 type Refusal = Versioned<quorate_namespace::Error>;
@@ -109,7 +110,7 @@ wire_format!(enum Down {
 });
 wire_format!(enum Question {
     1 => Change(command), 2 => Query(query), 3 => Locate(chunks), 4 => Health, 5 => Drain(node, draining),
-    6 => Allocate { replication, avoid }, 7 => Sources(chunk), 8 => WouldLoseData(nodes),
+    6 => Allocate { replication, avoid }, 7 => Sources(chunk), 8 => WouldLoseData(removal),
 });
 wire_format!(enum Response {
     1 => Changed(outcome), 2 => Answered(answer), 3 => Located(replicas), 4 => Health(health),

@@ -49,10 +49,11 @@ pub(crate) async fn serve_services(
                     });
                 });
             }
-            FileCommand::WouldLoseData { nodes, answer } => {
+            FileCommand::WouldLoseData { removal, answer } => {
                 spawn_local(async move {
-                    _ = answer
-                        .send(api.data_path.would_lose_data(nodes).await.map_err(io::Error::other));
+                    _ = answer.send(
+                        api.data_path.would_lose_data(removal).await.map_err(io::Error::other),
+                    );
                 });
             }
             FileCommand::Backup { call, answer } => {

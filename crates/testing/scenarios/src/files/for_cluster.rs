@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, Random, RequestId};
-use quorate_files::{Config, HOLDINGS, Master, State, describe_loss, describe_shortfall};
+use quorate_files::{Config, HOLDINGS, Master, Removal, State, describe_loss, describe_shortfall};
 use quorate_raft::Replica;
 use quorate_roster::{Departure, Registration};
 use quorate_sim::{Cluster, Groups, Handle};
@@ -139,9 +139,10 @@ impl Workload for Files {
 
     /// A real node waits at a read barrier. Here, a master that lags behind gives no answer.
     fn loss_by(&self, cluster: &Cluster, voter: NodeId, departure: &Departure) -> Option<String> {
-        let leaving = Vec::from_iter(departure.leaving.iter().copied());
+        let Departure { leaving, staying, .. } = departure.clone();
+        let removal = Removal { leaving, staying };
         let master = self.site.current_master(cluster, voter).and(self.master(cluster, voter));
-        describe_loss(master.map(|it| it.service().would_lose_data(it.machine(), &leaving)))
+        describe_loss(master.map(|it| it.service().would_lose_data(it.machine(), &removal)))
     }
 
     fn shortfall(&self, cluster: &Cluster, node: NodeId) -> Option<String> {
@@ -197,12 +198,19 @@ mod tests {
         edit(&mut run, TableEdit::RegisterWorkers([drained, replaced, other].map(register).into()));
         let held = |run: &Run, node| run.workload.holdings(&run.cluster, VOTER, node)[0].1;
         assert!(held(&run, drained) > Some(0) && held(&run, other) == Some(0));
-        let loss = |run: &Run, nodes: &[u64]| {
-            let leaving = nodes.iter().copied().map(NodeId).collect();
-            let (down, staying) = Default::default();
-            run.workload.loss_by(&run.cluster, VOTER, &Departure { leaving, down, staying })
+        let loss = |run: &Run, leaving: &[u64], staying: &[u64]| {
+            let [leaving, staying] =
+                [leaving, staying].map(|it| it.iter().copied().map(NodeId).collect());
+            run.workload.loss_by(
+                &run.cluster,
+                VOTER,
+                &Departure { leaving, down: [].into(), staying },
+            )
         };
-        assert!(loss(&run, &[1, 2, 3, 4, 5]).is_some());
+        assert!(loss(&run, &[1, 2, 3, 4, 5], &[6]).is_some());
+        assert_eq!(loss(&run, &[4], &[1, 2, 3, 5, 6]), None);
+        // The master still hears the others, but they could be removed at the same time.
+        assert!(loss(&run, &[4], &[6]).is_some());
 
         edit(&mut run, TableEdit::Drain(drained, true));
         assert_eq!(held(&run, drained), Some(0));
@@ -214,6 +222,6 @@ mod tests {
         let lacks = |run: &Run| run.workload.shortfall(&run.cluster, VOTER).is_some();
         assert!((0..1_000).any(|_| run.run_for(TICK).is_ok() && lacks(&run)));
         run.heal_and_recover().unwrap();
-        assert_eq!(loss(&run, &[5]), None);
+        assert_eq!(loss(&run, &[5], &[1, 2, 3, 6]), None);
     }
 }

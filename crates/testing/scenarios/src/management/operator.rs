@@ -176,7 +176,7 @@ impl Site {
     fn may_lose(&self, cluster: &Cluster, node: NodeId) -> bool {
         let listed = self.newest(cluster).placement.addresses().into_keys();
         let leaving = [node].into();
-        let staying = listed.filter(|it| *it != node).collect();
+        let staying = listed.filter(|it| *it != node && cluster.is_up(*it)).collect();
         let departure = Departure { leaving, down: [node].into(), staying };
         let is_safe = |voter| {
             cluster.is_up(voter) && self.services.loss_by(cluster, voter, &departure).is_none()
