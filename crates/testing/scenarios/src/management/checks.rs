@@ -12,7 +12,9 @@ use quorate_controller::levels::Level;
 use quorate_controller::restarts;
 use quorate_controller::stored::users;
 use quorate_manager::inputs::{Observation, Status};
-use quorate_roster::{Change, Edit, Promotion, Role, RoleChange, Table, TableEdit, node_name};
+use quorate_roster::{
+    Change, Edit, Promotion, Records, Role, RoleChange, Table, TableEdit, node_name,
+};
 use quorate_sim::Cluster;
 
 use super::authority::Authority;
@@ -34,6 +36,8 @@ enum Fact {
     Empty,
     /// This other node did not hear it.
     UnheardBy(NodeId),
+    /// This other node did not list it.
+    UnlistedBy(NodeId),
 }
 
 /// What the checks remember.
@@ -41,14 +45,13 @@ enum Fact {
 pub(super) struct Checks {
     /// When each fact was last seen.
     seen_at: BTreeMap<(NodeId, Fact), Time>,
-    /// The newest table so far.
+    /// The newest table and records so far. All nodes may have older ones after a crash.
     pub(super) table: Arc<Table>,
+    pub(super) records: Arc<Records>,
     /// The newest version of the records that a proposer has seen.
     pub(super) acknowledged_records: u64,
     /// The id of the rolling restart that was under way at the last check.
     restart: Option<u64>,
-    /// The newest version of the records at that time.
-    records: u64,
     authority: Option<Authority>,
     /// The level that an operator was told is held, until the operator finishes the upgrade.
     pub(super) held: Option<u32>,
@@ -99,6 +102,9 @@ impl Site {
         for other in self.hosts.keys().filter(|it| **it != node && !is_heard(it)) {
             seen_at.insert((*other, Fact::UnheardBy(node)), now);
         }
+        for other in self.hosts.keys().filter(|it| state.placement.role(**it).is_none()) {
+            seen_at.insert((*other, Fact::UnlistedBy(node)), now);
+        }
         if state.placement.table.version > self.checks.table.version {
             self.checks.table = state.placement.table.clone();
         }
@@ -116,7 +122,7 @@ impl Site {
                 },
             )?;
         }
-        self.check_operations(cluster, state.records.version())
+        self.check_operations(cluster, node)
     }
 
     pub(super) fn note_holdings(&mut self, cluster: &Cluster, node: NodeId) {
@@ -192,7 +198,10 @@ impl Site {
     pub(super) fn check_restart(&self, cluster: &Cluster, leader: NodeId, node: NodeId) -> Checked {
         let was = |node, fact| self.checks.held_since(self.since, node, fact);
         let placement = cluster.placement(leader);
-        for other in placement.addresses().into_keys() {
+        // A node that has registered meanwhile was no part of the decision.
+        for other in
+            placement.addresses().into_keys().filter(|it| !was(*it, Fact::UnlistedBy(leader)))
+        {
             let property = "a node restarts only while the others are well";
             ensure(other == node || was(other, Fact::Well), property, || {
                 format!("{node} stops without {other}")
@@ -208,17 +217,18 @@ impl Site {
     }
 
     /// It must see each operation end, so it runs whenever a node has newer records than all before.
-    fn check_operations(&mut self, cluster: &Cluster, version: u64) -> Checked {
+    fn check_operations(&mut self, cluster: &Cluster, node: NodeId) -> Checked {
         let property = "one operation runs at a time";
         let restarting = || self.hosts.iter().filter(|(_, it)| it.is_restarting).map(|(id, _)| id);
         ensure(restarting().count() <= 1, property, || {
             format!("{:?} restart together", Vec::from_iter(restarting()))
         })?;
-        if version <= self.checks.records {
+        let records = cluster.records(node);
+        if cluster.is_worker(node) || records.version() <= self.checks.records.version() {
             return Ok(());
         }
+        self.checks.records = records.clone();
         let newest = self.newest(cluster);
-        self.checks.records = version;
         let last = restarts::last(newest.view());
         if let Some(id) = self.checks.restart {
             let is_kept = last.as_ref().is_some_and(|restart| restart.id == id);

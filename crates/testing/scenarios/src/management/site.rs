@@ -139,8 +139,6 @@ impl Site {
     }
 
     pub(super) fn newest(&self, cluster: &Cluster) -> Newest {
-        let members = self.hosts.iter().filter(|(id, _)| !cluster.is_worker(**id));
-        let records = members.flat_map(|(id, host)| [cluster.records(*id), &host.records]);
         let tables = self.hosts.keys().map(|id| &cluster.placement(*id).table);
         let table = tables.chain([&self.checks.table]).max_by_key(|table| table.version);
         Newest {
@@ -150,7 +148,7 @@ impl Site {
                 roster: cluster.newest_roster().clone(),
                 table: table.cloned().unwrap_or_default(),
             },
-            records: records.max_by_key(|it| it.version()).cloned().unwrap_or_default(),
+            records: self.checks.records.clone(),
         }
     }
 
