@@ -244,6 +244,8 @@ fn main() -> ExitCode {
         Verb::Serve(_) | Verb::Init(_) | Verb::Join(_) | Verb::RedisReplica => {
             start_log(arguments.log_format, std::io::stdout)
         }
+        // Simulated nodes run the production code, whose log would bury the simulator's report.
+        Verb::Sim(_) => {}
         _ => start_log(arguments.log_format, std::io::stderr),
     }
     // `format` has a flag of the same name, for the cluster's id.

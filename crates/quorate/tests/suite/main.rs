@@ -4,6 +4,7 @@ mod check;
 mod lesson;
 mod log;
 mod paths;
+mod sim;
 mod up;
 
 use std::process::{Command, Stdio};
