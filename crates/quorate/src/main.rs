@@ -238,16 +238,7 @@ fn main() -> ExitCode {
             };
         }
     };
-    match arguments.verb {
-        // A node logs to stdout, which it does not use for anything else. The service manager is
-        // responsible for storing and rotating the log.
-        Verb::Serve(_) | Verb::Init(_) | Verb::Join(_) | Verb::RedisReplica => {
-            start_log(arguments.log_format, std::io::stdout)
-        }
-        // Simulated nodes run the production code, whose log would bury the simulator's report.
-        Verb::Sim(_) => {}
-        _ => start_log(arguments.log_format, std::io::stderr),
-    }
+    start_log_for(&arguments.verb, arguments.log_format);
     // `format` has a flag of the same name, for the cluster's id.
     if !arguments.verb.is_local() {
         target::select(arguments.cluster);
@@ -321,6 +312,20 @@ fn slow_build_note() -> Option<&'static str> {
     let note =
         "This build compiles quickly but runs slowly. For full speed, use `cargo run --release`.";
     (env!("QUORATE_PROFILE") == "debug").then_some(note)
+}
+
+/// Chooses where the log of this command goes.
+fn start_log_for(verb: &Verb, format: LogFormat) {
+    match verb {
+        // A node logs to stdout, which it does not use for anything else. The service manager is
+        // responsible for storing and rotating the log.
+        Verb::Serve(_) | Verb::Init(_) | Verb::Join(_) | Verb::RedisReplica => {
+            start_log(format, std::io::stdout)
+        }
+        // Simulated nodes run the production code, whose log would bury the simulator's report.
+        Verb::Sim(_) => {}
+        _ => start_log(format, std::io::stderr),
+    }
 }
 
 /// Sets up logging. `QUORATE_LOG` selects the level.
