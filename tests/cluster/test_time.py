@@ -230,12 +230,15 @@ def test_a_jump_of_all_clocks_waits_for_the_operator(cluster):
 @pytest.mark.long
 def test_all_clocks_go_back_before_the_certificates_and_return(cluster):
     expect_error(JUMP)
+    # A user's certificate follows the jump, and is not valid yet. A token has no dates.
+    admin, cluster.admin = cluster.admin, cluster.admin.but(certificate=None)
     set_all_clocks(cluster, -40 * DAY_S)
     wait_for_expiry(cluster, is_paused=True)
     reboot(cluster[2])
     cluster.admin.webhdfs(2).put("/month/late", b"")
     assert is_near(modified_s(cluster, "/month/late"))
     set_all_clocks(cluster, 0)
+    cluster.admin = admin
     wait_for_expiry(cluster, is_paused=False)
     check_brief_things(cluster[1])
     assert modified_s(cluster, "/month/late")

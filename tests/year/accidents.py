@@ -46,6 +46,8 @@ def fill_log_disk(cluster: PackagedCluster, shop: Shop, page: Runbook) -> None:
 def fill_chunk_disks(cluster: PackagedCluster, shop: Shop, page: Runbook) -> None:
     (cluster.seat.dir / "export").write_bytes(os.urandom(64 * MIB))
     cluster.quorate("fs put --replication 5 export /exports/old")
+    # A host that was full a moment ago may get its replica only by repair. Without one, the deletion would free nothing there.
+    eventually(lambda: cluster.quorate("fs fsck"))
     with shop.refused():
         for host in cluster.machines:
             leave_free(host, CHUNK_RESERVE_BYTES - 8 * MIB)
