@@ -219,6 +219,7 @@ impl Cluster {
         machine.placement = placement;
         machine.records = Default::default();
         machine.are_records_usable = false;
+        machine.are_records_confirmed = false;
         self.report_host(id, HostEvent::Started);
     }
 

@@ -334,7 +334,7 @@ impl Cluster {
         self.set_placement(worker, placement);
         if records.version() > self.records(worker).version() {
             self.set_records(worker, Arc::new(records.shared()));
-            self.use_records(worker);
+            self.confirm_records(worker);
         }
     }
 }

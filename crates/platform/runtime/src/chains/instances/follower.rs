@@ -243,6 +243,7 @@ impl Follower {
                 instance.replicas,
                 shard,
                 view.as_ref(),
+                shared.known.are_records_confirmed(),
             );
             pass_decisions(&supervisor, placement, shared);
             shard.step_down.inspect(|epoch| supervisor.step_down(*epoch));

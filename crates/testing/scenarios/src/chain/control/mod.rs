@@ -397,7 +397,8 @@ impl Control {
         let view = site.view();
         let mut steps_down = false;
         if let Some((replicas, shard)) = row {
-            placer.follow_shard(placement, replicas, shard, view);
+            let is_confirmed = site.cluster.are_records_confirmed(node);
+            placer.follow_shard(placement, replicas, shard, view, is_confirmed);
             supervised.is_placed = shard.nodes.contains(&node);
             supervised.writes_min = Some(shard.writes_min as usize);
             let is_asked =
