@@ -322,7 +322,7 @@ fn start_log_for(verb: &Verb, format: LogFormat) {
         Verb::Serve(_) | Verb::Init(_) | Verb::Join(_) | Verb::RedisReplica => {
             start_log(format, std::io::stdout)
         }
-        // Simulated nodes run the production code, whose log would bury the simulator's report.
+        // Logging is off, because the logs of the simulated nodes would hide the report.
         Verb::Sim(_) => {}
         _ => start_log(format, std::io::stderr),
     }

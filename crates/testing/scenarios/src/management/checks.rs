@@ -55,7 +55,7 @@ pub(super) struct Checks {
     authority: Option<Authority>,
     /// The level that an operator was told is held, until the operator finishes the upgrade.
     pub(super) held: Option<u32>,
-    /// The credentials of hosts that have stopped voting since they got them, or whose CA has been retired.
+    /// The credentials that may end, because the host has stopped voting or the CA has been retired.
     ended: BTreeSet<String>,
 }
 
