@@ -1,12 +1,12 @@
 //! A test cluster of real processes, with its own directory and free ports. Dropping the cluster
 //! kills its processes and removes the directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{DirEntry, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -245,19 +245,22 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// An offset at which all ports of a cluster are currently free. No two tests of this process get
-/// the same port, because a test's port looks free while its node is down.
+/// An offset at which all ports of a cluster are currently free. A port looks free while its node is
+/// down, so it stays reserved until the test's thread ends.
 pub(crate) fn free_offset(size: u64) -> u16 {
-    static TAKEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut taken = TAKEN.lock().unwrap();
+    static RESERVED: Mutex<BTreeMap<u16, Weak<()>>> = Mutex::new(BTreeMap::new());
+    thread_local!(static TEST: Arc<()> = Arc::new(()));
+    let mut reserved = RESERVED.lock().unwrap();
+    reserved.retain(|_, test| test.strong_count() > 0);
     let start = 10_000 + (std::process::id() % 500) as u16 * 10;
     let ports = |offset| {
         FIRST_PORTS.iter().flat_map(move |port| (0..size as u16).map(move |i| port + i + offset))
     };
-    let is_free = |port| !taken.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let is_free =
+        |port| !reserved.contains_key(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok();
     // The ports stay below 32768, where the range for outgoing connections begins.
-    let offset = (start..22_000).step_by(10).find(|offset| ports(*offset).all(is_free));
-    let offset = offset.unwrap_or_else(|| panic!("no free range of ports from offset {start} on"));
-    taken.extend(ports(offset));
+    let mut offsets = (start..22_000).chain(10_000..start).step_by(10);
+    let offset = offsets.find(|offset| ports(*offset).all(is_free)).expect("a free range of ports");
+    reserved.extend(ports(offset).map(|port| (port, TEST.with(Arc::downgrade))));
     offset
 }
