@@ -101,8 +101,6 @@ pub enum Update {
     Records(Arc<Records>),
     /// Clients may be judged by the records from now on.
     RecordsAreUsable,
-    /// A voter has sent a worker its records, so they are more than the stored copy.
-    RecordsAreConfirmed,
     /// The cluster's level has risen.
     Level(u32),
     /// The entries that a group must not apply.

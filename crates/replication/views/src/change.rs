@@ -21,6 +21,8 @@ const NAME_BYTES_MAX: usize = 100;
 /// The maximum number of views. The number is limited because all views are sent with every lease
 /// grant.
 const VIEWS_MAX: usize = 1_000;
+/// The number of retired names that the group remembers.
+const RETIRED_MAX: usize = 4_096;
 
 /// Replaces a view's members. The change is applied only if the view has the expected epoch, so a
 /// duplicate or delayed request is harmless.
@@ -43,6 +45,9 @@ pub enum NotChanged {
     /// The change has no serving member, lists a member twice, or exceeds a limit.
     #[error("a view needs a serving member, each node once, and at most {MEMBERS_MAX} of them")]
     InvalidMembership,
+    /// The view belonged to a system that has been deleted.
+    #[error("the view has been removed for good")]
+    Retired,
 }
 
 /// A command in the replicated log.
@@ -55,6 +60,8 @@ pub(crate) enum Command {
     Settle { name: String, left: BTreeMap<NodeId, LogIndex> },
     /// Removes the view of a system that has been deleted.
     Remove(String),
+    /// Like `Remove`, and refuses every later change of that view.
+    Retire(String),
 }
 
 /// All views.
@@ -63,6 +70,8 @@ pub struct Views {
     views: BTreeMap<String, View>,
     /// The index of the latest change.
     as_of: LogIndex,
+    /// The names that no view may have again, oldest first.
+    retired: Vec<String>,
     /// The content of the snapshot in progress.
     pending_snapshot: Option<Bytes>,
 }
@@ -80,6 +89,9 @@ impl Views {
 
     fn change(&mut self, at: LogIndex, change: Change) -> Result<Epoch, NotChanged> {
         let old = self.views.get(&change.name).cloned().unwrap_or_default();
+        if old.epoch == Epoch(0) && self.retired.contains(&change.name) {
+            return Err(NotChanged::Retired);
+        }
         let mut new = old.compare_and_set(change.from, change.members)?;
         let is_full = old.epoch == Epoch(0) && self.views.len() >= VIEWS_MAX;
         if is_full || !(1..=NAME_BYTES_MAX).contains(&change.name.len()) {
@@ -93,6 +105,20 @@ impl Views {
         self.advance(at);
         self.views.insert(change.name, new);
         Ok(epoch)
+    }
+
+    fn remove(&mut self, at: LogIndex, name: &str) {
+        if self.views.remove(name).is_some() {
+            self.advance(at);
+        }
+    }
+
+    fn retire(&mut self, at: LogIndex, name: String) {
+        self.remove(at, &name);
+        if name.len() <= NAME_BYTES_MAX && !self.retired.contains(&name) {
+            self.retired.drain(..self.retired.len().saturating_sub(RETIRED_MAX - 1));
+            self.retired.push(name);
+        }
     }
 
     /// Records a change's index. A holder acknowledges all changes up to an index, so a change with
@@ -151,9 +177,11 @@ impl StateMachine for Views {
                 Ok(self.views.get(&name).map_or(Epoch(0), |view| view.epoch))
             }
             Command::Remove(name) => {
-                if self.views.remove(&name).is_some() {
-                    self.advance(at);
-                }
+                self.remove(at, &name);
+                Ok(Epoch(0))
+            }
+            Command::Retire(name) => {
+                self.retire(at, name);
                 Ok(Epoch(0))
             }
         }
@@ -183,28 +211,40 @@ impl Snapshottable for Views {
     }
 
     fn snapshot_bytes_estimate(&self) -> u64 {
-        100 * self.views.len() as u64
+        100 * (self.views.len() + self.retired.len()) as u64
     }
 }
 
+/// Version 2 ends with the retired names. Without any, version 1 is written, which level 14 can read.
 impl WireFormat for Views {
     fn encode(&self, out: &mut WireWriter) {
-        out.u8(1); // version
+        out.u8(if self.retired.is_empty() { 1 } else { 2 });
         out.u64(self.as_of.0);
         out.put(&self.views);
+        if !self.retired.is_empty() {
+            out.put(&self.retired);
+        }
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        if input.u8()? != 1 {
+        let version = input.u8()?;
+        if !matches!(version, 1 | 2) {
             return Err(Malformed("unknown version of the views"));
         }
         let as_of = LogIndex(input.u64()?);
-        Ok(Self { as_of, views: input.get()?, pending_snapshot: None })
+        let views = input.get()?;
+        let retired = if version == 2 { input.get()? } else { Vec::new() };
+        Ok(Self { views, as_of, retired, pending_snapshot: None })
     }
 }
 
 wire_format!(struct Change { name, from, members });
-wire_format!(enum Command { 1 => Change(change), 2 => Settle { name, left }, 3 => Remove(name) });
+wire_format!(enum Command {
+    1 => Change(change),
+    2 => Settle { name, left },
+    3 => Remove(name),
+    4 => Retire(name),
+});
 
 #[cfg(test)]
 mod tests {
@@ -241,6 +281,29 @@ mod tests {
         change(&mut views, 1, 0, &[1]).expect("it is new");
         views.apply(LogIndex(2), b"\x03\0\0\0\x05chain", &mut Vec::new()).expect("it is known");
         assert_eq!((views.all().len(), views.as_of()), (0, LogIndex(2)));
+    }
+
+    /// A node that has missed an instance's deletion asks to create its chain again.
+    #[test]
+    fn a_retired_view_is_not_created_again_even_after_a_snapshot() {
+        let mut views = Views::default();
+        change(&mut views, 1, 0, &[1]).expect("it is new");
+        views.apply(LogIndex(2), b"\x04\0\0\0\x05chain", &mut Vec::new()).expect("it is known");
+        let snapshot = b"\x02\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x05chain";
+        assert_eq!(views.to_bytes(), snapshot[..]);
+        let mut restored = Views::restore(&mut &snapshot[..]).expect("it reads");
+        assert_eq!(change(&mut restored, 3, 0, &[1]), Err(NotChanged::Retired));
+        let other = Change { name: "other".into(), from: Epoch(0), members: members(&[1]) };
+        assert_eq!(apply(&mut restored, 4, &Command::Change(other)), Ok(Epoch(1)));
+    }
+
+    #[test]
+    fn only_the_newest_retired_names_are_kept() {
+        let mut views = Views::default();
+        for number in [0].into_iter().chain(0..=RETIRED_MAX) {
+            apply(&mut views, 1, &Command::Retire(number.to_string())).expect("it cannot fail");
+        }
+        assert_eq!((views.retired.len(), views.retired[0].as_str()), (RETIRED_MAX, "1"));
     }
 
     /// Only one of two competing changes succeeds. Duplicate and late changes have no effect.

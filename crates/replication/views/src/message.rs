@@ -56,6 +56,8 @@ pub enum Message {
     Update(ViewUpdate),
     /// Asks the leader to remove a view.
     Remove(String),
+    /// Asks the leader to remove a view, and never to create it again.
+    Retire(String),
 }
 
 impl WireFormat for ViewUpdate {
@@ -78,7 +80,13 @@ impl WireFormat for ViewUpdate {
 
 wire_format!(struct Nonce { 0 });
 wire_format!(struct LeaseRequest { nonce, seen });
-wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => Update(update), 4 => Remove(name) });
+wire_format!(enum Message {
+    1 => Ask(ask),
+    2 => Change(change),
+    3 => Update(update),
+    4 => Remove(name),
+    5 => Retire(name),
+});
 
 #[cfg(test)]
 mod tests {

@@ -23,9 +23,11 @@ pub enum ViewServerRequest {
     Ask(LeaseRequest),
     /// Changes a view's members.
     Change(Change),
-    /// Removes the view of a system that has been deleted. Its name must never be used again. Send
-    /// this only if all members understand it.
+    /// Removes the view of a system that has been deleted. Its name must never be used again.
     Remove(String),
+    /// Like `Remove`, but the group also refuses to create the view again, which a node asks for
+    /// that has missed the deletion. It needs level 15.
+    Retire(String),
 }
 
 impl From<ViewServerRequest> for Message {
@@ -34,6 +36,7 @@ impl From<ViewServerRequest> for Message {
             ViewServerRequest::Ask(ask) => Self::Ask(ask),
             ViewServerRequest::Change(change) => Self::Change(change),
             ViewServerRequest::Remove(name) => Self::Remove(name),
+            ViewServerRequest::Retire(name) => Self::Retire(name),
         }
     }
 }
@@ -138,6 +141,7 @@ impl ViewServer {
             }
             (Some(_), Message::Change(change)) => self.propose(&Command::Change(change), out),
             (Some(_), Message::Remove(name)) => self.propose(&Command::Remove(name), out),
+            (Some(_), Message::Retire(name)) => self.propose(&Command::Retire(name), out),
             (Some(_), Message::Update(_)) => {}
         }
     }

@@ -105,7 +105,6 @@ impl Parts {
             Update::Table(table) => known.place(table),
             Update::Records(records) => known.offer_records(records),
             Update::RecordsAreUsable => known.use_records(),
-            Update::RecordsAreConfirmed => known.confirm_records(),
             Update::Level(level) => {
                 self.client.inbox.push(Incoming::Level(level));
                 self.level.send_replace(level);

@@ -151,7 +151,7 @@ impl Report {
         match request {
             ViewServerRequest::Ask(ask) => Some(Self::Ask(ask)),
             ViewServerRequest::Change(change) => Some(Self::Change(change)),
-            ViewServerRequest::Remove(_) => None,
+            ViewServerRequest::Remove(_) | ViewServerRequest::Retire(_) => None,
         }
     }
 }

@@ -221,6 +221,10 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn level(&self) -> u32 {
+        self.state.borrow().level
+    }
+
     pub(super) fn set_level(&self, level: u32) {
         self.state.borrow_mut().level = level;
         self.send(&NodeMessage::Level(level));

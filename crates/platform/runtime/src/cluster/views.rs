@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, LogIndex, Malformed, NodeId, Time, WireFormat};
+use quorate_contracts::{Feature, GroupId, LogIndex, Malformed, NodeId, Time, WireFormat};
 use quorate_node::{ClientAdapter, Event, Hosted};
 use quorate_raft::{Outage, Replica, Timing};
 use quorate_views::{
@@ -142,9 +142,12 @@ impl ViewService {
         self.lease.borrow().part_for(name, update)
     }
 
-    /// Asks the leader to remove the view of a deleted chain.
-    pub(crate) fn remove(&self, name: &str) {
-        self.push(ViewServerRequest::Remove(name.into()));
+    /// Asks the leader to remove the view of a deleted chain, for good if the cluster's level allows.
+    pub(crate) fn remove(&self, name: &str, level: u32) {
+        self.push(match Feature::SixthRelease.is_on(level) {
+            true => ViewServerRequest::Retire(name.into()),
+            false => ViewServerRequest::Remove(name.into()),
+        });
     }
 
     /// Forgets the ended replica of a deleted chain.

@@ -1,6 +1,6 @@
 //! This node's knowledge of the other nodes: where they are, and which of them may connect.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,7 +31,6 @@ pub struct KnownMembers {
     records: watch::Sender<Arc<Records>>,
     /// Whether clients may be judged by the records. At first, those are only the stored copy.
     records_are_usable: watch::Sender<bool>,
-    records_are_confirmed: Rc<Cell<bool>>,
     /// The data directory with which each member that has joined later last connected.
     directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
@@ -167,17 +166,6 @@ impl KnownMembers {
     /// Ends the clients' wait: the cluster has sent its records, or has had enough time to.
     pub fn use_records(&self) {
         self.records_are_usable.send_replace(true);
-    }
-
-    /// Notes that the cluster has sent its records, which also ends the clients' wait.
-    pub fn confirm_records(&self) {
-        self.records_are_confirmed.set(true);
-        self.use_records();
-    }
-
-    /// Whether the cluster has sent its records since this node started.
-    pub(crate) fn are_records_confirmed(&self) -> bool {
-        self.records_are_confirmed.get()
     }
 
     /// Reports the first call of [`Self::use_records`].

@@ -109,20 +109,15 @@ impl Placer {
     }
 
     /// Like [`Self::follow`], for the chain of a named instance.
-    ///
-    /// `is_confirmed` says that the row comes from the cluster, and not from the node's stored records. Those may list
-    /// an instance that has been deleted since, so they never let a node create a chain.
     pub fn follow_shard(
         &mut self,
         placement: &Placement,
         length: u32,
         shard: &Shard,
         view: Option<&View>,
-        is_confirmed: bool,
     ) {
         let PlacerConfig { chain, node, had_files, .. } = self.config;
-        let may_create =
-            is_confirmed && shard.may_create(node, had_files, |it| chain.can_run(placement, it));
+        let may_create = shard.may_create(node, had_files, |it| chain.can_run(placement, it));
         let nodes = shard.nodes.clone();
         self.adopt(
             Assignment { nodes, length, may_create, removed: BTreeSet::new() },

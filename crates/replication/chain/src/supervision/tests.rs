@@ -72,18 +72,6 @@ fn a_node_that_stops_finishes_a_deletion_but_not_a_pause() {
 }
 
 #[test]
-fn a_stored_row_lets_a_replica_run_but_not_create_its_chain() {
-    let node = NodeId(1);
-    let shard = crate::Shard { nodes: [node].into(), primary: node, ..Default::default() };
-    let mut placer = placer(1);
-    for is_confirmed in [false, true] {
-        placer.follow_shard(&Placement::default(), 1, &shard, None, is_confirmed);
-        assert!(placer.must_run());
-        assert_eq!(placer.assignment().unwrap().may_create, is_confirmed);
-    }
-}
-
-#[test]
 fn without_a_row_only_a_node_with_files_serves_its_own_clients() {
     let placement = placement(false);
     for (node, has_files, asks) in

@@ -98,7 +98,7 @@ impl Node {
                     if let Some(records) = self.records().updated(update) {
                         self.publish(Update::Records(Arc::new(records)));
                     }
-                    self.publish(Update::RecordsAreConfirmed);
+                    self.publish(Update::RecordsAreUsable);
                 }
                 Ok(Control::Redirect(roster))
                     if roster.version > self.placement().roster.version =>

@@ -211,7 +211,7 @@ impl<C: ChainClients> Node<C> {
                 self.assignments[chain] = assignment;
             }
             (Command::RemoveView, _) => {
-                self.ask_views(ViewServerRequest::Remove(self.setting.names[chain].into()));
+                self.ask_views(ViewServerRequest::Retire(self.setting.names[chain].into()));
             }
             (Command::Abandon, _) => {
                 self.end(now, chain, None);

@@ -26,7 +26,7 @@ pub(super) fn describe_views(message: &ViewsMessage) -> String {
         ViewsMessage::Change(change) => format!("ChangeView from {}", change.from),
         ViewsMessage::Update(update) if update.granted.is_some() => "Lease".into(),
         ViewsMessage::Update(_) => "View".into(),
-        ViewsMessage::Remove(name) => format!("RemoveView {name}"),
+        ViewsMessage::Remove(name) | ViewsMessage::Retire(name) => format!("RemoveView {name}"),
     }
 }
 

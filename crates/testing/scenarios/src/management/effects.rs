@@ -290,7 +290,6 @@ impl Site {
                 }
                 cluster.use_records(node);
             }
-            Update::RecordsAreConfirmed => cluster.confirm_records(node),
             Update::Skips(group, skips) => cluster.store_skips(group, node, skips)?,
             Update::Move(member, from, to) => _ = self.host(node).moves.insert(member, (from, to)),
             Update::Level(_) | Update::Refusals(_) => {}

@@ -219,7 +219,6 @@ impl Cluster {
         machine.placement = placement;
         machine.records = Default::default();
         machine.are_records_usable = false;
-        machine.are_records_confirmed = false;
         self.report_host(id, HostEvent::Started);
     }
 

@@ -334,7 +334,6 @@ impl Cluster {
         self.set_placement(worker, placement);
         if records.version() > self.records(worker).version() {
             self.set_records(worker, Arc::new(records.shared()));
-            self.confirm_records(worker);
         }
     }
 }

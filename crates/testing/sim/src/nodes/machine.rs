@@ -35,7 +35,6 @@ pub(crate) struct Machine {
     /// The records that the running process knows.
     pub(crate) records: Arc<Records>,
     pub(crate) are_records_usable: bool,
-    pub(crate) are_records_confirmed: bool,
     /// Whether the server runs without Raft groups.
     pub(crate) is_worker: bool,
     /// Whether the server is switched off, so that it ignores restarts.
@@ -92,7 +91,6 @@ impl Machine {
             placement: Placement::default(),
             records: Arc::default(),
             are_records_usable: false,
-            are_records_confirmed: false,
             directory: Incarnation::FOUNDER,
             is_worker: id.0 > options.nodes - options.workers,
             is_off: false,

@@ -108,21 +108,6 @@ impl Cluster {
         self.env.machines.get(id).is_some_and(|machine| machine.are_records_usable)
     }
 
-    /// Whether the cluster has sent a server its records since it started.
-    pub fn are_records_confirmed(&self, id: NodeId) -> bool {
-        self.env.machines.get(id).is_some_and(|machine| machine.are_records_confirmed)
-    }
-
-    /// Notes that the cluster has sent a server its records, which makes them usable too.
-    pub fn confirm_records(&mut self, id: NodeId) {
-        let machine = self.env.machines.get_mut(id).expect("the server exists");
-        let was_confirmed = std::mem::replace(&mut machine.are_records_confirmed, true);
-        machine.are_records_usable = true;
-        if !was_confirmed {
-            self.report_host(id, HostEvent::Learned);
-        }
-    }
-
     /// Lets a server judge clients by its records, until it restarts.
     pub fn use_records(&mut self, id: NodeId) {
         let machine = self.env.machines.get_mut(id).expect("the server exists");
@@ -198,7 +183,7 @@ impl Cluster {
                 }
                 RegistrarReply::Records(records) => {
                     self.set_records(id, records);
-                    self.confirm_records(id);
+                    self.use_records(id);
                 }
                 RegistrarReply::AddedGroups(_) if !self.is_upgraded(id) => {
                     let what = format!("{id} cannot read how they begin");

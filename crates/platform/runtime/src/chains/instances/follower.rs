@@ -144,10 +144,6 @@ impl Follower {
         let placement = self.chains.chain.placement.borrow().clone();
         self.chains.reachable.replace(self.reachable(&placement, shared));
         let version = Some(records.section_version(Section::INSTANCES));
-        // The stored records may list an instance that has been deleted since. Its chain would begin anew.
-        if !*shared.known.watch_records_are_usable().borrow() {
-            return;
-        }
         // Without the table, a node cannot tell which holders of a chain are still in the cluster.
         if self.is_stopping || version == Some(0) || placement.table.nodes.is_empty() {
             return;
@@ -243,7 +239,6 @@ impl Follower {
                 instance.replicas,
                 shard,
                 view.as_ref(),
-                shared.known.are_records_confirmed(),
             );
             pass_decisions(&supervisor, placement, shared);
             shard.step_down.inspect(|epoch| supervisor.step_down(*epoch));
@@ -263,7 +258,8 @@ impl Follower {
                 return None;
             }
             let deleted = cluster.views.keys().filter(|chain| instances.is_deleted(chain));
-            deleted.for_each(|chain| chains.chain.supervisor.views.remove(chain));
+            let own = &chains.chain.supervisor;
+            deleted.for_each(|chain| own.views.remove(chain, own.level()));
             Some(planned).filter(|planned| planned != instances)
         });
         let Some(planned) = planned else { return };

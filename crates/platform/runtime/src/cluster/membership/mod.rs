@@ -267,7 +267,7 @@ impl ClientAdapter<Registrar> for Registry {
             RegistrarReply::Table(table) => self.inbox.push(Incoming::Table(table)),
             RegistrarReply::Records(records) => {
                 self.known.offer_records(records);
-                self.known.confirm_records();
+                self.known.use_records();
             }
             RegistrarReply::AddedGroups(added) => self.inbox.push(Incoming::AddedGroups(added)),
             RegistrarReply::Confirmed(Some(roster)) => {

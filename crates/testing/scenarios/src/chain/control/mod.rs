@@ -343,17 +343,12 @@ impl Control {
         let placement = site.cluster.placement(site.node).clone();
         let records = site.cluster.records(site.node);
         let version = records.section_version(Section::INSTANCES);
-        // Like a real node, it follows no named instance by its stored records.
-        let is_informed = site.cluster.are_records_usable(site.node);
-        if is_informed && std::mem::replace(&mut own.version, version) != version {
+        if std::mem::replace(&mut own.version, version) != version {
             own.instances = Instances::read(records);
         }
         self.observe(&site.hosts.setting, &placement, own)?;
         for (chain, name) in site.hosts.setting.names.iter().enumerate() {
             site.chain = chain;
-            if !is_informed && !self.is_default(chain) {
-                continue;
-            }
             if self.is_default(chain) || !own.instances.is_deleted(name) {
                 self.follow(site, own, &placement);
             } else if own.chains.remove(&chain).is_some() || site.volume().has_files {
@@ -365,7 +360,7 @@ impl Control {
         }
         site.chain = MAIN;
         self.plan_default(site, own, &placement)?;
-        if is_informed { self.plan_instances(site, own, &placement) } else { Ok(()) }
+        self.plan_instances(site, own, &placement)
     }
 
     fn follow<C: ChainClients>(
@@ -397,8 +392,7 @@ impl Control {
         let view = site.view();
         let mut steps_down = false;
         if let Some((replicas, shard)) = row {
-            let is_confirmed = site.cluster.are_records_confirmed(node);
-            placer.follow_shard(placement, replicas, shard, view, is_confirmed);
+            placer.follow_shard(placement, replicas, shard, view);
             supervised.is_placed = shard.nodes.contains(&node);
             supervised.writes_min = Some(shard.writes_min as usize);
             let is_asked =
