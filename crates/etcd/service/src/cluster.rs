@@ -22,9 +22,8 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Context, Request};
 use quorate_etcd::{Code, Refusal};
 use quorate_roster::{
-    Change, Edit, List, Member, NotChanged, Promotion, RoleChange, Roster, Table,
+    Change, Edit, Goal, List, Member, NotChanged, Promotion, RoleChange, Roster, Table,
 };
-use quorate_runtime::cluster::membership::Goal;
 
 use super::api::{Api, Schemes};
 

@@ -14,7 +14,7 @@ use quorate_raft::Skips;
 use quorate_roster::requests::Issued;
 use quorate_roster::users::Credential;
 use quorate_roster::{
-    Change, Departure, NotChanged, RecordEdit, Records, Roster, RosterVersion, Table,
+    Change, Departure, GroupProgress, NotChanged, RecordEdit, Records, Roster, Table,
 };
 
 use crate::calls::Call;
@@ -29,8 +29,8 @@ pub enum Effect {
     Call(NodeId, Call, Duration, Done<Option<Bytes>>),
     /// Sends a request to a voter's admin port, which needs no certificate of this node.
     Renew(NodeId, RenewRequest, Done<Result<Renewed, EnrolError>>),
-    /// Proposes a change to the system group, and waits until this node has applied it.
-    Propose(Change, Done<Result<(), NotChanged>>),
+    /// Proposes a change to the system group, and waits until this node has applied it. The result is the new roster.
+    Propose(Change, Done<Result<Roster, NotChanged>>),
     /// Waits until this member has every change that the system group has acknowledged so far.
     CatchUp(Done<Result<(), NotChanged>>),
     /// Hands the leadership of a group to another voter, and waits for the end of that attempt.
@@ -59,8 +59,8 @@ pub enum Effect {
 pub enum Query {
     /// The state of its groups and services.
     Status(Done<Option<Status>>),
-    /// The roster's version, and whether this node has seen every group commit it.
-    Convergence(Done<Option<(RosterVersion, bool)>>),
+    /// How far its groups have applied its roster.
+    GroupProgress(Done<Option<GroupProgress>>),
     /// The members that it hears, but does not find at their listed addresses.
     Moved(Done<BTreeSet<NodeId>>),
     /// What its services have yet to move off a node.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use quorate_contracts::{NodeId, Time};
 use quorate_controller::Silences;
-use quorate_roster::{Change, Edit, NotChanged, Placement, Records, RosterVersion, TableEdit};
+use quorate_roster::{
+    Change, Edit, Goal, GroupProgress, NotChanged, Placement, Records, TableEdit,
+};
 
 use crate::effects::{Effect, File, Query, Update};
 use crate::inputs::{Config, Lookups, Observation, Status};
@@ -152,12 +154,12 @@ impl Node {
         self.ask(|done| Effect::Query(Query::Status(done))).await
     }
 
-    /// Returns the roster's version, and whether this node has seen every group commit it.
-    pub(crate) async fn convergence(&self) -> Option<(RosterVersion, bool)> {
-        self.ask(|done| Effect::Query(Query::Convergence(done))).await
+    pub(crate) async fn group_progress(&self) -> Option<GroupProgress> {
+        self.ask(|done| Effect::Query(Query::GroupProgress(done))).await
     }
 
-    /// Proposes a change, and waits until this node has applied it. Call it only on a member.
+    /// Proposes a change, and waits until this node has applied it. A change of the members also waits for the
+    /// groups. Call it only on a member.
     pub async fn propose(&self, change: Change) -> Result<(), NotChanged> {
         if let Edit::Records(edits) = &change.edit
             && self.lookups.check_edits(&self.records(), edits).is_err()
@@ -165,7 +167,13 @@ impl Node {
             let cause = "this build cannot read the record to change; see `quorate status`";
             return Err(NotChanged::Refused(cause));
         }
-        self.ask(|done| Effect::Propose(change, done)).await
+        match change.edit {
+            Edit::Records(_) | Edit::Table(_) => {
+                self.ask(|done| Effect::Propose(change, done)).await?
+            }
+            _ => self.carry_out(change, Goal::Listed).await?,
+        };
+        Ok(())
     }
 
     pub(crate) async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {

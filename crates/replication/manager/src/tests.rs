@@ -126,7 +126,7 @@ impl Voter {
                 Effect::Propose(change, done) => {
                     let Edit::Records(edits) = change.edit else { panic!("{change:?}") };
                     self.apply(edits);
-                    done.with(Ok(()))
+                    done.with(Ok(self.state.placement.roster.clone()))
                 }
                 Effect::CatchUp(done) => {
                     let passed = self.missed.take().map(|edits| self.apply(edits));

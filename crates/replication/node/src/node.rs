@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time};
-use quorate_roster::{Convergence, Roster};
+use quorate_roster::{Convergence, GroupProgress, Roster};
 use quorate_storage::StorageEvent;
 
 use crate::deadlines::{Deadlines, Slot};
@@ -237,6 +237,15 @@ impl<G: ?Sized> Node<G> {
         G: Hosted<E>,
     {
         self.groups.iter().all(|group| group.has_converged(self.tracker.roster()))
+    }
+
+    /// How far the groups have applied the roster.
+    pub fn progress<E>(&self) -> GroupProgress
+    where
+        G: Hosted<E>,
+    {
+        let version = self.tracker.roster().version;
+        GroupProgress { version, stage: self.convergence(), has_converged: self.has_converged() }
     }
 
     /// Checks the groups' progress. Returns true if the caller must ask the system group to confirm

@@ -24,6 +24,7 @@
 //! | `roles` | the entries that promote workers and demote members |
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
+//! | `goal` | when a change of the members may be acknowledged |
 //! | `users` | the records of users, with their grants and credentials |
 //!
 //! This crate contains no networking or Raft code. It treats the details that services publish
@@ -32,6 +33,7 @@
 //! Out of scope: the member lists of clients' protocols.
 
 mod change;
+mod goal;
 mod list;
 mod placement;
 mod plan;
@@ -42,6 +44,7 @@ mod roles;
 pub mod users;
 
 pub use change::{Change, Departure, Edit, InitialMembers, NotChanged, Registry, replacement};
+pub use goal::{Goal, GroupProgress};
 pub use list::{List, Member, Roster, RosterVersion, host_of};
 pub use placement::{
     GroupRow, NODES_MAX, NodeRow, Placement, REMOVED, Registration, Replicas, Role, Table,

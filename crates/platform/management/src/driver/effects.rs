@@ -10,7 +10,7 @@ use quorate_manager::calls::Call;
 use quorate_manager::effects::{Effect, File, Update};
 use quorate_manager::enrolment::EnrolError::Unavailable;
 use quorate_manager::enrolment::{EnrolError, RenewRequest, Renewed};
-use quorate_roster::{Change, Edit, NotChanged};
+use quorate_roster::{Change, Edit, NotChanged, Roster};
 use quorate_runtime::disk::StoredLevel;
 use quorate_runtime::groups::Incoming;
 use quorate_runtime::members::Move;
@@ -91,10 +91,10 @@ impl Parts {
         blocking(move || folder.renew_at(&address, &request)).await
     }
 
-    async fn propose(&self, change: Change) -> Result<(), NotChanged> {
+    async fn propose(&self, change: Change) -> Result<Roster, NotChanged> {
         match change.edit {
             Edit::Records(_) | Edit::Table(_) => self.membership.commit(change).await,
-            _ => self.membership.carry_out(change).await.map(drop),
+            _ => self.membership.carry_out(change).await,
         }
     }
 

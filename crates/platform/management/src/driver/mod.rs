@@ -141,7 +141,7 @@ impl Driver {
             accepted: Cell::new(0),
             backup: Cell::new(None),
         });
-        driver.guard_members();
+        driver.manage_members();
         if is_worker {
             spawn_essential("voters that may connect", links::allow_members(driver.clone()));
         }
@@ -242,14 +242,14 @@ impl Driver {
         }
     }
 
-    /// Puts every change of the members that a client asks for before the manager's guard.
-    fn guard_members(self: &Rc<Self>) {
-        // The driver owns the handle that keeps the guard.
+    /// Passes every change of the members that a client asks for to the manager.
+    fn manage_members(self: &Rc<Self>) {
+        // The driver owns the handle that keeps this closure.
         let driver = Rc::downgrade(self);
-        self.node.membership.set_guard(Box::new(move |members, stage| {
+        self.node.membership.set_manager(Box::new(move |change, goal| {
             let driver = driver.upgrade().ok_or(NotChanged::Refused("the node is stopping"));
             Box::pin(async move {
-                driver?.run(async move |node| node.guard(&members, stage).await).await
+                driver?.run(async move |node| node.change_members(change, goal).await).await
             })
         }));
     }

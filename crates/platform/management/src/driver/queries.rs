@@ -32,8 +32,8 @@ impl Driver {
     pub(super) fn answer(self: &Rc<Self>, query: Query) {
         match query {
             Query::Status(done) => self.finish(done, async |node| node.status().await),
-            Query::Convergence(done) => {
-                self.finish(done, async |node| node.membership.has_converged().await)
+            Query::GroupProgress(done) => {
+                self.finish(done, async |node| node.membership.group_progress().await)
             }
             Query::Moved(done) => self.finish(done, async |node| {
                 node.membership.now().await.map(|progress| progress.moved).unwrap_or_default()

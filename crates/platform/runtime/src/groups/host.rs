@@ -83,7 +83,7 @@ impl Driver for Host {
     fn deadline(&mut self) -> Instant {
         let storage = self.shared.storage.as_ref().and_then(Storage::deadline);
         let report = self.reporting.as_ref().map(|(until, _)| *until);
-        let others = [self.node.deadline(), storage, self.peers.deadline(), report];
+        let others = [self.node.deadline(), storage, report];
         self.shared.uptime.instant(others.into_iter().flatten().fold(self.second_at, Time::min))
     }
 
@@ -236,12 +236,8 @@ impl Host {
                 self.take_roster(roster.clone());
                 self.node.take_step(self.now, &roster, &mut self.shared);
             }
-            Incoming::Progress { version, stage, timeout, answer } => {
-                self.peers.wait(self.now, version, stage, timeout, answer);
-            }
-            Incoming::IsThrough(answer) => {
-                _ = answer.send((self.node.tracker().roster().version, self.node.has_converged()));
-            }
+            Incoming::Progress(answer) => self.peers.wait(answer),
+            Incoming::GroupProgress(answer) => _ = answer.send(self.node.progress()),
             Incoming::Level(level) => self.cluster_level = level,
             Incoming::CompareDigests(every) => self.step_named(|| Event::CompareDigests(every)),
             Incoming::Skip(group, skips) => self.step(group, Event::Skip(skips)),
@@ -303,7 +299,7 @@ impl Host {
         if self.node.follow(self.now, &mut self.shared) {
             self.peers.confirm();
         }
-        self.peers.answer(self.now, self.node.tracker(), &self.shared.members);
+        self.peers.answer(self.node.tracker(), &self.shared.members);
     }
 
     fn step(&mut self, group: GroupId, event: Event) {

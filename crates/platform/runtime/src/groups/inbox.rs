@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_contracts::{EntryId, Export, GroupId};
 use quorate_raft::Skips;
-use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
+use quorate_roster::{GroupProgress, InitialMembers, Roster, Table};
 use tokio::sync::oneshot;
 
 use super::AdminCommand;
@@ -15,7 +15,6 @@ use crate::status::NodeStatus;
 use crate::threads::event_loop::{Queue, RequestQueue};
 
 /// An input for the event loop.
-#[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum Incoming {
     /// Client requests are waiting in the group's [`RequestQueue`].
     Requests(GroupId),
@@ -29,16 +28,10 @@ pub enum Incoming {
     Table(Arc<Table>),
     /// Groups that were added by an upgrade have started.
     AddedGroups(InitialMembers),
-    /// Wait until the groups reach a given stage of a membership change or the timeout expires,
-    /// then report their progress.
-    Progress {
-        version: Option<RosterVersion>,
-        stage: Convergence,
-        timeout: Duration,
-        answer: oneshot::Sender<Progress>,
-    },
-    /// Report the roster's version, and whether this node has seen every group commit it.
-    IsThrough(oneshot::Sender<(RosterVersion, bool)>),
+    /// Report the member list and the other members' state, at the end of this round.
+    Progress(oneshot::Sender<Progress>),
+    /// Report how far the groups have applied the member list.
+    GroupProgress(oneshot::Sender<GroupProgress>),
     /// The cluster has reached this level.
     Level(u32),
     /// Compare the groups' digests at this interval from now on.

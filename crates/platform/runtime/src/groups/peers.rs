@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::NodeId;
 use quorate_node::{MembershipTracker, RosterComparison};
 use quorate_roster::{Change, Convergence, Edit, NotChanged, Role, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
@@ -52,14 +51,6 @@ pub struct Progress {
     pub table: Arc<Table>,
 }
 
-/// A caller that is waiting for the groups to apply a member list.
-struct Waiting {
-    version: Option<RosterVersion>,
-    stage: Convergence,
-    until: Time,
-    answer: oneshot::Sender<Progress>,
-}
-
 /// Updates the node's connections when the member list changes.
 pub struct Peers {
     node: NodeId,
@@ -68,7 +59,8 @@ pub struct Peers {
     catalog: Catalog,
     /// The number of seconds since all groups finished applying the member list.
     quiet_s: u32,
-    waiting: Vec<Waiting>,
+    /// The callers that get the progress at the end of this round.
+    waiting: Vec<oneshot::Sender<Progress>>,
     registry: RequestQueue<MembershipRequest>,
     data_dir: Rc<DataDir>,
     /// Whether the newest member list has yet to be written to the data directory.
@@ -187,25 +179,13 @@ impl Peers {
         members.dial(dialled);
     }
 
-    /// Whether any caller is waiting for a membership change to make progress.
+    /// Whether any caller is waiting for the progress.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// The earliest time at which a waiting caller times out.
-    pub(crate) fn deadline(&self) -> Option<Time> {
-        self.waiting.iter().map(|waiting| waiting.until).min()
-    }
-
-    pub(crate) fn wait(
-        &mut self,
-        now: Time,
-        version: Option<RosterVersion>,
-        stage: Convergence,
-        timeout: Duration,
-        answer: oneshot::Sender<Progress>,
-    ) {
-        self.waiting.push(Waiting { version, stage, until: now + timeout, answer });
+    pub(crate) fn wait(&mut self, answer: oneshot::Sender<Progress>) {
+        self.waiting.push(answer);
     }
 
     /// Asks the system group to confirm that this node's member list is up to date.
@@ -218,22 +198,15 @@ impl Peers {
         self.registry.push(MembershipRequest::Change { change, answer: None });
     }
 
-    /// Replies to each waiting caller once the groups have reached the requested stage or the wait
-    /// has timed out.
-    pub(crate) fn answer(&mut self, now: Time, tracker: &MembershipTracker, members: &Members) {
-        let version = tracker.roster().version;
+    /// Replies to each waiting caller.
+    pub(crate) fn answer(&mut self, tracker: &MembershipTracker, members: &Members) {
         let convergence = tracker.convergence();
-        let is_over = |waiting: &mut Waiting| {
-            let done = waiting.version.is_none_or(|wanted| wanted < version)
-                || waiting.version == Some(version) && convergence >= waiting.stage;
-            done || waiting.until <= now
-        };
-        for waiting in self.waiting.extract_if(.., is_over) {
+        for answer in self.waiting.drain(..) {
             let roster = tracker.roster().clone();
             let heard = self.known.heard();
             let moved = &heard & &members.dialling();
             let table = self.known.placement().table;
-            let _ = waiting.answer.send(Progress { roster, convergence, heard, moved, table });
+            let _ = answer.send(Progress { roster, convergence, heard, moved, table });
         }
     }
 

@@ -136,8 +136,8 @@ impl Node {
     async fn record(&self, request: &RenewRequest, claim: &Applicant) -> Result<(), EnrolError> {
         let node = request.node;
         // A node that is cut off has an old view, and would only wait for its proposal to time out.
-        let progress = self.convergence().await;
-        progress.filter(|(_, has_converged)| *has_converged).ok_or_else(not_ready)?;
+        let progress = self.group_progress().await;
+        progress.filter(|it| it.has_converged).ok_or_else(not_ready)?;
         loop {
             let moved = |member: &_, address: &str| self.lookups.moved(member, address);
             let known = self.survey_members().await;

@@ -126,7 +126,7 @@ impl Node {
 
     /// Turns a hold in the data directory into the cluster's, which outlasts this node.
     async fn pass_on_hold(&self) -> Option<()> {
-        if !self.holds_level.get() || !self.convergence().await?.1 {
+        if !self.holds_level.get() || !self.group_progress().await?.has_converged {
             return None;
         }
         let known = self.knowledge();

@@ -11,7 +11,9 @@ use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::{Demotion, demote};
 use quorate_controller::restarts::{self, Restart};
 use quorate_controller::{Refusal, View};
-use quorate_roster::{Change, Convergence, Edit, List, NotChanged, Role, TableEdit};
+use quorate_roster::{
+    Change, Convergence, Edit, Goal, List, NotChanged, Placement, Role, TableEdit,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -209,6 +211,12 @@ impl Node {
         if let Some(change) = dismissal {
             self.propose(change).await?;
             return Ok(json!(Completed { done: format!("node {} is removed", node.0) }));
+        }
+        // An operator who repeats the command must not learn "no such node" while a group needs its vote.
+        let Placement { roster, table } = self.placement();
+        if table.has_removed(node) && !self.wait_for_groups(roster.version, Goal::Listed).await {
+            let cause = format!("some groups may still need node {}; keep it running", node.0);
+            return Err(Unknown(cause).into());
         }
         let progress = self.require_progress(node).await?;
         let (change, departure) = if progress.role == Role::Worker {

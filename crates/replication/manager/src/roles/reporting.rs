@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::{Impairment, ReplicaReport, Report, RosterReport, Survey, View};
-use quorate_roster::{Placement, Records};
+use quorate_roster::{GroupProgress, Placement, Records};
 
 use crate::Node;
 use crate::calls::{Call, RoleRequest};
@@ -93,7 +93,7 @@ impl Node {
     }
 
     pub(crate) async fn roster_report(&self) -> Option<RosterReport> {
-        let (version, has_converged) = self.convergence().await?;
+        let GroupProgress { version, has_converged, .. } = self.group_progress().await?;
         self.record_silences();
         let silent_ms = self.silences.borrow().durations_ms(self.now());
         Some(RosterReport { version, has_converged, silent_ms })

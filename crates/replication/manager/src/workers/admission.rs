@@ -69,9 +69,10 @@ impl Node {
 
     /// Tells a former member if it may become a worker.
     async fn release(&self, connection: &Connection<'_>, directory: Incarnation) {
-        let found = self.convergence().await;
+        let progress = self.group_progress().await;
         let placement = self.placement();
-        let has_converged = found == Some((placement.roster.version, true));
+        let has_converged =
+            progress.is_some_and(|it| it.has_converged && it.version == placement.roster.version);
         if placement.releases(connection.peer, directory, has_converged) {
             connection.send(&Control::Released(placement.roster));
         }

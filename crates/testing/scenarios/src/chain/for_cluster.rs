@@ -36,6 +36,7 @@ pub(crate) fn add_groups(groups: &mut Groups, _seed: u64) -> Handles {
 /// Each node must [register](Workload::register) the service. With a tick of 20 ms, each chain gets
 /// about two commands per second.
 pub(crate) fn new(views: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn Workload> {
+    cluster.require_counts(REQUESTS.map(Request::name));
     Box::new(chains(views, cluster, seed))
 }
 

@@ -173,7 +173,7 @@ impl Site {
         cluster: &mut Cluster,
         node: NodeId,
         mut change: Change,
-        done: Done<Result<(), NotChanged>>,
+        done: Done<Result<Roster, NotChanged>>,
     ) -> Checked {
         if !matches!(change.edit, Edit::Records(_) | Edit::Table(_)) {
             let roster = cluster.roster(node);
@@ -190,7 +190,7 @@ impl Site {
         let finish = self.on_answer(node, move |site, cluster, outcome: Result<Roster, _>| {
             let acknowledged = &mut site.checks.acknowledged_records;
             *acknowledged = cluster.records(node).version().max(*acknowledged);
-            site.finish(cluster, node, AT_ONCE, done, outcome.map(drop));
+            site.finish(cluster, node, AT_ONCE, done, outcome);
             Ok(())
         });
         Ok(cluster.propose(node, change, finish)?)
@@ -204,9 +204,9 @@ impl Site {
                 self.checks.note_status(cluster.now(), node, &self.hosts[&node], &status);
                 self.finish(cluster, node, AT_ONCE, done, Some(status));
             }
-            Query::Convergence(done) => {
-                let found = (cluster.placement(node).roster.version, cluster.has_converged(node));
-                self.finish(cluster, node, AT_ONCE, done, Some(found));
+            Query::GroupProgress(done) => {
+                let progress = cluster.group_progress(node);
+                self.finish(cluster, node, AT_ONCE, done, progress);
             }
             Query::Moved(done) => {
                 let moved = &Self::heard(cluster, node) & &host.blocked;

@@ -111,9 +111,11 @@ impl Site {
     /// Lets a further host try the last token, while the cluster has servers left for it.
     pub(super) fn add_joiner(&mut self, cluster: &mut Cluster, replaces: Option<NodeId>) {
         let unix_s = self.unix_s(cluster);
+        let reserved = usize::from(self.operator.replaces && replaces.is_none());
         let joins = &mut self.operator.joins;
         let Some((_, token)) = joins.tokens.last_mut() else { return };
-        if self.hosts.len() + joins.joiners.len() >= cluster.ids().len() || self.calm.is_some() {
+        let taken = self.hosts.len() + joins.joiners.len() + reserved;
+        if taken >= cluster.ids().len() || self.calm.is_some() {
             return;
         }
         token.tried += 1;

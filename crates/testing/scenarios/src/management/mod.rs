@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | here | the scenario |
 //! | `plan` | the kinds of requests, and when they are made |
-//! | `operator`, `joining`, `users` | make the requests |
+//! | `operator`, `joining`, `removing`, `users` | make the requests |
 //! | `checks` | what must hold at all times, besides Raft's properties, which exclude two majorities |
 //! | `calm` | what must come to an end once the faults do |
 //! | `silent_voter` | removals beside a silent voter, with which the scenario `replacement` ends |
@@ -21,6 +21,7 @@ mod host;
 mod joining;
 mod operator;
 pub(crate) mod plan;
+mod removing;
 pub(crate) mod silent_voter;
 mod site;
 mod users;
@@ -113,6 +114,7 @@ pub(crate) fn operated(
     let begins_held = random.chance_ppm(250_000);
     let mut site = Site::new(&mut cluster, services, &setup, random);
     site.operator.upgrades = plan::has(&script, Request::Upgrade);
+    site.operator.replaces = plan::has(&script, Request::Replace);
     if site.operator.upgrades && begins_held {
         site.hosts.values_mut().take(FOUNDERS as usize).for_each(|host| host.has_hold_file = true);
         site.checks.held = Some(LOWEST_LEVEL);
@@ -160,7 +162,11 @@ impl Site {
         for node in self.ids() {
             // The operator turns off what has been removed, or has missed its day.
             let is_revoked = newest.records.is_revoked(&node_name(node));
-            if self.is_enrolled && (newest.placement.table.has_removed(node) || is_revoked) {
+            let is_out =
+                self.is_enrolled && (newest.placement.table.has_removed(node) || is_revoked);
+            if is_out && self.operator.unconfirmed_removals.contains(&node) {
+                self.repeat_removal(cluster, node);
+            } else if is_out {
                 self.lose(cluster, node);
             } else if cluster.is_awake(node) {
                 self.follow_services(cluster, node)?;

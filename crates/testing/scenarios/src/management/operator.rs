@@ -1,6 +1,6 @@
 //! An operator who makes requests at random nodes, whatever else is going on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{LOWEST_LEVEL, NodeId, Random};
@@ -15,7 +15,7 @@ use quorate_manager::inputs::{MemoryDemand, MemoryDemands};
 use quorate_manager::roles::Operation;
 use quorate_roster::requests::RecordError;
 use quorate_roster::{
-    Change, Convergence, Departure, Edit, Promotion, RecordEdit, Records, Role, RoleChange, Section,
+    Change, Departure, Edit, Goal, Promotion, RecordEdit, Records, Role, RoleChange, Section,
 };
 use quorate_sim::Cluster;
 
@@ -36,6 +36,10 @@ pub(super) struct Operator {
     pub(super) users: Users,
     /// Whether a newer build is being installed.
     pub(super) upgrades: bool,
+    /// Whether a server is kept free for a host that takes another one's place.
+    pub(super) replaces: bool,
+    /// The members that the operator has asked to remove, and keeps running for lack of a confirmation.
+    pub(super) unconfirmed_removals: BTreeSet<NodeId>,
     /// Whether the level has been asked to rise.
     has_finished: bool,
     /// The number of voters that the operator has asked for.
@@ -103,7 +107,7 @@ impl Site {
             Request::Undrain => operate(Operation::Drain(node, false)),
             Request::RemoveWorker if is_worker => operate(Operation::Remove { node, force: false }),
             Request::RemoveVoter if has_spare_voter && !is_worker => {
-                operate(Operation::Remove { node, force: false });
+                self.remove_voter(cluster, at, node, random);
             }
             Request::Demote if has_spare_voter => operate(Operation::Demote(node)),
             Request::RollingRestart => {
@@ -195,7 +199,7 @@ impl Site {
     }
 
     /// Makes a request, and counts it if it succeeds.
-    fn attempt<T: 'static, E: std::fmt::Debug + 'static>(
+    pub(super) fn attempt<T: 'static, E: std::fmt::Debug + 'static>(
         &mut self,
         cluster: &mut Cluster,
         at: NodeId,
@@ -266,16 +270,12 @@ impl Site {
         }
     }
 
-    /// A client's change of the members, which passes the guard.
+    /// Asks as etcd's API does.
     fn promote(&mut self, cluster: &mut Cluster, at: NodeId, candidate: NodeId) {
-        let roster = cluster.roster(at);
         let edit = Edit::Role(RoleChange::Begin(Promotion { candidate, replaces: None }));
-        let Some(members) = edit.applied_to(&roster.members) else { return };
-        let promote = async move |node: &Node| {
-            node.guard(&members, Convergence::Waiting).await?;
-            node.propose(Change { from: Some(roster.version), edit }).await
-        };
-        self.attempt(cluster, at, Request::Promote, promote, |_, ()| {});
+        let change = Change { from: Some(cluster.roster(at).version), edit };
+        let promote = async |node: &Node| node.change_members(change, Goal::Listed).await;
+        self.attempt(cluster, at, Request::Promote, promote, |_, _| {});
     }
 
     /// Begins a rotation, or else abandons it or tries to finish it.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use quorate_contracts::{GroupId, NodeId, Random};
 use quorate_node::{MembershipTracker, RosterComparison};
-use quorate_roster::{Change, Convergence, Placement, Records, Roster, RosterVersion, Ticket};
+use quorate_roster::{
+    Change, Convergence, GroupProgress, Placement, Records, Roster, RosterVersion, Ticket,
+};
 use quorate_roster::{List, NotChanged, Registrar, RegistrarReply, RegistrarRequest};
 
 use crate::nodes::cluster::Cluster;
@@ -152,6 +154,11 @@ impl Cluster {
     /// Returns the progress of a running server's groups in adopting the member list.
     pub fn convergence(&self, id: NodeId) -> Option<Convergence> {
         Some(self.nodes.get(id)?.as_ref()?.convergence())
+    }
+
+    /// How far a running server's groups have applied its member list.
+    pub fn group_progress(&self, id: NodeId) -> Option<GroupProgress> {
+        Some(self.nodes.get(id)?.as_ref()?.progress())
     }
 
     /// Whether a running server has caught up in every group, and each has committed its member list.

@@ -1,21 +1,18 @@
 //! Submits this node's requests to the system group. All membership changes go through
 //! [`MembershipHandle`], whichever protocol a client uses to ask for them.
-//!
-//! A change is checked before it is logged, and is never rolled back: a removal revokes certificates
-//! and gives up replicas at once. If a node fails after the check, the change stays pending.
+//! The manager guards them, and waits for the groups.
 
 mod own_address;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use quorate_contracts::{EntryId, GroupId};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{
-    Change, Convergence, Edit, List, NotChanged, Registrar, RegistrarReply, RegistrarRequest,
+    Change, Edit, Goal, GroupProgress, NotChanged, Registrar, RegistrarReply, RegistrarRequest,
     Roster, RosterVersion, TableEdit, Ticket,
 };
 use tokio::sync::{oneshot, watch};
@@ -31,50 +28,10 @@ use own_address::{OwnAddress, Unknown, names_everywhere};
 
 pub use own_address::AskAddress;
 
-/// How long a majority of the new voters may take to catch up.
-const TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a promoted learner may take to become a voter.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
-
 const OUT_OF_SERVICE: &str = "the system group has failed on this node; see `quorate status`";
 
-/// The condition that a membership change must meet to succeed. If the condition is not met in
-/// time, the outcome is unknown.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Goal {
-    /// A majority of the new voters must be active. The remaining voters are given some time to
-    /// catch up.
-    InForce,
-    /// No member may hold a role that the new list does not allow. New members do not have to be
-    /// running yet.
-    Listed,
-    /// Every new voter must have caught up beforehand.
-    Complete,
-}
-
-impl Goal {
-    /// Returns the stage to wait for, the timeout, and the earliest stage that still counts as
-    /// success.
-    fn terms(self) -> (Convergence, Duration, Convergence) {
-        match self {
-            Self::InForce => (Convergence::Complete, TIMEOUT, Convergence::Settled),
-            Self::Listed => (Convergence::Waiting, TIMEOUT, Convergence::Waiting),
-            Self::Complete => (Convergence::Complete, PROMOTION_TIMEOUT, Convergence::Settled),
-        }
-    }
-
-    /// The stage that must be within reach before the change is logged.
-    fn stage(self) -> Convergence {
-        match self {
-            Self::InForce => Convergence::Settled,
-            Self::Listed => Convergence::Waiting,
-            Self::Complete => Convergence::Complete,
-        }
-    }
-}
-
-/// Checks that it is safe to change to these members, and that the groups can reach the stage.
-pub type Guard = Box<dyn Fn(List, Convergence) -> LocalFuture<'static, Result<(), NotChanged>>>;
+/// Runs `quorate_manager::Node::change_members`.
+pub type Manager = Box<dyn Fn(Change, Goal) -> LocalFuture<'static, Result<Roster, NotChanged>>>;
 
 /// The handle used to request membership changes.
 #[derive(Clone)]
@@ -83,7 +40,7 @@ pub struct MembershipHandle {
     pub queue: RequestQueue<MembershipRequest>,
     inbox: Inbox,
     own: OwnAddress,
-    guard: Rc<OnceCell<Guard>>,
+    manager: Rc<OnceCell<Manager>>,
     stuck_at: watch::Sender<Option<EntryId>>,
 }
 
@@ -93,7 +50,7 @@ impl MembershipHandle {
     pub fn new(inbox: Inbox, catalog: Catalog, own: &MemberAddress, ask: AskAddress) -> Self {
         let queue = inbox.requests(GroupId::SYSTEM);
         let own = OwnAddress { configured: own.clone(), catalog, ask };
-        Self { queue, inbox, own, guard: Rc::default(), stuck_at: watch::Sender::default() }
+        Self { queue, inbox, own, manager: Rc::default(), stuck_at: watch::Sender::default() }
     }
 
     /// Reports the entry that this node's replica of the system group cannot apply.
@@ -101,56 +58,47 @@ impl MembershipHandle {
         self.stuck_at.subscribe()
     }
 
-    /// Sets the guard that every change by a client must pass.
-    pub fn set_guard(&self, guard: Guard) {
-        assert!(self.guard.set(guard).is_ok(), "a node has one guard");
+    /// Sets the manager that carries out every change by a client.
+    pub fn set_manager(&self, manager: Manager) {
+        assert!(self.manager.set(manager).is_ok(), "a node has one manager");
     }
 
     /// The groups' current progress in applying the member list.
     pub async fn now(&self) -> Result<Progress, NotChanged> {
-        self.progress(None, Convergence::Complete, Duration::ZERO).await
+        let (answer, progress) = oneshot::channel();
+        self.inbox.push(Incoming::Progress(answer));
+        progress.await.map_err(|_| NotChanged::Unknown)
     }
 
     /// Changes the member list for a client, if the guard agrees, and waits for the groups.
     pub async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
-        let (before, after) = self.validate(&change).await?;
-        let guard = self.guard.get().expect("the guard is set before any client is served");
-        guard(after, goal.stage()).await?;
-        self.apply(before, change.edit, goal).await
+        self.validate(&change).await?;
+        let manager = self.manager.get().expect("the manager is set before any client is served");
+        manager(change, goal).await
     }
 
-    /// Like [`Self::change`], for a decision of the controller, which has asked the guard itself.
+    /// Logs a change of the members for the manager, which has asked the guard.
     pub async fn carry_out(&self, change: Change) -> Result<Roster, NotChanged> {
-        let (before, _) = self.validate(&change).await?;
-        self.apply(before, change.edit, Goal::Listed).await
+        let before = self.validate(&change).await?;
+        let before = self.correct_own_address(before).await?;
+        self.ask(before.version, change.edit).await
     }
 
-    /// Returns the present roster, and the members after the change.
-    async fn validate(&self, change: &Change) -> Result<(Roster, List), NotChanged> {
+    /// Returns the present roster.
+    async fn validate(&self, change: &Change) -> Result<Roster, NotChanged> {
         let Progress { roster, convergence, mut heard, .. } = self.now().await?;
         heard.insert(self.own.configured.id);
         change.may_begin(&roster, convergence, &heard)?;
         if names_everywhere(&change.edit, &roster.members) {
             return Err(NotChanged::NoAddress);
         }
-        let after = change.edit.applied_to(&roster.members).ok_or(NotChanged::InvalidMembership)?;
-        Ok((roster, after))
-    }
-
-    async fn apply(&self, before: Roster, edit: Edit, goal: Goal) -> Result<Roster, NotChanged> {
-        let before = self.correct_own_address(before).await?;
-        // The caller of a change of roles follows its progress.
-        let changes_role = matches!(edit, Edit::Role(_));
-        let roster = self.ask(before.version, edit).await?;
-        let (stage, timeout, enough) = goal.terms();
-        let reached = self.progress(Some(roster.version), stage, timeout).await?;
-        let is_done = reached.roster.version != roster.version || reached.convergence >= enough;
-        if is_done || changes_role { Ok(roster) } else { Err(NotChanged::Unknown) }
+        change.edit.applied_to(&roster.members).ok_or(NotChanged::InvalidMembership)?;
+        Ok(roster)
     }
 
     /// Changes the placement table. Call this only on a member.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
-        self.commit(Change { from: None, edit: Edit::Table(edit) }).await
+        self.commit(Change { from: None, edit: Edit::Table(edit) }).await.map(drop)
     }
 
     /// Waits until this member has every change that was acknowledged before the call.
@@ -163,22 +111,22 @@ impl MembershipHandle {
     }
 
     /// Makes a change that leaves the member list as it is.
-    pub async fn commit(&self, change: Change) -> Result<(), NotChanged> {
-        self.propose(change).await?;
+    pub async fn commit(&self, change: Change) -> Result<Roster, NotChanged> {
+        let roster = self.propose(change).await?;
         self.wait_for_table().await;
-        Ok(())
+        Ok(roster)
     }
 
     /// A new table is still in the inbox. The caller sees it once a later question is answered.
     async fn wait_for_table(&self) {
-        self.has_converged().await;
+        self.group_progress().await;
     }
 
-    /// Returns the roster's version, and whether this node has seen every group commit it.
-    pub async fn has_converged(&self) -> Option<(RosterVersion, bool)> {
-        let (answer, has_converged) = oneshot::channel();
-        self.inbox.push(Incoming::IsThrough(answer));
-        has_converged.await.ok()
+    /// How far this node's groups have applied its roster.
+    pub async fn group_progress(&self) -> Option<GroupProgress> {
+        let (answer, progress) = oneshot::channel();
+        self.inbox.push(Incoming::GroupProgress(answer));
+        progress.await.ok()
     }
 
     /// Returns the member list. If the list has a wildcard address for this node, that address is
@@ -204,19 +152,6 @@ impl MembershipHandle {
         let (answer, changed) = oneshot::channel();
         self.queue.push(MembershipRequest::Change { change, answer: Some(answer) });
         changed.await.unwrap_or(Err(NotChanged::Unknown))
-    }
-
-    /// Waits until the groups reach the given stage or the timeout expires, and returns their
-    /// progress.
-    async fn progress(
-        &self,
-        version: Option<RosterVersion>,
-        stage: Convergence,
-        timeout: Duration,
-    ) -> Result<Progress, NotChanged> {
-        let (answer, progress) = oneshot::channel();
-        self.inbox.push(Incoming::Progress { version, stage, timeout, answer });
-        progress.await.map_err(|_| NotChanged::Unknown)
     }
 }
 

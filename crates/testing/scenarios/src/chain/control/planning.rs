@@ -51,7 +51,7 @@ impl Control {
         let views = ViewKnowledge { view: site.view(), is_current: true };
         let connected = || reachable(site.cluster, site.node);
         match placer.plan(site.cluster.now(), placement, views, connected) {
-            Some(edit) => propose(site.cluster, site.node, Edit::Table(edit), is_editing),
+            Some(edit) => propose(site.cluster, site.node, Edit::Table(edit), None, is_editing),
             None => Ok(()),
         }
     }
@@ -81,19 +81,31 @@ impl Control {
         let voters = placement.roster.members.iter().filter(|(_, it)| it.votes).map(|(id, _)| *id);
         let due =
             self.requests.iter().zip(voters.cycle()).filter(|(it, id)| it.0 <= now && *id == node);
-        let requested = due.filter_map(|((_, request), _)| request.apply(instances, &facts));
-        let wanted = requested.chain(is_planner.then_some(planned)).find(|it| it != instances);
-        let edit = wanted.map(|it| Edit::Records(it.edits(records)));
+        let requested = due.filter_map(|((_, request), _)| {
+            Some((request.apply(instances, &facts)?, Some(request.name())))
+        });
+        let mut wanted = requested.chain(is_planner.then_some((planned, None)));
+        let wanted = wanted.find(|(next, _)| next != instances);
+        let edit = wanted.map(|(next, name)| (Edit::Records(next.edits(records)), name));
         let names = site.hosts.setting.names;
         let is_left = |name| is_planner && views.contains_key(name) && instances.is_deleted(name);
         for chain in Vec::from_iter((0..names.len()).filter(|chain| is_left(names[*chain]))) {
             site.hosts.command(site.cluster, node, chain, Command::RemoveView);
         }
-        edit.map_or(Ok(()), |edit| propose(site.cluster, node, edit, is_editing))
+        edit.map_or(Ok(()), |(edit, name)| propose(site.cluster, node, edit, name, is_editing))
     }
 }
 
 impl Request {
+    /// Its name among the counts of a run.
+    pub(in crate::chain) fn name(self) -> &'static str {
+        match self {
+            Self::Create { .. } => "create a Redis instance",
+            Self::Resize { .. } => "resize a Redis instance",
+            Self::Delete { .. } => "delete a Redis instance",
+        }
+    }
+
     /// Returns the instances after the request, unless it is done or must wait.
     fn apply(self, instances: &Instances, facts: &quorate_chain::Cluster<'_>) -> Option<Instances> {
         let mut next = instances.clone();
@@ -123,13 +135,20 @@ fn reachable(cluster: &Cluster, node: NodeId) -> BTreeSet<NodeId> {
     heard(cluster, node).into_iter().chain(cluster.link_peers(node)).chain([node]).collect()
 }
 
+/// An edit with a name is counted if it succeeds.
 fn propose(
     cluster: &mut Cluster,
     node: NodeId,
     edit: Edit,
+    name: Option<&'static str>,
     is_editing: &Rc<Cell<bool>>,
 ) -> Checked {
     let is_editing = is_editing.clone();
     is_editing.set(true);
-    Ok(cluster.propose(node, Change { from: None, edit }, move |_, _| is_editing.set(false))?)
+    Ok(cluster.propose(node, Change { from: None, edit }, move |cluster, outcome| {
+        is_editing.set(false);
+        if let (Some(name), Ok(_)) = (name, outcome) {
+            cluster.count(name);
+        }
+    })?)
 }
