@@ -205,7 +205,7 @@ impl Site {
                 self.finish(cluster, node, AT_ONCE, done, Some(status));
             }
             Query::GroupProgress(done) => {
-                let progress = cluster.group_progress(node);
+                let progress = Some(cluster.group_progress(node));
                 self.finish(cluster, node, AT_ONCE, done, progress);
             }
             Query::Moved(done) => {

@@ -156,9 +156,15 @@ impl Cluster {
         Some(self.nodes.get(id)?.as_ref()?.convergence())
     }
 
-    /// How far a running server's groups have applied its member list.
-    pub fn group_progress(&self, id: NodeId) -> Option<GroupProgress> {
-        Some(self.nodes.get(id)?.as_ref()?.progress())
+    /// How far a server's groups have applied its member list. A worker has no groups, so it never converges.
+    pub fn group_progress(&self, id: NodeId) -> GroupProgress {
+        let without_groups = || GroupProgress {
+            version: self.placement(id).roster.version,
+            stage: Convergence::Unsettled,
+            has_converged: false,
+        };
+        let node = self.nodes.get(id).and_then(Option::as_ref);
+        node.map_or_else(without_groups, |node| node.progress())
     }
 
     /// Whether a running server has caught up in every group, and each has committed its member list.
