@@ -60,6 +60,10 @@ impl Server {
             return self.write_was_early(id, step);
         }
         if let Some(pending) = self.pending.remove(&id) {
+            // An installed snapshot may hide an earlier copy, which was applied before the client id expired.
+            if pending.leader_failed && matches!(outcome.result, Err(Refusal::ClientUnknown)) {
+                return step.answer(pending.call, Err(Refusal::TimeoutLeaderFailed));
+            }
             // A retry gets the cached refusal, and must not raise an alarm that was disarmed since.
             let is_new = !pending.tagged || !events.is_empty();
             if is_new && matches!(outcome.result, Err(Refusal::NoSpace)) {

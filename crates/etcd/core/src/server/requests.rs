@@ -37,7 +37,7 @@ pub(super) struct Pending {
     pub(super) refused: bool,
     /// Whether the proposal was repeated while an earlier copy could still be applied.
     pub(super) has_copies: bool,
-    /// Whether the leader changed while the proposal was in flight.
+    /// Whether the leader changed, or a snapshot was installed, while the proposal was in flight.
     pub(super) leader_failed: bool,
     /// Whether this is a compaction that must wait until the space is freed.
     pub(super) physical: bool,

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use quorate_contracts::{
     LogIndex, NodeId, Proposal, Refusal as NotTaken, RequestId, ServiceInput, Snapshottable,
-    StateMachine,
+    StateMachine, Term, WireWriter,
 };
-use quorate_etcd::Refusal;
-use quorate_etcd::command::AuthChange;
+use quorate_etcd::command::{AuthChange, Body, Command};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::alarm_request::AlarmAction;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::{Context, Request, Response, Server, ServerConfig};
 use quorate_etcd::store::Store;
+use quorate_etcd::{ClientId, Refusal};
 
-use super::fixture::{Fixture, ME, delete, grant, space_alarm};
+use super::fixture::{Fixture, ME, delete, grant, numbered, space_alarm};
 use crate::support::{compaction, put, snapshot, txn};
 
 const LEASE: i64 = 5;
@@ -22,7 +22,11 @@ const LEASE: i64 = 5;
 impl Fixture {
     /// Installs a snapshot that covers a proposal, so that the server never sees its entry.
     fn skip(&mut self, proposal: &Proposal) {
-        self.store.apply(LogIndex(1_000), proposal.command(), &mut Vec::new());
+        self.skip_command(proposal.command());
+    }
+
+    fn skip_command(&mut self, command: &[u8]) {
+        self.store.apply(LogIndex(1_000), command, &mut Vec::new());
         let bytes = snapshot(&mut self.store, 1 << 20);
         let restored = Store::restore(&mut &bytes[..]).expect("it was just written");
         assert_eq!(restored.digest(), self.store.digest());
@@ -112,6 +116,23 @@ fn a_large_reply_that_a_snapshot_has_skipped_is_an_error_and_not_an_empty_reply(
     fixture.skip(&proposal);
     assert_eq!(fixture.answer(call), Some(Err(Refusal::ReplyLost)));
     assert_eq!(fixture.store.revision().0, 3);
+}
+
+/// A Clerk repeats a refused write under a new client id, so a refusal must not hide an effect.
+#[test]
+fn a_write_whose_client_has_expired_in_a_snapshot_has_an_unknown_outcome() {
+    let mut fixture = Fixture::new();
+    let client = ClientId(7);
+    fixture.call(Request::OpenClient(client)).expect("it is new");
+    let (call, write) = fixture.lose(numbered(client, 1, 1), Request::Put(put("k", "once")));
+    let last_used = LogIndex(999);
+    fixture.store.apply(last_used, write.command(), &mut Vec::new());
+    let mut expiry = WireWriter::default();
+    Command::of_server(Body::ExpireClient { client, last_used, expiry_term: Term(1) })
+        .encode(&mut expiry);
+    fixture.skip_command(&expiry.finish());
+    assert_eq!(fixture.answer(call), Some(Err(Refusal::TimeoutLeaderFailed)));
+    assert_eq!(fixture.get("k").as_deref(), Some("once"));
 }
 
 #[test]
