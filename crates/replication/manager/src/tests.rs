@@ -14,11 +14,12 @@ use quorate_controller::{RunId, View};
 use quorate_roster::requests::RecordError;
 use quorate_roster::users::User;
 use quorate_roster::{
-    Edit, MalformedRecord, Member, Placement, RecordEdit, Records, Roster, Section,
+    Change, Convergence, Edit, GroupProgress, List, MalformedRecord, Member, NotChanged, Placement,
+    RecordEdit, Records, Roster, Section,
 };
 use serde_json::json;
 
-use crate::effects::{Effect, File};
+use crate::effects::{Effect, File, Query};
 use crate::enrolment::{Claim, EnrolError, JoinRequest};
 use crate::inputs::{Config, Lookups, Observation};
 use crate::{Event, Manager, Node, Task};
@@ -73,6 +74,8 @@ struct Voter {
     /// The edits that a read barrier brings, or `None` if it does not pass.
     missed: Option<Vec<RecordEdit>>,
     stored_level: Option<u32>,
+    /// How far the groups are, or `None` if they do not answer.
+    stage: Option<Convergence>,
 }
 
 impl Voter {
@@ -109,8 +112,9 @@ impl Voter {
             is_stopping: false,
         };
         let manager = Manager::new(Time::ZERO, config, Box::new(Trusting), state.clone());
-        let (answers, missed, stored_level) = Default::default();
-        let mut voter = Self { manager, state, now: Time::ZERO, answers, missed, stored_level };
+        let (answers, missed, stored_level, stage) = Default::default();
+        let mut voter =
+            Self { manager, state, now: Time::ZERO, answers, missed, stored_level, stage };
         voter.input(Some(Event::Run(Task::new(async |node| node.keep_records_stored().await))));
         voter
     }
@@ -124,13 +128,20 @@ impl Voter {
             let completion = match effect {
                 Effect::Call(to, _, _, done) => done.with(self.answers[to.0 as usize - 2].clone()),
                 Effect::Propose(change, done) => {
-                    let Edit::Records(edits) = change.edit else { panic!("{change:?}") };
-                    self.apply(edits);
+                    match change.edit {
+                        Edit::Records(edits) => self.apply(edits),
+                        _ => self.state.placement.roster.version.0 += 1,
+                    }
                     done.with(Ok(self.state.placement.roster.clone()))
+                }
+                Effect::Query(Query::GroupProgress(done)) => {
+                    let Some(stage) = self.stage else { continue };
+                    let version = self.state.placement.roster.version;
+                    done.with(Some(GroupProgress { version, stage, has_converged: false }))
                 }
                 Effect::CatchUp(done) => {
                     let passed = self.missed.take().map(|edits| self.apply(edits));
-                    done.with(passed.ok_or(quorate_roster::NotChanged::Unknown))
+                    done.with(passed.ok_or(NotChanged::Unknown))
                 }
                 Effect::Write(file, done) => {
                     if let File::Level(level) = file {
@@ -157,6 +168,19 @@ impl Voter {
             self.input(None);
         }
         result.take()
+    }
+}
+
+#[test]
+fn a_removal_is_acknowledged_only_once_no_group_needs_the_vote() {
+    for (stage, expected) in
+        [(Convergence::Unsettled, Err(NotChanged::Unknown)), (Convergence::Waiting, Ok(()))]
+    {
+        let mut voter = Voter::new(Records::default(), None);
+        voter.stage = Some(stage);
+        let edit = Edit::Merge { joining: List::new(), leaving: [NodeId(3)].into() };
+        let result = voter.run(async |node| node.propose(Change { from: None, edit }).await);
+        assert_eq!(result, Some(expected), "A removed voter can be turned off: {stage:?}");
     }
 }
 
