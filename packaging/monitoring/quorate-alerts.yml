@@ -39,7 +39,7 @@ groups:
           summary: "{{ $labels.job }} has the finding {{ $labels.finding }}"
           description: "`quorate status` shows the cause and the next step (docs/running/health.md)."
       - alert: QuorateAdvice
-        expr: max by (job, finding) (quorate_findings{finding=~"certificate_expires|backup_old|scrub_late|lifecycle_failing"}) > 0
+        expr: max by (job, finding) (quorate_findings{finding=~"certificate_expires|backup_old|scrub_late|lifecycle_failing|voters_share_rack"}) > 0
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -57,6 +57,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full within a day at the current rate"
+      - alert: QuorateChunkDisksFilling
+        expr: predict_linear(quorate_fs_disks_free_bytes[1d], 7 * 86400) < 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "the disks for files of {{ $labels.job }} will be full within a week"
+          description: "Add disks or a host, or delete files (docs/running/sizing.md)."
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, rate(quorate_log_fdatasync_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -15,7 +15,7 @@ SEEDS = {
     "cluster": 200, "raft": 1000, "roster": 100, "upgrade": 100, "replacement": 100, "management": 200, "isolation": 200, "together": 100,
     "clocks": 500, "views": 100, "loads": 200, "divergence": 100, "lab": 10, "regression": 10,
     "zk": 100, "ready-file": 100, "kv": 100, "kv-locks": 200, "kv-lab": 2,
-    "files": 200, "files-workers": 200, "s3": 200, "pages": 50, "namespace": 50,
+    "files": 200, "files-workers": 200, "files-coded": 200, "stripes": 200, "s3": 200, "pages": 50, "namespace": 50,
     "chain": 5000, "chain-views": 1000, "chain-placement": 200, "chain-supervision": 200, "chain-durability": 100, "chain-outage": 200, "chain-divergence": 100,
     "chain-instances": 30, "chain-shared-lease": 100, "redis": 100, "redis-gateway": 100,
     "jobs": 200, "jobs-workers": 200, "jobs-lab": 1,

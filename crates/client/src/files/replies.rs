@@ -151,6 +151,11 @@ pub struct Health {
     pub repair_bytes_per_second: u64,
     /// The estimated time until repair ends.
     pub repair_seconds_left: Option<u64>,
+    /// The figures about space, coding, rebalancing and erasure, as in a node's `/status`.
+    pub space: serde_json::Value,
+    /// The same as lines of text.
+    #[serde(skip_serializing)]
+    pub space_notes: Vec<String>,
     /// All known chunkservers.
     pub servers: Vec<Chunkserver>,
 }
@@ -170,7 +175,7 @@ pub struct Chunkserver {
     pub chunks: u64,
     /// The total size of the server's replicas, in bytes.
     pub used: u64,
-    /// The free space on the server's disks, in bytes.
+    /// The space that chunks may still take on the server's disks, in bytes.
     pub free: u64,
     /// The number of disks that are out of service.
     pub failed_disks: u64,
@@ -208,6 +213,8 @@ pub struct Problem {
     pub replicas: u64,
     /// The target number of replicas.
     pub wanted: u64,
+    /// The layout, if the chunk is a stripe. Its fragments then count as replicas.
+    pub layout: Option<String>,
 }
 
 fn is_directory<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {

@@ -73,6 +73,10 @@ pub enum Sim {
     Files(ScenarioOptions),
     /// Test the file system on workers, whose links to the voters also fail
     FilesWorkers(ScenarioOptions),
+    /// Test the file system while its chunks become stripes, and change their layout
+    FilesCoded(ScenarioOptions),
+    /// Test each safety rule of erasure coding, with the fault that it guards against
+    Stripes(ScenarioOptions),
     /// Test that conditional writes, copies and listings of S3 objects are linearizable under faults
     S3(ScenarioOptions),
     /// Test the repair of a lost rack in a large cluster, and measure its control traffic
@@ -210,6 +214,8 @@ impl Sim {
             Self::KvLocks(storm) => storm.run(kv::locks::NAME),
             Self::Files(storm) => storm.run(quorate_scenarios::files::NAME),
             Self::FilesWorkers(storm) => storm.run(quorate_scenarios::files::WORKERS),
+            Self::FilesCoded(storm) => storm.run(quorate_scenarios::files::CODED),
+            Self::Stripes(storm) => storm.run(quorate_scenarios::files::stripes::NAME),
             Self::S3(storm) => storm.run(quorate_scenarios::files::OBJECTS),
             Self::FilesScale(scale) => scale.run(),
             Self::Pages(storm) => storm.run(pages::NAME),

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_contracts::{Feature, LOWEST_LEVEL};
+
+use crate::layouts::Coding;
+
 /// The maximum size of a chunk (GFS-1).
 pub const CHUNK_BYTES_MAX: u32 = 64 << 20;
 /// The number of bytes covered by one checksum.
@@ -61,6 +65,16 @@ pub struct Config {
     /// The rate at which one chunkserver receives chunks that only even out disk usage, in bytes per
     /// second. With 0, no chunks are moved for that reason. The leader's value applies.
     pub balance_rate: u64,
+    /// The cluster's level.
+    pub level: u32,
+    /// Which chunks become stripes. Without it, the namespace's default applies.
+    pub coding: Option<Coding>,
+    /// A chunk is coded at this age, and a new layout applies once it has been the right one for this long.
+    pub code_after: Duration,
+    /// Shorter chunks are not coded, because the fragments' headers would take what coding saves.
+    pub coded_bytes_min: u32,
+    /// The time within which deleted bytes leave the disks.
+    pub erase_within: Duration,
     /// The time within which a chunkserver verifies all its chunks.
     pub scrub_period: Duration,
     /// A fixed rate for that, in bytes per second, instead of the one that the period requires.
@@ -81,6 +95,10 @@ pub struct Tuning {
     pub dead_after: Duration,
     pub repair_rate: u64,
     pub balance_rate: u64,
+    pub level: u32,
+    pub coding: Option<Coding>,
+    pub code_after: Duration,
+    pub erase_within: Duration,
     pub scrub_period: Duration,
     pub scrub_rate: Option<u64>,
     pub scrub_pause: Option<Duration>,
@@ -93,9 +111,35 @@ impl Config {
         self.dead_after = tuning.dead_after;
         self.repair_rate = tuning.repair_rate;
         self.balance_rate = tuning.balance_rate;
+        self.level = tuning.level;
+        self.coding = tuning.coding;
+        self.code_after = tuning.code_after;
+        self.erase_within = tuning.erase_within;
         self.scrub_period = tuning.scrub_period;
         self.scrub_rate = tuning.scrub_rate;
         self.scrub_pause = tuning.scrub_pause;
+    }
+
+    /// The values that [`Self::tune`] sets.
+    pub fn tuning(&self) -> Tuning {
+        Tuning {
+            min_replicas: self.min_replicas,
+            dead_after: self.dead_after,
+            repair_rate: self.repair_rate,
+            balance_rate: self.balance_rate,
+            level: self.level,
+            coding: self.coding,
+            code_after: self.code_after,
+            erase_within: self.erase_within,
+            scrub_period: self.scrub_period,
+            scrub_rate: self.scrub_rate,
+            scrub_pause: self.scrub_pause,
+        }
+    }
+
+    /// Whether all nodes know stripes, moves of many extents and notes of dead bytes.
+    pub(crate) fn has_level_15(&self) -> bool {
+        Feature::SixthRelease.is_on(self.level)
     }
 }
 
@@ -122,7 +166,12 @@ impl Default for Config {
             copies_per_server: 2,
             copies_max: 4096,
             repair_rate: 100 << 20,
-            balance_rate: 10 << 20,
+            balance_rate: 100 << 20,
+            level: LOWEST_LEVEL,
+            coding: None,
+            code_after: Duration::from_secs(3_600),
+            coded_bytes_min: 256 << 10,
+            erase_within: Duration::from_secs(30 * 86_400),
             scrub_period: Duration::from_secs(30 * 86_400),
             scrub_rate: None,
             scrub_pause: None,

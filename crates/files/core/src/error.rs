@@ -38,6 +38,11 @@ pub enum Error {
          with `quorate fs trash --empty`. Snapshots also keep deleted files"
     )]
     NoSpace,
+    /// The disks are nearly full, but coding is about to free space.
+    #[error(
+        "the chunkservers' disks are nearly full, and erasure coding is freeing space; try again later"
+    )]
+    FreeingSpace,
     /// Writes to the replicas kept failing, or a chunk's lease expired before the write was
     /// committed.
     #[error("the chunkservers did not complete the write; see `quorate fs health` and try again")]

@@ -4,6 +4,10 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_namespace::{ChunkId, Layout};
+
+use crate::layouts::Coding;
+use crate::places::StripeMap;
 
 /// The state of the file system's storage.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -19,6 +23,67 @@ pub struct Health {
     pub repair_estimate: Option<Duration>,
     /// Every chunkserver, by id.
     pub servers: Vec<ServerHealth>,
+    /// Coding, rebalancing and erasure, from level 15 on.
+    pub space: Option<SpaceHealth>,
+}
+
+/// The work that saves or evens out space.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SpaceHealth {
+    /// The setting that applies.
+    pub coding: Coding,
+    /// The layout for the replication factor 3, or `None` for copies.
+    pub layout: Option<Layout>,
+    /// What that would be if all hosts were in one rack.
+    pub layout_without_racks: Option<Layout>,
+    /// The result of the latest pass over all chunks.
+    pub census: CodingCensus,
+    /// What holds the backlog of coding up.
+    pub obstacle: Option<Obstacle>,
+    /// The estimated time until that backlog is gone.
+    pub coding_left_ms: Option<u64>,
+    /// The bytes that must move to even out the disks.
+    pub rebalance_bytes: u64,
+    /// The estimated time for that.
+    pub rebalance_left_ms: Option<u64>,
+    /// The age of the oldest deleted bytes that share a chunk with live ones.
+    pub unerased_ms: Option<u64>,
+    /// The first of the chunks in which those are past their deadline.
+    pub overdue: Vec<ChunkId>,
+    /// The servers that have been away for so long that they may hold such bytes.
+    pub absent: Vec<NodeId>,
+}
+
+/// Why chunks that differ from their layout are not converted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// The layout is new, and applies after this many milliseconds.
+    NewLayout(u64),
+    /// A voter is away or behind, and so the old forms could not be deleted.
+    Voter,
+    /// Too few servers are up and have room, or too many of them share a rack.
+    Servers,
+    /// The conversions need more space, and the disks are too full for that.
+    Full,
+}
+
+/// Counts of the sealed chunks that hold data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CodingCensus {
+    /// The chunks that are stripes.
+    pub stripes: u64,
+    /// The chunks that differ from their layout.
+    pub backlog: u64,
+    /// Their total size.
+    pub backlog_bytes: u64,
+    /// Those of them that will take more space than now.
+    pub growing: u64,
+    /// The space that the others will free. While coding is off, the space that it would free.
+    pub savings_bytes: u64,
+    /// The total size of the chunks that are too short to be coded.
+    pub tiny_bytes: u64,
+    /// The chunks whose move would even out the disks.
+    pub movable: u64,
 }
 
 /// Counts of the chunks that hold data.
@@ -28,11 +93,11 @@ pub struct Census {
     pub chunks: u64,
     /// The total size of all chunks, not counting replication.
     pub bytes: u64,
-    /// Chunks that have too few intact replicas on live servers. This count includes `missing`.
+    /// Chunks that can lose fewer live servers than their replication factor promises. This count includes `missing`.
     pub under_replicated: u64,
-    /// Chunks without an intact replica on a live server.
+    /// Chunks without an intact replica, or enough intact fragments, on live servers.
     pub missing: u64,
-    /// Chunks with all replicas in one rack, although the cluster has several racks.
+    /// Chunks that would not survive the loss of one rack, although the cluster has several.
     pub misplaced: u64,
     /// Replicas that are damaged or too short.
     pub damaged: u64,
@@ -62,6 +127,18 @@ pub struct ServerHealth {
     pub disks: Vec<DiskHealth>,
 }
 
+impl ServerHealth {
+    /// The bytes of chunks on the working disks.
+    pub fn used(&self) -> u64 {
+        self.disks.iter().filter(|disk| !disk.failed).map(|disk| disk.used).sum()
+    }
+
+    /// The space that chunks may still take there.
+    pub fn free(&self) -> u64 {
+        self.disks.iter().filter(|disk| !disk.failed).map(|disk| disk.free).sum()
+    }
+}
+
 /// How recently a chunkserver has sent a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Liveness {
@@ -78,7 +155,7 @@ pub enum Liveness {
 pub struct DiskHealth {
     /// The size of the file system.
     pub capacity: u64,
-    /// The available space in bytes.
+    /// The space that chunks may still take, in bytes.
     pub free: u64,
     /// The number of bytes used by chunks.
     pub used: u64,
@@ -90,7 +167,7 @@ pub struct DiskHealth {
     pub hangs: bool,
 }
 
-/// The replicas of one chunk.
+/// The replicas of one chunk, or the fragments of its stripe.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Replicas {
     /// The target number of replicas. This never exceeds the number of chunkservers.
@@ -103,6 +180,15 @@ pub struct Replicas {
     pub damaged: Vec<NodeId>,
     /// The unresponsive servers that had a replica when they last reported.
     pub unreachable: Vec<NodeId>,
+    /// The stripe, if that is the chunk's best form. Each server in `intact` then has another fragment.
+    pub stripe: Option<StripeMap>,
+}
+
+impl Replicas {
+    /// Whether too few servers are intact to read the chunk.
+    pub fn is_missing(&self) -> bool {
+        self.intact.len() < self.stripe.as_ref().map_or(1, |it| it.stripe.layout.data.into())
+    }
 }
 
 /// A node's totals since it started.
@@ -114,6 +200,10 @@ pub struct Counters {
     pub read_bytes: u64,
     /// Bytes copied to this node for repair and rebalancing.
     pub copied_bytes: u64,
+    /// Bytes of chunks that this node has turned into stripes.
+    pub encoded_bytes: u64,
+    /// Bytes that this node has computed from other fragments, for readers and repairs.
+    pub decoded_bytes: u64,
     /// Bytes verified by scrubbing.
     pub scrubbed_bytes: u64,
     /// Bytes moved out of sparse chunks.

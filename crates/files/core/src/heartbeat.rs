@@ -5,9 +5,10 @@
 //! starts with a full report of the node's replicas.
 
 use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter, wire_format};
-use quorate_namespace::ChunkId;
+use quorate_namespace::{ChunkId, FragmentHash, Layout};
 
 use crate::health::DiskHealth;
+use crate::places::StripeMap;
 
 /// The state of a chunkserver's replica of one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,9 +43,26 @@ pub(crate) struct Heartbeat {
     pub(crate) changes: Vec<(ChunkId, Option<Holding>)>,
     /// Whether `changes` includes all pending changes.
     pub(crate) complete: bool,
-    /// The open chunks for which this node is the primary, and the chunks that its clients are reading.
+    /// The open chunks and stripes that this node writes, and then the chunks that its clients are reading.
     pub(crate) leases: Vec<ChunkId>,
+    /// The subjects of the orders that the node is carrying out.
     pub(crate) copying: Vec<ChunkId>,
+}
+
+/// In `leases`, this follows the chunks that the node writes. No chunk has this id.
+const END_OF_WRITTEN: ChunkId = ChunkId(0);
+
+impl Heartbeat {
+    pub(crate) fn list_leases(mut written: Vec<ChunkId>, read: &[ChunkId]) -> Vec<ChunkId> {
+        written.extend((!written.is_empty()).then_some(END_OF_WRITTEN));
+        written.extend(read);
+        written
+    }
+
+    /// Only readers keep a freed chunk. An idle writer would delay the erasure of one that the leader has sealed.
+    pub(crate) fn leases_of_readers(&self) -> &[ChunkId] {
+        self.leases.rsplit(|chunk| *chunk == END_OF_WRITTEN).next().unwrap_or_default()
+    }
 }
 
 /// The answer to a heartbeat. Only the leader gives instructions.
@@ -55,9 +73,55 @@ pub(crate) struct Orders {
     pub(crate) session: u64,
     pub(crate) fence: Fence,
     pub(crate) delete: Vec<ChunkId>,
-    pub(crate) copy: Vec<CopyOrder>,
+    pub(crate) copy: Vec<Order>,
     /// The live nodes that take forwarded records, sorted by id. If empty, the last list applies.
     pub(crate) live: Vec<NodeId>,
+}
+
+/// Work that takes one of a chunkserver's slots for copies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Order {
+    Copy(CopyOrder),
+    Restore(RestoreOrder),
+    Encode(EncodeOrder),
+}
+
+/// Tells a chunkserver to get a fragment, or a copy of the whole chunk, from a stripe.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RestoreOrder {
+    /// The id of the fragment or of the chunk.
+    pub(crate) chunk: ChunkId,
+    pub(crate) source: StripeMap,
+    /// The hashes of all fragments.
+    pub(crate) hashes: Vec<FragmentHash>,
+}
+
+/// Tells a node to turn a sealed chunk into a stripe.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct EncodeOrder {
+    pub(crate) chunk: ChunkId,
+    pub(crate) length: u32,
+    pub(crate) layout: Layout,
+    /// The server for each fragment.
+    pub(crate) hosts: Vec<NodeId>,
+}
+
+impl Order {
+    /// The chunk or the fragment that the node reports until it has finished.
+    pub(crate) fn subject(&self) -> ChunkId {
+        match self {
+            Self::Copy(CopyOrder { chunk, .. })
+            | Self::Restore(RestoreOrder { chunk, .. })
+            | Self::Encode(EncodeOrder { chunk, .. }) => *chunk,
+        }
+    }
+}
+
+impl RestoreOrder {
+    pub(crate) fn length(&self) -> u32 {
+        let stripe = &self.source.stripe;
+        if self.chunk == stripe.chunk { stripe.length } else { stripe.fragment_bytes() }
+    }
 }
 
 /// Tells a chunkserver to fetch a sealed chunk.
@@ -75,6 +139,40 @@ wire_format!(struct Fence { term, serial });
 wire_format!(struct Heartbeat { boot, sequence, session, obeyed, rack, disks, changes, complete, leases, copying });
 wire_format!(struct Orders { boot, sequence, session, fence, delete, copy, live });
 wire_format!(struct CopyOrder { chunk, length, sources });
+wire_format!(struct RestoreOrder { chunk, source, hashes });
+wire_format!(struct EncodeOrder { chunk, length, layout, hosts });
+
+/// Level 14 knows only copies, which have no tag. The other orders begin with the id 0, which no chunk has.
+const TAGGED: u64 = 0;
+const RESTORE: u8 = 1;
+const ENCODE: u8 = 2;
+
+impl WireFormat for Order {
+    fn encode(&self, out: &mut WireWriter) {
+        match self {
+            Self::Copy(order) => out.put(order),
+            Self::Restore(order) => {
+                out.put(&(TAGGED, RESTORE));
+                out.put(order);
+            }
+            Self::Encode(order) => {
+                out.put(&(TAGGED, ENCODE));
+                out.put(order);
+            }
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        if input.clone().u64()? != TAGGED {
+            return input.get().map(Self::Copy);
+        }
+        match input.get::<(u64, u8)>()? {
+            (_, RESTORE) => input.get().map(Self::Restore),
+            (_, ENCODE) => input.get().map(Self::Encode),
+            _ => Err(Malformed("unknown order")),
+        }
+    }
+}
 
 /// The last byte of a [`DiskHealth`].
 const WORKS: u8 = 0;
@@ -106,6 +204,37 @@ impl WireFormat for DiskHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_orders_about_stripes_keep_their_encoding() {
+        let chunk = ChunkId(7);
+        let layout = Layout { data: 2, parity: 1 };
+        let state = quorate_namespace::StripeState::Current;
+        let stripe = quorate_namespace::Stripe {
+            chunk,
+            first: ChunkId(8),
+            layout,
+            length: 5,
+            state,
+            serial: 6,
+        };
+        let holders = vec![None, None, Some(crate::Holder { node: NodeId(2), is_ready: true })];
+        let source = StripeMap { stripe, holders };
+        for (order, expected) in [
+            (
+                Order::Encode(EncodeOrder { chunk, length: 5, layout, hosts: vec![NodeId(2)] }),
+                "0000000000000000020000000000000007000000050201000000010000000000000002",
+            ),
+            (
+                Order::Restore(RestoreOrder { chunk, source, hashes: Vec::new() }),
+                "0000000000000000010000000000000007000000000000000700000000000000080201000000050200\
+                 000000000000060000000300000100000000000000020100000000",
+            ),
+        ] {
+            assert_eq!(quorate_contracts::hex(&order.to_bytes()), expected);
+            assert_eq!(Order::from_bytes(&order.to_bytes()), Ok(order));
+        }
+    }
 
     #[test]
     fn the_states_of_a_disk_keep_their_encoding() {

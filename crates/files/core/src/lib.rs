@@ -7,7 +7,7 @@
 //! A worker has no master, so its driver asks the masters on the voters (`remote`).
 //! [`webhdfs`] has the REST API's requests and replies.
 //!
-//! Safety rests on four rules, none of which needs a clock:
+//! Safety rests on these rules, none of which needs a clock:
 //!
 //! 1. A chunk is append-only and has one primary for its whole lifetime. Replicas can therefore
 //!    differ in length, but never in content.
@@ -17,6 +17,10 @@
 //!    deleted.
 //! 4. A leader deletes a surplus replica only after the servers holding the remaining replicas have
 //!    stopped accepting instructions from older leaders.
+//! 5. A sealed chunk changes its form, between copies and stripes, by copy, check, switch and delete.
+//!    The old form goes only when the new one is whole on distinct servers that satisfy rule 4, and
+//!    every voter has stored the switch.
+//! 6. What is decoded and then stored must match the hashes that the switch has recorded.
 //!
 //! The code asserts these rules before it writes, commits or deletes data, also in release builds.
 //! Only a bug can fail an assertion. Bad messages, damaged files and I/O errors are handled as
@@ -31,11 +35,14 @@ mod driver;
 mod error;
 mod health;
 mod heartbeat;
+mod layouts;
 mod link;
 mod master;
 mod message;
 mod node;
 mod piece;
+mod places;
+mod reed_solomon;
 mod remote;
 mod removal;
 mod state;
@@ -46,12 +53,19 @@ pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_B
 pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Space, Volume, file_name};
 pub use driver::{DataDriver, DataIo};
 pub use error::Error;
-pub use health::{Census, Counters, DiskHealth, Health, Liveness, Replicas, ServerHealth};
+pub use health::{
+    Census, CodingCensus, Counters, DiskHealth, Health, Liveness, Obstacle, Replicas, ServerHealth,
+    SpaceHealth,
+};
+pub use layouts::{Coding, Hosts};
 pub use link::{FromMaster, ToMaster};
-pub use master::{DISK_BYTES_PER_BYTE, Master, Reply, Request, Ticket, TurnedAway, Unanswered};
+pub use master::{
+    DISK_BYTES_PER_BYTE, Master, Reply, Request, Ticket, TurnedAway, Unanswered, VoterProgress,
+};
 pub use message::Message;
 pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};
+pub use places::{Holder, StripeMap};
 pub use remote::{FromVoter, ToVoter};
-pub use removal::{HOLDINGS, Removal, describe_loss, describe_shortfall};
+pub use removal::{HOLDINGS, Removal, describe_lack_of_room, describe_loss, describe_shortfall};
 pub use state::{Applied, State, recovery_entry};
 pub use topology::{NodeInfo, Role, SERVICE, Topology};

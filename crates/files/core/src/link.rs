@@ -5,6 +5,7 @@ use quorate_namespace::{ChunkId, Command, Extent, Outcome};
 
 use crate::error::Error;
 use crate::heartbeat::{Heartbeat, Orders};
+use crate::places::Places;
 use crate::remote::{FromVoter, ToVoter};
 
 /// A message for the node's master.
@@ -41,8 +42,7 @@ pub(crate) enum Notice {
     Learner(NodeId, FromVoter),
     Allocated(u64, Result<(ChunkId, Vec<NodeId>), Error>),
     Committed(Job, Result<Outcome, Error>),
-    /// The servers from which to fetch a chunk, in order of preference.
-    Located(ChunkId, Result<Vec<NodeId>, Error>),
+    Located(ChunkId, Result<Places, Error>),
     /// Move these extents to another chunk, in this order.
     Compact {
         extents: Vec<Extent>,
@@ -57,4 +57,6 @@ pub(crate) enum Job {
     /// A record that another node has forwarded.
     Record(NodeId, u64),
     Compaction(u64),
+    /// No upload, but the commands of a conversion into a stripe.
+    Conversion(u64),
 }

@@ -76,10 +76,12 @@ impl Namespace {
         id
     }
 
-    /// Seals a chunk. A late or repeated command may name a chunk that has been freed.
+    /// Seals a chunk, or abandons an open stripe. A late or repeated command may name a chunk that has been freed.
     pub(crate) fn seal(&mut self, id: ChunkId) {
         if self.chunk(id).is_some() {
             self.update_chunk(id, |chunk| chunk.sealed = true);
+        } else {
+            self.abandon_stripe(id);
         }
     }
 
@@ -122,6 +124,7 @@ impl Namespace {
             assert!(live >= freed, "Live chunks: the {live} live bytes must include {extent:?}");
             chunk.live_bytes = live - freed;
         });
+        self.note_removal(extent);
     }
 
     /// Changes a chunk that must exist, and frees it if it is sealed and has no live bytes.
@@ -138,6 +141,7 @@ impl Namespace {
                 used.is_none(),
                 "Live chunks: {id} must be unused to be freed, and has {used:?}"
             );
+            self.forget_dead_bytes(id);
             return self.store.remove(&key);
         }
         self.store.put(&key, &chunk);

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
 use crate::inode::Inode;
 use crate::objects::{ObjectChange, Terms, VersionId};
+use crate::stripes::{FragmentHash, Layout};
 use crate::xattrs::XattrChange;
 
 /// An authenticated user.
@@ -48,7 +49,7 @@ pub enum Command {
     Edit(Box<Edit>),
     /// Creates an open chunk. The result is [`Done::Chunk`].
     Allocate { replication: u16 },
-    /// Seals chunks. Sealed and unknown chunks are skipped.
+    /// Seals chunks, and abandons the open stripes with these fragments. Other ids are skipped.
     Seal { chunks: Vec<ChunkId> },
     /// Moves every extent in the range `from` to the range `to`, as part of compaction. `to` must
     /// be in an open chunk and hold a copy of the data.
@@ -70,13 +71,32 @@ pub enum Command {
     /// in their chunk.
     Coalesce { first: Place, count: u16 },
     /// From now on, edits record arrivals and gaps in the history of keys, and a new directory in the
-    /// root blocks public ACLs. A repetition has no effect. All members must have cluster level 15.
+    /// root blocks public ACLs. Chunks with dead bytes are noted, and a namespace without data is coded by
+    /// default. A repetition has no effect. This and all later commands need cluster level 15.
     Protect { unix_ms: i64 },
+    /// Reserves the ids of a sealed chunk's fragments. The result is the first, as [`Done::Chunk`].
+    BeginStripe { chunk: ChunkId, layout: Layout },
+    /// Makes an open stripe the form of its chunk. Its fragments must be durable and verified.
+    CommitStripe { first: ChunkId, hashes: Vec<FragmentHash> },
+    /// Makes copies the form of a current stripe's chunk.
+    RetireStripe { first: ChunkId },
+    /// Forgets a stripe that has been replaced, or that outlives its chunk.
+    DropStripe { first: ChunkId },
+    /// Points a bounded number of the extents that start in `ranges` at `extents`, which must be in open chunks
+    /// and hold a copy of those ranges. An extent that goes beyond its range is split.
+    Move { ranges: Vec<Extent>, extents: Vec<Extent> },
+    /// Notes that a chunk has dead bytes that no removal of an extent has shown.
+    NoteDeadBytes { chunk: ChunkId },
+    /// Forgets a chunk's note of dead bytes, if extents cover all of it.
+    RecheckDeadBytes { chunk: ChunkId },
 }
 wire_format!(Ordered: enum Command {
     1 => Edit(edit), 2 => Allocate { replication }, 3 => Seal { chunks }, 4 => Relocate { from, to },
     5 => Collect { unix_ms }, 6 => SkipIds, 7 => Step(edit), 8 => Lease { backup, until_ms, below },
     9 => Mark { backup }, 10 => Coalesce { first, count }, 11 => Protect { unix_ms },
+    12 => BeginStripe { chunk, layout }, 13 => CommitStripe { first, hashes }, 14 => RetireStripe { first },
+    15 => DropStripe { first }, 16 => Move { ranges, extents }, 17 => NoteDeadBytes { chunk },
+    18 => RecheckDeadBytes { chunk },
 });
 
 impl From<Edit> for Command {

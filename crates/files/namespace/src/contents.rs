@@ -6,7 +6,6 @@ use std::ops::Range;
 
 use crate::chunks::Place;
 use crate::codec::encoded;
-use crate::command::{Done, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::File;
@@ -119,23 +118,5 @@ impl Namespace {
                 }
             });
         }
-    }
-
-    /// Moves the extents in the range `from` to the range `to`, and returns whether there were any.
-    pub(crate) fn relocate(&mut self, from: Extent, to: Extent) -> Outcome {
-        self.check_open(&[to])?;
-        let is_copy = from.length == to.length && from.chunk != to.chunk;
-        ensure!(is_copy, InvalidArgument, "A relocation needs an equal length in another chunk");
-        let replication = self.chunk(from.chunk).map_or(0, |chunk| chunk.replication);
-        let uses =
-            self.uses(from.chunk, from.offset).take_while(|(_, old)| old.offset < from.end());
-        let within = uses.filter(|(_, old)| old.end() <= from.end());
-        let moving: Vec<_> = within.take(COPIED_EXTENTS_MAX).collect();
-        for &(place, old) in &moving {
-            let offset = to.offset + (old.offset - from.offset);
-            self.put_extent(place, Extent { chunk: to.chunk, offset, ..old }, replication);
-            self.remove_use(place, old);
-        }
-        Ok(Done::Bool(!moving.is_empty()))
     }
 }

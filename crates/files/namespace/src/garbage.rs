@@ -14,7 +14,10 @@ impl Namespace {
         let waiting = self.store.count(&schema::garbage()) > 0;
         let expiries = [self.next_expiry(), self.next_draft_expiry(), self.next_lease_expiry()];
         let expiries = expiries.into_iter().flatten();
-        if waiting { Some(0) } else { expiries.map(|(expires_ms, _)| expires_ms).min() }
+        // A note of dead bytes needs a time, and 0 stands for an unknown one.
+        let undated = self.next_undated_chunk().map(|_| 1);
+        let due = expiries.map(|(expires_ms, _)| expires_ms).chain(undated);
+        if waiting { Some(0) } else { due.min() }
     }
 
     /// Frees the contents of an inode that is no longer in the tree or the trash.
@@ -36,7 +39,7 @@ impl Namespace {
     }
 
     /// Runs up to `steps` steps of garbage collection. If `unix_ms` is given, this also frees
-    /// expired trash, drafts and leases.
+    /// expired trash, drafts and leases, and dates the notes of dead bytes.
     pub(crate) fn collect(&mut self, steps: usize, unix_ms: Option<i64>) {
         for _ in 0..steps {
             match self.pop_garbage() {
@@ -44,6 +47,7 @@ impl Namespace {
                 None if unix_ms.and_then(|now| self.expire_one(now)).is_some() => {}
                 None if unix_ms.and_then(|now| self.expire_draft(now)).is_some() => {}
                 None if unix_ms.and_then(|now| self.expire_lease(now)).is_some() => {}
+                None if unix_ms.and_then(|now| self.date_dead_bytes(now)).is_some() => {}
                 None => break,
             }
         }

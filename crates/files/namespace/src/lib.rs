@@ -20,7 +20,8 @@
 //! | buckets and objects of S3 | `objects/` |
 //! | backups and restores | `backups/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
-//! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
+//! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `moving.rs`, `chunks.rs` |
+//! | erasure coding; the deadline for deleted data | `stripes.rs`, `dead_bytes.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `prefetch.rs`, `codec.rs` |
 //! | snapshots and checkpoints | `snapshot.rs` |
 //! | the `Namespace` itself | `state.rs` |
@@ -36,6 +37,7 @@ mod coalescing;
 mod codec;
 mod command;
 mod contents;
+mod dead_bytes;
 mod drafts;
 mod edits;
 mod error;
@@ -46,6 +48,7 @@ mod inode;
 #[cfg(test)]
 mod invariant_tests;
 mod machine;
+mod moving;
 pub mod objects;
 mod prefetch;
 mod query;
@@ -56,6 +59,7 @@ mod schema;
 mod snapshot;
 mod state;
 mod store;
+mod stripes;
 mod versions;
 mod xattrs;
 
@@ -70,4 +74,5 @@ pub use extent::{Chunk, ChunkId, Extent};
 pub use inode::{Directory, File, Inode, Kind, Usage};
 pub use query::{Answer, Query, QueryKind, Slice, Trashed, WalkedFile};
 pub use state::Namespace;
+pub use stripes::{FRAGMENT_ALIGNMENT, FragmentHash, Layout, Stripe, StripeState};
 pub use xattrs::{XattrChange, Xattrs};

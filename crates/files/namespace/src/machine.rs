@@ -59,6 +59,25 @@ impl Namespace {
                 self.protect(*unix_ms);
                 DONE
             }
+            Command::BeginStripe { chunk, layout } => self.begin_stripe(*chunk, *layout),
+            Command::CommitStripe { first, hashes } => self.commit_stripe(*first, hashes),
+            Command::RetireStripe { first } => {
+                self.retire_stripe(*first);
+                DONE
+            }
+            Command::DropStripe { first } => {
+                self.drop_stripe(*first);
+                DONE
+            }
+            Command::Move { ranges, extents } => self.move_ranges(ranges, extents),
+            Command::NoteDeadBytes { chunk } => {
+                self.note_dead_bytes(*chunk);
+                DONE
+            }
+            Command::RecheckDeadBytes { chunk } => {
+                self.recheck_dead_bytes(*chunk);
+                DONE
+            }
             Command::SkipIds => {
                 self.counters.chunk += 1 << 32;
                 self.counters.id += 1 << 32;

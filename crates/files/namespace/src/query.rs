@@ -105,7 +105,7 @@ wire_format!(Ordered: enum Answer {
 });
 
 /// A range of bytes in a file.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Slice {
     /// The file's id.
     pub file_id: u64,

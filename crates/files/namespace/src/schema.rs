@@ -11,6 +11,7 @@ use crate::extent::{Chunk, ChunkId, Extent};
 use crate::inode::Inode;
 use crate::query::Trashed;
 use crate::store::Key;
+use crate::stripes::{FragmentHash, Stripe};
 
 /// The id of the root directory's virtual parent. The root is stored there under an empty name.
 pub(crate) const ABOVE_ROOT: u64 = 0;
@@ -140,6 +141,36 @@ pub(crate) fn origin() -> Key<(u64, ChunkId)> {
 /// The time of the first [`Command::Protect`](crate::Command::Protect).
 pub(crate) fn protected_since() -> Key<i64> {
     Key::table(19).number(1)
+}
+
+/// Exists if chunks are coded unless a setting says otherwise.
+pub(crate) fn codes_by_default() -> Key<()> {
+    Key::table(19).number(2)
+}
+
+/// All stripes, keyed by chunk and first fragment.
+pub(crate) fn stripes() -> Key<Stripe> {
+    Key::table(19).number(3)
+}
+
+/// The first fragment and the chunk of each stripe, keyed by its last fragment.
+pub(crate) fn fragments() -> Key<(ChunkId, ChunkId)> {
+    Key::table(19).number(4)
+}
+
+/// The hashes of a committed stripe's fragments.
+pub(crate) fn fragment_hashes(first: ChunkId) -> Key<Vec<FragmentHash>> {
+    Key::table(19).number(5).number(first.0)
+}
+
+/// Since when a chunk may have had dead bytes.
+pub(crate) fn dead_bytes_since(chunk: ChunkId) -> Key<u64> {
+    Key::table(19).number(6).number(chunk.0)
+}
+
+/// An index of [`dead_bytes_since`], keyed by time and chunk.
+pub(crate) fn dead_bytes_by_age() -> Key<()> {
+    Key::table(19).number(7)
 }
 
 /// Rows that must be freed.

@@ -87,12 +87,15 @@ impl Namespace {
     pub(crate) fn protect(&mut self, unix_ms: i64) {
         if !self.is_protected() {
             self.store.put(&schema::protected_since(), &unix_ms);
+            if self.usage().length == 0 {
+                self.store.put(&schema::codes_by_default(), &());
+            }
         }
     }
 
     /// Whether [`Command::Protect`](crate::Command::Protect) has been applied. Edits that precede it
     /// in the log keep their earlier effect.
-    pub(crate) fn is_protected(&self) -> bool {
+    pub fn is_protected(&self) -> bool {
         self.store.get(&schema::protected_since()).is_some()
     }
 

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, Time, WireFormat};
-use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered};
+use quorate_files::{
+    Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered, VoterProgress,
+};
 use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
@@ -19,10 +21,11 @@ use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::oneshot;
 
+use super::bucket_usage::BucketUsage;
 use super::data_path::{Command, FromDataThread, Shared};
 use super::master_inputs;
 use super::master_queue::MasterQueue;
-use super::queries::{CatchUp, HandleRequest, Holdings, IsUsed};
+use super::queries::{Buckets, CatchUp, HandleRequest, HealthRequest, Holdings, IsUsed};
 use super::status::Status;
 use crate::file_system::FileSystem;
 use crate::namespace_budget::NamespaceBudget;
@@ -31,6 +34,8 @@ pub(super) const GROUP: GroupId = GroupId(5);
 
 /// The tickets of [`CatchUp`] lie between those of the data path and those of other nodes.
 const FIRST_TICKET: Ticket = 2 << 62;
+/// Listing the buckets for each status would delay the master.
+const BUCKETS_EVERY_S: u64 = 3;
 
 pub(super) struct MasterAdapter {
     queue: Arc<MasterQueue>,
@@ -59,7 +64,7 @@ impl MasterAdapter {
         budget: NamespaceBudget,
     ) -> Self {
         master_inputs::follow_nodes(node, config, &shared, queue.clone());
-        master_inputs::follow_settings(&shared, budget.clone(), queue.clone());
+        master_inputs::follow_settings(node, shared.clone(), budget.clone(), queue.clone());
         Self {
             queue,
             unanswered: Unanswered::default(),
@@ -152,6 +157,16 @@ impl ClientAdapter<Master> for MasterAdapter {
         self.budget.refresh(replica);
         if replica.machine().is_used() {
             self.shared.needed.notify_one();
+            if uptime.as_secs().is_multiple_of(BUCKETS_EVERY_S) {
+                let buckets = BucketUsage::list(replica.machine().namespace());
+                self.shared.activity().full_buckets = BucketUsage::near_quota(&buckets);
+            }
+            if let Some(on_all_voters) = replica.raft().durable_on_all_voters() {
+                let serial = replica.machine().namespace().last_serial();
+                let progress =
+                    VoterProgress { applied: replica.applied().index, serial, on_all_voters };
+                self.queue.push(vec![Request::VoterProgress(progress)]);
+            }
         }
         Some(Request::ExpiryTime(file_expiry_ms()))
     }
@@ -174,6 +189,7 @@ impl Inspect<Master> for MasterAdapter {
         } else if machine.is_used() {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);
+            status.full_buckets = self.shared.activity().full_buckets.clone();
             let origin = (status.missing > 0).then(|| machine.namespace().origin()).flatten();
             status.restored_from = origin.map(|(backup, _)| format!("{backup:016x}"));
             if replica.service().is_passive() {
@@ -202,6 +218,8 @@ impl Inspect<Master> for MasterAdapter {
             return;
         }
         pending.answer(|IsUsed| Some(state.is_used()));
+        pending.answer(|HealthRequest| Some(replica.service().health(self.now.get(), state)));
+        pending.answer(|Buckets| state.is_used().then(|| BucketUsage::list(state.namespace())));
         pending.answer(|Holdings(node)| replica.service().holdings(self.now.get(), state, node));
         if let Some((_, caller)) = pending.take::<CatchUp>() {
             self.next_ticket += 1;

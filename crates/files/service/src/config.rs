@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_files::webhdfs::Settings;
-use quorate_files::{CHUNK_BYTES_MAX, Tuning};
+use quorate_files::{CHUNK_BYTES_MAX, Coding, Tuning};
 use quorate_runtime::config::units::{KIB, MIB};
 use quorate_runtime::config::{ConfigError, Setting, Tokens};
 use quorate_runtime::tls::ClientTls;
@@ -38,6 +38,14 @@ pub struct Config {
     /// has one voter. It is capped at the file's replication factor and the number of chunkservers;
     /// large clusters require all replicas.
     pub min_replicas: Option<u8>,
+    /// Erasure coding of closed chunks: `"auto"`, `"off"`, or a layout such as `"6+2"`. The default is
+    /// `"auto"`, or `"off"` if the cluster has stored files with release 0.2 or older.
+    pub coding: Option<Coding>,
+    /// A closed chunk is coded at this age, and a new layout applies once it has been the right one for
+    /// this long. Disks that are over 70 % full do not wait.
+    pub code_after_ms: u64,
+    /// Deleted bytes leave the chunk disks within this time after their last reference.
+    pub erase_within_ms: u64,
     /// The size at which a chunk is closed.
     pub chunk_bytes: u32,
     /// No new chunks are placed on a disk with less than this much free space. That leaves room for
@@ -48,7 +56,7 @@ pub struct Config {
     /// If a chunkserver is silent for this long, its chunks are re-replicated on other
     /// chunkservers.
     pub dead_after_ms: u64,
-    /// The rate at which this node copies chunks, for repair and rebalancing.
+    /// The rate at which this node copies or codes chunks. Repair goes first.
     pub repair_bytes_per_second: u64,
     /// The average rate at which a new or emptier chunkserver receives chunks that only even out
     /// disk usage. With 0, no chunks are moved for that reason. The leader's value applies.
@@ -88,6 +96,9 @@ pub struct Config {
 quorate_runtime::settings!(Config {
     replication: Setting::count(1).at_once(),
     min_replicas: Setting::count(1).at_once(),
+    coding: Setting::choice().at_once(),
+    code_after_ms: Setting::ms(1_000).or_zero().at_once(),
+    erase_within_ms: Setting::ms(60_000).at_once(),
     chunk_bytes: Setting::bytes(MIB).at_most(CHUNK_BYTES_MAX as u64).at_restart(),
     trash_ms: Setting::ms(1_000).or_zero().at_once(),
     dead_after_ms: Setting::ms(5_000).at_once(),
@@ -116,6 +127,9 @@ impl Default for Config {
             rack: None,
             replication: settings.replication as u8,
             min_replicas: None,
+            coding: None,
+            code_after_ms: core.code_after.as_millis() as u64,
+            erase_within_ms: core.erase_within.as_millis() as u64,
             chunk_bytes: core.chunk_bytes,
             reserve_bytes: 1 << 30,
             trash_ms: settings.trash_ms,
@@ -160,6 +174,8 @@ impl Config {
         if let Some((_, rule)) = rules.iter().find(|(holds, _)| !holds) {
             return Err(ConfigError::Invalid(format!("in `[files]`, {rule}")));
         }
+        let gives_factor = self.coding.unwrap_or_default().check_factor(self.replication.into());
+        gives_factor.map_err(|cause| ConfigError::Invalid(format!("in `[files]`, {cause}")))?;
         self.tokens.as_deref().map(Tokens::open).transpose()?;
         self.s3.keys.as_deref().map(read_keys).transpose()?;
         Ok(())
@@ -172,7 +188,7 @@ impl Config {
         }
     }
 
-    pub(super) fn core(&self, limits: &Limits) -> quorate_files::Config {
+    pub(super) fn core(&self, limits: &Limits, level: u32) -> quorate_files::Config {
         let mut core = quorate_files::Config {
             rack: self.rack.clone().unwrap_or_default(),
             chunk_bytes: self.chunk_bytes,
@@ -181,13 +197,17 @@ impl Config {
             transfers_max: limits.transfers(),
             ..quorate_files::Config::default()
         };
-        core.tune(self.tuning());
+        core.tune(self.tuning(level));
         core
     }
 
     /// The settings of the master and the data path that can change while they run.
-    pub(super) fn tuning(&self) -> Tuning {
+    pub(super) fn tuning(&self, level: u32) -> Tuning {
         Tuning {
+            level,
+            coding: self.coding,
+            code_after: Duration::from_millis(self.code_after_ms),
+            erase_within: Duration::from_millis(self.erase_within_ms),
             min_replicas: self
                 .min_replicas
                 .unwrap_or(quorate_files::Config::default().min_replicas),
@@ -225,6 +245,8 @@ mod tests {
             ("dead_after_ms = 600", "were seconds meant?"),
             ("scrub_period_ms = 30", "were seconds meant?"),
             ("scrub_pause_ms = 0", "scrub_pause_ms"),
+            ("erase_within_ms = 30", "were seconds meant?"),
+            ("coding = '4+1'", "survives fewer lost hosts than `replication = 3`"),
             ("directories = ['/a', '/a/']", "twice"),
             ("directories = ['/a']\nchunkserver = false", "needs `chunkserver = true`"),
         ] {

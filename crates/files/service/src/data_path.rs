@@ -14,6 +14,7 @@ use quorate_files::{
     Request, Ticket, ToVoter, Topology, Transfer,
 };
 use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::net::Detached;
 use quorate_runtime::os::file_date_ms;
 use quorate_runtime::threads::sync::lock;
@@ -72,6 +73,23 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Calls `apply` with the settings and the cluster's level, at once and after each change of either.
+    pub(super) async fn follow_settings(
+        &self,
+        level: ClusterLevel,
+        apply: impl Fn(&crate::Config, u32),
+    ) {
+        let mut config = self.config.subscribe();
+        loop {
+            let known = level.get();
+            apply(&config.borrow_and_update(), known);
+            tokio::select! {
+                _ = config.changed() => {}
+                () = level.risen_above(known) => {}
+            }
+        }
+    }
+
     pub(super) fn new(master: Option<Arc<MasterQueue>>) -> (Arc<Self>, Commands) {
         let (commands, receiver) = mpsc::unbounded_channel();
         let (activity, topology, is_started, redirects, waker, needed, closing) =

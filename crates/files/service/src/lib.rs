@@ -9,7 +9,7 @@
 //! | `namespace_budget`, `page_files` | the namespace's limit and cache, and its files |
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
 //! | `master_queue`, `master_inputs` | the master's requests from the data thread and from the control thread |
-//! | `queries` | what the node asks its master before a backup or a removal |
+//! | `queries` | what the node asks its master before a backup, a drain or a removal |
 //! | `worker` | connects the data thread to the voters, on a node without a master |
 //! | `topology` | the nodes, from the placement table |
 //! | `thread` | starts the data thread, and restarts it after a failure |
@@ -24,6 +24,7 @@
 //! | `api`, `backup` | the admin port's routes; the handlers for backups and restores |
 //! | `scratch` | a command's copy of a namespace, in a temporary file |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
+//! | `space`, `bucket_usage` | their figures about coding and free space, and about each bucket |
 //! | `file_system` | gives other threads access to the file system |
 //!
 //! Out of scope: placement, repair.
@@ -31,6 +32,7 @@
 mod adapter;
 pub mod api;
 mod backup;
+mod bucket_usage;
 mod budget;
 mod buffers;
 mod chunk_directory;
@@ -55,6 +57,7 @@ mod s3_config;
 mod scratch;
 mod scrub_file;
 mod service;
+mod space;
 mod spreading;
 mod status;
 mod thread;
@@ -66,4 +69,5 @@ pub use config::Config;
 pub use s3_config::S3Config;
 pub use scratch::{LoadError, load_snapshot, temporary_file, temporary_tables};
 pub use service::{DESCRIPTOR, WEB, first_state};
+pub use space::Space;
 pub use status::{Activity, ScrubStatus, State, Status};

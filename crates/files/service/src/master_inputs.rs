@@ -40,16 +40,18 @@ pub(super) fn follow_nodes(
     }
 }
 
-pub(super) fn follow_settings(shared: &Shared, budget: NamespaceBudget, queue: Arc<MasterQueue>) {
-    let mut changes = shared.config.subscribe();
-    changes.mark_changed();
-    spawn_essential("files settings", async move {
-        while changes.changed().await.is_ok() {
-            let config = changes.borrow_and_update();
-            let tuning = Box::new(config.tuning());
-            queue.push(vec![Request::Limit(budget.limit(&config)), Request::Tune(tuning)]);
-        }
-    });
+pub(super) fn follow_settings(
+    node: &StartContext<'_>,
+    shared: Arc<Shared>,
+    budget: NamespaceBudget,
+    queue: Arc<MasterQueue>,
+) {
+    let level = node.level.clone();
+    let tune = move |config: &Config, level| {
+        let tuning = Box::new(config.tuning(level));
+        queue.push(vec![Request::Limit(budget.limit(config)), Request::Tune(tuning)]);
+    };
+    spawn_essential("files settings", async move { shared.follow_settings(level, tune).await });
 }
 
 /// Opens the links to the workers. Their first message starts the file system on this node, and from

@@ -4,13 +4,16 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_files::{Removal, describe_loss};
+use quorate_files::{
+    Coding, Health, Hosts, Removal, Topology, describe_lack_of_room, describe_loss,
+};
 use quorate_runtime::catalog::query::Query;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::service::Departure;
 use tokio::time::timeout;
 
 use crate::adapter::GROUP;
+use crate::bucket_usage::BucketUsage;
 use crate::file_system::FileSystem;
 
 /// The counts of the other services wait for this one.
@@ -43,6 +46,49 @@ pub(super) struct Holdings(pub(super) NodeId);
 
 impl Query for Holdings {
     type Answer = u64;
+}
+
+/// Asks for the buckets' sizes and quotas.
+pub(super) struct Buckets;
+
+impl Query for Buckets {
+    type Answer = Vec<BucketUsage>;
+}
+
+/// Returns nothing on a node without a master.
+pub(super) async fn buckets(inbox: &Inbox) -> Option<Vec<BucketUsage>> {
+    timeout(HOLDINGS_TIMEOUT, inbox.query(GROUP, Buckets)).await.ok()?
+}
+
+/// Asks for the state of the chunkservers.
+pub(super) struct HealthRequest;
+
+impl Query for HealthRequest {
+    type Answer = Health;
+}
+
+async fn health(inbox: &Inbox) -> Option<Health> {
+    timeout(GUARD_TIMEOUT, inbox.query(GROUP, HealthRequest)).await.ok()?
+}
+
+/// Objects if the other chunkservers have no room for a node's chunks.
+pub(super) async fn lack_of_room(inbox: &Inbox, node: NodeId) -> Option<String> {
+    describe_lack_of_room(&health(inbox).await?, node)
+}
+
+/// Objects to a layout that the hosts cannot hold. Until the chunkservers have reported, every node
+/// that has the service counts as one.
+pub(super) async fn lack_of_hosts(
+    inbox: &Inbox,
+    topology: &Topology,
+    coding: Coding,
+) -> Option<String> {
+    let reported = health(inbox).await.filter(|it| !it.loading && !it.servers.is_empty());
+    let stores = |node: &NodeId| {
+        reported.as_ref().is_none_or(|it| it.servers.iter().any(|it| it.node == *node))
+    };
+    let hosts = topology.nodes.iter().filter(|(node, info)| !info.is_draining && stores(node));
+    coding.check_hosts(&Hosts::from_iter(hosts.map(|(_, info)| info.rack.as_str()))).err()
 }
 
 /// Objects if the leaving nodes hold the only replica of a chunk, or may hold one.

@@ -25,7 +25,8 @@ use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Departure, Figure, Holding, Intent, LocalFuture, NodeService, OpenContext, Running, Start,
+    StartContext,
 };
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::tasks::spawn_essential;
@@ -33,13 +34,14 @@ use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use tokio::sync::{Mutex, mpsc};
 
 use super::adapter::{GROUP, MasterAdapter};
+use super::bucket_usage::BucketUsage;
 use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::s3::Keyring;
 use super::http::{Access, redirects, scope};
 use super::master_queue::MasterQueue;
-use super::queries::{catch_up, holdings, loss_by};
+use super::queries::{buckets, catch_up, holdings, lack_of_hosts, lack_of_room, loss_by};
 use super::scratch::{LoadError, load_snapshot};
 use super::scrub_file::ScrubFile;
 use super::thread::{Parts, start_on_first_use};
@@ -204,7 +206,8 @@ fn start(
             file_system.clone(),
             namespace.clone(),
         );
-        let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
+        let core = config.core(&budget.limits, node.level.get());
+        let master = Master::new(node.node(), core, first_request()?);
         let pool = namespace.pool.clone();
         let create = move || (State::with_pool(pool), master, adapter);
         node.groups.host_service(GROUP, Some("files"), |_| {}, create)?;
@@ -261,7 +264,7 @@ struct RunningFiles {
 impl Running for RunningFiles {
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
-        self.shared.activity().scrub_period = config.tuning().scrub_period;
+        self.shared.activity().scrub_period = Duration::from_millis(config.scrub_period_ms);
         self.shared.config.send_replace(config.clone());
     }
 
@@ -280,6 +283,19 @@ impl Running for RunningFiles {
 
     fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(loss_by(&self.inbox, &self.file_system, departure))
+    }
+
+    fn objection<'a>(&'a self, intent: Intent<'a>) -> LocalFuture<'a, Option<String>> {
+        Box::pin(async move {
+            match intent {
+                Intent::Drain(node) => lack_of_room(&self.inbox, node).await,
+                Intent::Set("files.coding", value) => {
+                    let topology = self.shared.topology.borrow().clone()?;
+                    lack_of_hosts(&self.inbox, &topology, value.as_str()?.parse().ok()?).await
+                }
+                Intent::Set(..) => None,
+            }
+        })
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
@@ -320,6 +336,7 @@ impl Running for RunningFiles {
                 .iter()
                 .filter(|_| self.files.is_some())
                 .for_each(|it| it.add_metrics(metrics));
+            buckets(&self.inbox).await.iter().for_each(|it| BucketUsage::add_metrics(it, metrics));
         })
     }
 }

@@ -8,6 +8,8 @@ use quorate_namespace::Usage;
 use quorate_runtime::status::{Metrics, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
+use crate::space::{Space, whole_seconds};
+
 /// The state of the file service on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -48,13 +50,21 @@ pub struct Status {
     pub restored_from: Option<String>,
     /// The number of bytes that must still be copied to repair chunks.
     pub repair_bytes: u64,
+    /// The estimated time for that.
+    pub repair_seconds_left: Option<u64>,
+    /// The room that all files take, and the work that changes it.
+    pub space: Space,
+    /// The first of the buckets that have used 80 % of a quota.
+    pub full_buckets: Vec<String>,
     /// The number of known chunkservers.
     pub chunkservers: u64,
     /// The number of chunkservers that are sending heartbeats.
     pub live_chunkservers: u64,
     /// The number of chunk replicas on this node.
     pub replicas: u64,
-    /// Free space on this node's working disks.
+    /// What they take on its working disks.
+    pub used_bytes: u64,
+    /// What chunks may still take there.
     pub free_bytes: u64,
     /// The number of disks on this node that have no space for new chunks.
     pub full_disks: u64,
@@ -116,6 +126,7 @@ pub struct Activity {
     pub(super) data_connections: usize,
     pub(super) expiry_fails: bool,
     pub(super) malformed_value: Option<String>,
+    pub(super) full_buckets: Vec<String>,
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
 
@@ -127,6 +138,8 @@ impl Status {
         let census = health.census;
         self.chunks = census.chunks;
         self.repair_bytes = census.repair_bytes;
+        self.repair_seconds_left = health.repair_estimate.map(whole_seconds);
+        self.space = Space::of(health);
         self.under_replicated = census.under_replicated;
         self.missing = census.missing;
         self.chunkservers = health.servers.len() as u64;
@@ -163,6 +176,7 @@ impl Status {
         self.replicas = replicas;
         for disk in disks {
             self.free_bytes += if disk.failed { 0 } else { disk.free };
+            self.used_bytes += if disk.failed { 0 } else { disk.used };
             self.full_disks += u64::from(disk.full && !disk.failed);
             self.failed_disks += u64::from(disk.failed);
         }
@@ -181,6 +195,11 @@ impl Status {
             ("under_replicated_chunks", "chunks that lack replicas", self.under_replicated),
             ("missing_chunks", "chunks without an intact replica", self.missing),
             ("repair_bytes", "bytes that repair has yet to copy", self.repair_bytes),
+            (
+                "repair_left_seconds",
+                "estimated time until repair ends",
+                self.repair_seconds_left.unwrap_or(0),
+            ),
             ("chunkservers", "known chunkservers", self.chunkservers),
             ("live_chunkservers", "chunkservers that send heartbeats", self.live_chunkservers),
         ];
@@ -188,7 +207,8 @@ impl Status {
         let of_node = [
             ("up", "0 if the data thread has failed", u64::from(self.state != State::Failed)),
             ("replicas", "replicas on this node", self.replicas),
-            ("free_bytes", "free space on this node's disks", self.free_bytes),
+            ("used_bytes", "what chunks take on this node's disks", self.used_bytes),
+            ("free_bytes", "what chunks may still take on this node's disks", self.free_bytes),
             ("full_disks", "this node's full disks", self.full_disks),
             ("failed_disks", "this node's disks that are out of service", self.failed_disks),
             ("hanging_disks", "this node's disks that take seconds to answer", self.hanging_disks),
@@ -209,6 +229,9 @@ impl Status {
         {
             metrics.gauge(&format!("quorate_fs_{name}"), help, value);
         }
+        if !self.is_local {
+            self.space.add_metrics(metrics);
+        }
         activity.s3.add_metrics(metrics);
         let counters = activity.counters;
         for (name, help, value) in [
@@ -216,6 +239,8 @@ impl Status {
             ("written_bytes", "bytes synced to local replicas", counters.written_bytes),
             ("read_bytes", "bytes served from local replicas", counters.read_bytes),
             ("copied_bytes", "bytes fetched for repair and rebalancing", counters.copied_bytes),
+            ("encoded_bytes", "bytes of chunks turned into stripes", counters.encoded_bytes),
+            ("decoded_bytes", "bytes computed from other fragments", counters.decoded_bytes),
             ("scrubbed_bytes", "bytes verified in the background", counters.scrubbed_bytes),
             ("scrub_passes", "whole passes over this node's replicas", scrub.passes),
             (

@@ -110,8 +110,8 @@ async fn run(
     first_call: Option<FileCommand>,
 ) -> io::Result<()> {
     let Parts { config, disks, connector, level, scrub_file, .. } = parts;
-    let core =
-        quorate_files::Config { disk_names: disks.names(), ..config.core(&parts.budget.limits) };
+    let core = config.core(&parts.budget.limits, level.get());
+    let core = quorate_files::Config { disk_names: disks.names(), ..core };
     let id = connector.identity().node;
     let seed = Random::new(seed ^ restarts).next_u64();
     let mut node = DataNode::new(id, core, disks.count(), seed);
@@ -124,7 +124,7 @@ async fn run(
     let neighbours = Neighbours::new(disks.data_dir.clone());
     let data_path = DataPath::new(driver, neighbours, parts.shared, parts.to_control);
     keep_running("scrub position", move || scrub_file.clone().save_regularly());
-    spawn_essential("settings", follow_settings(data_path.clone()));
+    spawn_essential("settings", follow_settings(data_path.clone(), level.clone()));
     let api = Api::new(data_path.clone(), parts.access, parts.budget, level);
     if let Some(port) = port {
         spawn_essential("WebHDFS port", accept(api.clone(), port, Protocol::WebHdfs));
@@ -148,11 +148,9 @@ async fn run(
     match event_loop.run(&mut io).await {}
 }
 
-async fn follow_settings(data_path: Rc<DataPath>) {
-    let mut config = data_path.shared.config.subscribe();
-    config.mark_changed();
-    while config.changed().await.is_ok() {
-        let tuning = Box::new(config.borrow_and_update().tuning());
-        data_path.wake().input(Input::Tune(tuning));
-    }
+async fn follow_settings(data_path: Rc<DataPath>, level: ClusterLevel) {
+    let tune = |config: &Config, level| {
+        data_path.wake().input(Input::Tune(Box::new(config.tuning(level))));
+    };
+    data_path.shared.follow_settings(level, tune).await;
 }

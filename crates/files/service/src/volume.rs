@@ -148,6 +148,10 @@ impl Volume for ChunkFiles<'_> {
         Ok(buffer.freeze().slice(..filled))
     }
 
+    fn truncate(&mut self, name: &str, size: u64) -> io::Result<()> {
+        self.file(name, Mode::Write)?.set_len(size)
+    }
+
     fn sync(&mut self, name: &str) -> io::Result<()> {
         self.file(name, Mode::Write)?.sync_data()
     }

@@ -7,6 +7,8 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use quorate_management::api;
 use quorate_management::settings::{self, Values};
+use quorate_runtime::cluster::records::RecordError;
+use quorate_runtime::service::Intent;
 use serde_json::json;
 
 use crate::{AdminHandle, Answer, ApiError, AuditDetail, Json, Serve, TIMEOUT};
@@ -30,6 +32,12 @@ async fn change(
         if let Some(text) = value.as_str() {
             *value = (settings.parse)(key, text).map_err(ApiError::invalid)?;
         }
+    }
+    for (key, value) in changes.clone() {
+        let objection = admin.ask(TIMEOUT, async move |node| {
+            node.services.objection(Intent::Set(&key, &value)).await
+        });
+        objection.await?.map_or(Ok(()), |cause| Err(RecordError::Refused(cause)))?;
     }
     let stored = settings.change(admin.records(), &changes).await.map_err(ApiError::from);
     if stored.is_ok() {

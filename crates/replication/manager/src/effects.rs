@@ -67,6 +67,8 @@ pub enum Query {
     Holdings(NodeId, Done<Counts>),
     /// The data that may lose its last replica, in words for an operator.
     Losses(Departure, Done<Vec<String>>),
+    /// Why the other nodes have no room for what a drain of this one would move, if so.
+    LackOfRoom(NodeId, Done<Option<String>>),
     /// The free bytes on the disk of its data directory.
     FreeDisk(Done<Option<u64>>),
     /// What its services want from the pool, unless that cannot be told from these records.

@@ -397,6 +397,17 @@ impl Raft {
         self.as_leader().map(Leader::matched).unwrap_or_default()
     }
 
+    /// The last entry that every voter has on its disk, if this server is the leader.
+    pub fn durable_on_all_voters(&self) -> Option<LogIndex> {
+        let matched = self.as_leader()?.matched();
+        let durable = |node: NodeId| match node == self.config.node {
+            true => self.durable_index(),
+            false => matched.get(&node).copied().unwrap_or_default(),
+        };
+        let members = self.membership();
+        members.everyone().into_iter().filter(|it| members.is_voter(*it)).map(durable).min()
+    }
+
     /// The replication progress of each follower. Empty unless this server is the leader.
     pub fn followers(&self) -> Vec<FollowerView> {
         self.as_leader().map(Leader::followers).unwrap_or_default()

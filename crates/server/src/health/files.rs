@@ -1,9 +1,12 @@
-//! Chunks that lack replicas, the disks that hold them, and the scrub.
+//! Chunks that lack replicas, the disks that hold them, quotas, erasure and the scrub.
 
-use quorate_runtime::status::duration;
+use quorate_runtime::status::{bytes, duration, names};
 
 use super::{Cluster, Findings, Name};
 use crate::{FilesState, FilesStatus, NodeStatus};
+
+const NEARLY_FULL: f64 = 0.8;
+const MAKE_ROOM: &str = "add a disk, or delete files and run `quorate fs trash --empty`";
 
 /// The status of the file system at its leader, or else at the most up-to-date master.
 pub fn newest<'a>(cluster: &Cluster<'a>) -> Option<&'a FilesStatus> {
@@ -37,6 +40,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
             },
         ),
     }
+    examine_space(files, found);
     // A chunk that lacks replicas may have only one left.
     let is_whole = files.missing + files.under_replicated == 0;
     if let Some(spare) = files.spare_chunkservers.filter(|_| files.chunks > 0) {
@@ -61,9 +65,46 @@ fn examine_disks(node: &NodeStatus, found: &mut Findings) {
         let state = format!("avoids a disk for chunks: {problems}");
         add(Name::DiskHangs, &state, "read that host's kernel log, and check the disk's load");
     }
+    let share = files.used_bytes as f64 / (files.used_bytes + files.free_bytes) as f64;
     if files.full_disks > 0 {
-        let next = "add a disk, or delete files and run `quorate fs trash --empty`";
-        add(Name::DiskFull, "has a full disk for chunks", next);
+        add(Name::DiskFull, "has a full disk for chunks", MAKE_ROOM);
+    } else if share >= NEARLY_FULL {
+        let (percent, left) = (100.0 * share, bytes(files.free_bytes));
+        let state = format!("has filled {percent:.0}% of its room for chunks, and has {left} left");
+        add(Name::NearlyFull, &state, MAKE_ROOM);
+    }
+}
+
+fn examine_space(files: &FilesStatus, found: &mut Findings) {
+    let space = &files.space;
+    if space.coding_lacks_room {
+        let cause =
+            "the hosts need a narrower layout of stripes, and the disks are too full for it";
+        found.add(Name::NearlyFull, cause, "add a host, or delete files");
+    }
+    for bucket in &files.full_buckets {
+        let cause = format!("the bucket {bucket} has reached 80% of its quota");
+        found.add(Name::NearlyFull, cause, "delete objects, or raise it with `quorate fs quota`");
+    }
+    if !space.overdue_chunks.is_empty() {
+        let chunks = Vec::from_iter(space.overdue_chunks.iter().map(u64::to_string)).join(", ");
+        let cause = format!("deleted bytes are past `erase_within_ms` in these chunks: {chunks}");
+        found.add(
+            Name::ErasureOverdue,
+            cause,
+            "`quorate fs health` shows what lacks room or replicas",
+        );
+    }
+    if !space.absent_nodes.is_empty() {
+        let cause = format!(
+            "deleted bytes may be past `erase_within_ms` on {}",
+            names(&space.absent_nodes)
+        );
+        found.add(
+            Name::ErasureOverdue,
+            cause,
+            "start those hosts, or remove them and wipe their disks",
+        );
     }
 }
 

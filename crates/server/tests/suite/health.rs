@@ -43,6 +43,7 @@ fn merge(old: &mut Value, new: &Value) {
 }
 
 /// Applies a change to some of the three voters. `null` means that they do not answer.
+/// The key `racks_of_workers` adds a worker in each of these racks.
 fn health_with(changed: &[u64], change: &Value) -> Health {
     let status = |id: &u64| {
         let mut status = healthy(*id);
@@ -63,7 +64,25 @@ fn health_with(changed: &[u64], change: &Value) -> Health {
         is_worker: false,
         is_removed: false,
     });
-    assess(&Cluster { nodes: nodes.collect() })
+    let racks = change["racks_of_workers"].as_array().into_iter().flatten();
+    let workers = Vec::from_iter((4..).zip(racks).map(|(id, rack)| worker(id, rack)));
+    let workers = workers.iter().map(|it| Node {
+        id: Some(it.id),
+        status: Some(it),
+        is_worker: true,
+        is_removed: false,
+    });
+    assess(&Cluster { nodes: nodes.chain(workers).collect() })
+}
+
+fn worker(id: u64, rack: &Value) -> NodeStatus {
+    let mut status = healthy(id);
+    merge(
+        &mut status,
+        &json!({ "rack": rack, "links": ALL, "hears": null, "groups": [], "redis": { "state": "off" } }),
+    );
+    status["node_role"] = "worker".into();
+    serde_json::from_value(status).unwrap()
 }
 
 /// A daily schedule whose last success has this age.
@@ -98,6 +117,7 @@ fn faults_of_hosts() -> Vec<Fault> {
         (&[3], json!({ "unsteady": [1] }), 0, "link_down: n1's link to n3 keeps breaking"),
         (ALL, json!({ "voters_wanted": 5 }), 1, "voters_missing: the cluster has 3 of the 5 voters"),
         (ALL, json!({ "voters_wanted": 1, "groups": { "0": { "voters": [1] } } }), 0, "few_voters: "),
+        (ALL, json!({ "rack": "a", "links": [4, 5], "racks_of_workers": ["b", "c"] }), 1, "voters_share_rack: the voters n1, n2, n3 are in rack a"),
         (&[2], json!({ "clock": { "host_ahead_ms": -3_600_000 } }), 1, "clock_wrong: the clock of n2 is 1 h 0 min behind"),
         (ALL, json!({ "clock": { "jump_ms": 172_800_000 } }), 1, "expiry_paused: no file expires, because the cluster's time has jumped and is 2 d"),
         (&[2, 3], json!({ "clock": { "source": "provisional" } }), 1, "expiry_paused: the time is provisional on n2, n3"),
@@ -146,6 +166,11 @@ fn faults_of_services() -> Vec<Fault> {
         (&[2], json!({ "files": { "failed_disks": 1, "disk_problems": ["/a is empty"] } }), 1, "disk_failed: n2 has a failed disk for chunks: /a is empty"),
         (&[2], json!({ "files": { "disk_problems": ["/a hangs"] } }), 1, "disk_hangs: n2 avoids a disk for chunks: /a hangs"),
         (&[2], json!({ "files": { "scrub": { "period_seconds": 60, "age_seconds": 121 } } }), 1, "scrub_late: "),
+        (&[2], json!({ "files": { "used_bytes": 90, "free_bytes": 10 } }), 1, "nearly_full: n2 has filled 90% of its room for chunks"),
+        (&[1], json!({ "files": { "full_buckets": ["photos"] } }), 1, "nearly_full: the bucket photos "),
+        (&[1], json!({ "files": { "space": { "coding_lacks_room": true } } }), 1, "nearly_full: the hosts need a narrower layout"),
+        (&[1], json!({ "files": { "space": { "overdue_chunks": [7] } } }), 1, "erasure_overdue: deleted bytes are past"),
+        (&[1], json!({ "files": { "space": { "absent_nodes": [9] } } }), 1, "erasure_overdue: deleted bytes may be past `erase_within_ms` on n9"),
         (&[2], json!({ "files": { "expiry_fails": true } }), 1, "lifecycle_failing: n2 "),
         (&[2], json!({ "files": { "malformed_value": "x" } }), 1, "data_unavailable: n2 has refused"),
     ]

@@ -311,7 +311,8 @@ fn kind(Field { name, rust_type, .. }: &Field, sections: &[Section]) -> String {
     let word = match rust_type.as_str() {
         "bool" => "true or false",
         "u8" | "u16" | "u32" | "u64" | "usize" | "f64" | "NodeId" => "number",
-        "String" | "Algorithm" | "ClientCertificate" | "DashboardEdits" | "Durability" => "text",
+        "String" | "Algorithm" | "ClientCertificate" | "Coding" | "DashboardEdits"
+        | "Durability" => "text",
         "PathBuf" => "path",
         "SocketAddr" => "IP:port",
         "IpAddr" => "IP address",

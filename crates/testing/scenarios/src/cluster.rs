@@ -2,7 +2,7 @@
 //!
 //! It begins with three voters and two workers. An operator who makes mistakes adds, drains, removes, promotes,
 //! restarts and upgrades nodes, and changes users and Redis instances. Meanwhile hosts crash, fall silent, lose their
-//! disks and are cut off.
+//! disks and are cut off. Chunks become stripes, follow the number of hosts, and have damaged blocks.
 //!
 //! No acknowledged write may be lost, and no removed user may get in. Once the faults stop, every operation must end,
 //! and all data must regain its replicas. [`management`] has the operator and these checks, and each service adds its own.
@@ -23,6 +23,7 @@ pub const NAME: &str = "cluster";
 const FIRST_HOSTS: u64 = 5;
 /// Two more hosts may join.
 const SERVERS: u64 = 7;
+const DAMAGE_PPM: u32 = 20_000;
 const THEMES: &[Theme] = &[
     themes::JOINS,
     themes::RESTARTS,
@@ -46,7 +47,9 @@ const RESULTS: [&str; 7] = [
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::of_seed(seed).with_room().without_ledger().over(Some(SERVERS));
-    script::run(plan::draw(NAME, seed, profile, THEMES), options, simulation)
+    let script =
+        plan::draw(NAME, seed, profile, THEMES).with_custom(files::for_cluster::DAMAGE, DAMAGE_PPM);
+    script::run(script, options, simulation)
 }
 
 fn simulation(script: Script, keep: Keep) -> Simulation<Site> {
@@ -60,7 +63,9 @@ fn simulation(script: Script, keep: Keep) -> Simulation<Site> {
     let mut cluster = script.cluster(keep, options, groups);
     let requests = THEMES.iter().chain(&themes::EXCLUSIVE).flat_map(|theme| theme.iter());
     cluster.require_counts(requests.map(|(request, _)| request.name()));
-    cluster.require_counts(HOST_AND_LINK_FAULTS.into_iter().chain(RESULTS));
+    cluster.require_counts(
+        HOST_AND_LINK_FAULTS.into_iter().chain(RESULTS).chain(files::for_cluster::COUNTS),
+    );
     let services = vec![
         registry,
         zk::for_cluster::new(tree, &mut cluster, seed),

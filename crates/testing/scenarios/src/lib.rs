@@ -19,6 +19,7 @@
 //! | [`divergence`], [`chain::divergence`] | replicas whose state changes silently are noticed and rebuilt |
 //! | [`isolation`] | one group panics, stalls and is parked, while its neighbours continue |
 //! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
+//! | [`files::stripes`] | the conversion of a chunk into a stripe, with a fault at each step |
 //! | [`pages`] | one store of pages against a model, with a crash after every disk operation |
 //! | [`namespace`] | masters with different caches, whose pages are damaged or find no room |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
@@ -94,6 +95,8 @@ pub fn by_name(name: &str) -> Option<Scenario> {
         cluster::NAME => cluster::run,
         divergence::NAME => divergence::run,
         files::NAME => files::run,
+        files::CODED => files::run_with_stripes,
+        files::stripes::NAME => files::stripes::run,
         files::OBJECTS => files::run_with_objects,
         files::WORKERS => files::run_with_workers,
         isolation::NAME => isolation::run,

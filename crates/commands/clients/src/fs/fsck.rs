@@ -37,8 +37,9 @@ pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
     let found = session.files.fsck(&path)?;
     let faults = findings.faults();
     let mut lines = Vec::new();
-    for Problem { path, chunk, replicas, wanted, .. } in &found.problems {
-        lines.push(format!("{path}: chunk {chunk} has {replicas} of {wanted} replicas"));
+    for Problem { path, chunk, replicas, wanted, layout, .. } in &found.problems {
+        let parts = layout.as_ref().map_or("replicas".into(), |it| format!("fragments ({it})"));
+        lines.push(format!("{path}: chunk {chunk} has {replicas} of {wanted} {parts}"));
     }
     for (path, chunk, node, state) in &faults {
         lines.push(format!("{path}: the replica of chunk {chunk} on n{node} is {state}"));
@@ -96,10 +97,10 @@ impl Findings {
         !self.replicas.contains_key(&replica) && self.replicas.insert(replica, None).is_none()
     }
 
-    fn has_intact_replica(&self, chunk: u64) -> bool {
-        self.replicas
-            .range((chunk, 0)..=(chunk, u64::MAX))
-            .any(|(_, state)| *state == Some(ReplicaState::Intact))
+    /// Whether the chunk has replicas or fragments, and all of them are intact.
+    fn is_intact(&self, chunk: u64) -> bool {
+        let mut all = self.replicas.range((chunk, 0)..=(chunk, u64::MAX)).peekable();
+        all.peek().is_some() && all.all(|(_, state)| *state == Some(ReplicaState::Intact))
     }
 }
 
@@ -117,11 +118,10 @@ fn read_replicas(session: &Session, path: &str) -> Result<Findings> {
     let files: Vec<&Status> = entries.iter().filter(|entry| entry.length > 0).collect();
     let findings = Mutex::new(Findings::default());
     for_each(&files, &findings, &|file, progress| check_file(session, file, &findings, progress))?;
-    // A chunk without an intact replica is still readable if each block is intact somewhere.
+    // Any other chunk is still readable if each block is intact in enough places.
     let doubtful: BTreeSet<String> = {
         let findings = findings.lock().expect("no thread has panicked");
-        let lacking =
-            findings.users.iter().filter(|(chunk, _)| !findings.has_intact_replica(**chunk));
+        let lacking = findings.users.iter().filter(|(chunk, _)| !findings.is_intact(**chunk));
         lacking.flat_map(|(_, paths)| paths.iter().cloned()).collect()
     };
     let files: Vec<&Status> =

@@ -33,8 +33,9 @@ pub(super) fn health(session: &Session, all: bool) -> Result<Done> {
     };
     lines.push(format!("{files} in {chunks}: {verdict}"));
     if health.repair_bytes_left > 0 {
-        lines.push(format!("repair: {}", repair(&health)));
+        lines.push(format!("Repair: {}", repair(&health)));
     }
+    lines.extend(health.space_notes.iter().map(printable));
     session.print(&json!(health), &lines.join("\n"));
     Ok(if health.under_replicated + health.missing == 0 && !health.loading {
         Done::Yes

@@ -84,6 +84,10 @@ fn become_serve(config: &Path, log_arguments: &[&str]) -> Failure {
 }
 
 impl Host {
+    pub(super) fn has_rack(&self) -> bool {
+        self.rack.is_some()
+    }
+
     /// Creates the node unless it exists, and starts it. `read` runs first, as the caller's user.
     /// `shows_token` says that the command line has a token, which tasks could read in `/proc`.
     pub(super) fn run<T: Send>(

@@ -92,6 +92,12 @@ impl Join {
         let secrets = [self.secret_file.as_deref(), self.token_file.as_deref()];
         self.host.finish(directory, &applicant, &welcome, &secrets).map_err(unwritable)?;
         print_result(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node.0));
+        if self.host.has_rack() {
+            print_message(
+                "a stripe has at most two fragments in a rack, so two racks take 2 times the size of the files, and a \
+                 lone host in a second rack 3 times; `quorate fs health` shows the layout",
+            );
+        }
         Ok(())
     }
 

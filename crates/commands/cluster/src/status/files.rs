@@ -1,17 +1,18 @@
 //! The file system section of `quorate status`. It is omitted until a client has used the file
 //! system.
 
-use quorate_cli::terminal::{bytes, counted, duration};
+use quorate_cli::terminal::{bytes, counted, duration, printable};
 use quorate_server::health::{Cluster, newest_files};
 use quorate_server::{FilesStatus, NodeStatus};
 
 pub(super) fn summary(cluster: &Cluster<'_>) -> Option<String> {
-    let FilesStatus { files, bytes: size, chunks, live_chunkservers, chunkservers, .. } =
+    let FilesStatus { files, bytes: size, chunks, live_chunkservers, chunkservers, space, .. } =
         newest_files(cluster)?;
     let (size, files, chunks) = (bytes(*size), counted(*files, "file"), counted(*chunks, "chunk"));
     let mut text = format!(
         "Files: {files}, {size} in {chunks}, {live_chunkservers} of {chunkservers} chunkservers live"
     );
+    text.extend(space.describe().iter().map(|line| format!("\n{}", printable(line))));
     text.extend(scrub(cluster.answers()).map(|scrub| format!("\n{scrub}")));
     Some(text)
 }

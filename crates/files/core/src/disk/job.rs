@@ -55,6 +55,11 @@ pub(crate) enum Work {
         serial: u64,
         purpose: Purpose,
     },
+    /// Cuts off the remains of a torn append.
+    Truncate {
+        chunk: ChunkId,
+        size: u32,
+    },
     Remove {
         chunk: ChunkId,
         name: String,
@@ -83,8 +88,17 @@ pub(crate) enum Done {
         listing: Listing,
     },
     Read(Verified),
-    /// The id, serial and remaining size of each replica whose file is missing or too short.
-    Shrunken(Vec<(ChunkId, u64, u32)>),
+    /// The replicas whose file is missing or has another size.
+    Resized(Vec<Resized>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Resized {
+    pub(crate) chunk: ChunkId,
+    pub(crate) serial: u64,
+    pub(crate) size: u32,
+    /// Whether the file is shorter than it was known to be before the listing.
+    pub(crate) has_shrunk: bool,
 }
 
 #[derive(Debug, Default)]
@@ -121,6 +135,7 @@ impl DiskJob {
             Work::Read { .. }
             | Work::Inventory { .. }
             | Work::Stage { .. }
+            | Work::Truncate { .. }
             | Work::Remove { .. } => true,
         }
     }
@@ -170,6 +185,9 @@ impl Work {
                 if *last { publish(volume, *chunk, name) } else { Ok(Done::Changed) }
             }
             Self::Read { range, purpose, .. } => read(volume, *range, *purpose),
+            Self::Truncate { chunk, size } => {
+                layout::truncate(volume, *chunk, *size).map(|()| Done::Changed)
+            }
             Self::Remove { name, .. } => remove(volume, name),
         }
     }
@@ -199,11 +217,12 @@ fn scan(volume: &mut dyn Volume) -> io::Result<Done> {
 
 fn inventory(volume: &mut dyn Volume, replicas: &[(ChunkId, u64, u32)]) -> io::Result<Done> {
     let sizes = BTreeMap::from_iter(volume.list()?);
-    let shrunken = replicas.iter().filter_map(|&(chunk, serial, size)| {
+    let resized = replicas.iter().filter_map(|&(chunk, serial, size)| {
         let found = sizes.get(&file_name(chunk)).map_or(0, |it| it.saturating_sub(HEADER_BYTES));
-        (found < size.into()).then_some((chunk, serial, found as u32))
+        let found = found.min(CHUNK_BYTES_MAX.into()) as u32;
+        (found != size).then_some(Resized { chunk, serial, size: found, has_shrunk: found < size })
     });
-    Ok(Done::Shrunken(shrunken.collect()))
+    Ok(Done::Resized(resized.collect()))
 }
 
 fn test(volume: &mut dyn Volume) -> io::Result<Done> {

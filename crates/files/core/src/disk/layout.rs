@@ -94,6 +94,16 @@ pub(super) fn append(
     volume.write(name, SLOTS[slot] as u64, &[slot_bytes(last.tail).into()])
 }
 
+/// Removes the bytes after `size`, and their checksums, which the scrub would take for damage.
+pub(super) fn truncate(volume: &mut dyn Volume, chunk: ChunkId, size: u32) -> io::Result<()> {
+    let name = file_name(chunk);
+    let unused = sum_position(size);
+    volume.write(&name, unused as u64, &[vec![0; HEADER_BYTES as usize - unused].into()])?;
+    volume.sync(&name)?;
+    volume.truncate(&name, HEADER_BYTES + u64::from(size))?;
+    volume.sync(&name)
+}
+
 /// The result of a read.
 #[derive(Debug, Default)]
 pub(crate) struct Verified {

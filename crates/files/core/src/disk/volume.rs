@@ -32,6 +32,8 @@ pub trait Volume {
     fn write(&mut self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()>;
     /// Reads `length` bytes, or fewer if the file ends first.
     fn read(&mut self, name: &str, offset: u64, length: usize) -> io::Result<Bytes>;
+    /// Shortens a file.
+    fn truncate(&mut self, name: &str, size: u64) -> io::Result<()>;
     /// Makes a file's content and size durable.
     fn sync(&mut self, name: &str) -> io::Result<()>;
     /// Makes the names of all files durable.

@@ -2,6 +2,7 @@
 //! into *blocks*. A pass examines
 //!
 //! - the blocks in which a chunk or a replica has changed, or that still need work,
+//! - some blocks in turn whose chunks wait for a conversion,
 //! - one further block in turn, which notices uneven disks and would correct a missed change,
 //! - and all blocks after a server's status has changed.
 
@@ -10,7 +11,14 @@ use std::ops::Range;
 
 use quorate_namespace::ChunkId;
 
-use crate::health::Census;
+use crate::health::{Census, CodingCensus};
+
+/// All that a pass counts.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) census: Census,
+    pub(super) coding: CodingCensus,
+}
 
 /// A set of blocks.
 #[derive(Default)]
@@ -22,14 +30,15 @@ struct Selection {
 #[derive(Default)]
 pub(super) struct Blocks {
     /// The last count of each block that has chunks, and the sum of these.
-    counts: BTreeMap<u64, Census>,
-    total: Census,
+    counts: BTreeMap<u64, Counts>,
+    total: Counts,
     this_pass: Selection,
     next_pass: Selection,
     /// The block that the pass has examined last.
     current: Option<u64>,
     /// The block that had its turn last.
     turn: u64,
+    backlog_turn: u64,
 }
 
 impl Blocks {
@@ -39,6 +48,29 @@ impl Blocks {
 
     pub(super) fn note_change_of_all(&mut self) {
         self.next_pass.has_all = true;
+    }
+
+    /// Has the next blocks in turn examined, until they have this many chunks that differ from their layout.
+    pub(super) fn note_backlog(&mut self, mut chunks: u64) {
+        if self.total.coding.backlog == 0 {
+            return;
+        }
+        let later = self.counts.range(self.backlog_turn.saturating_add(1)..);
+        let in_turn = later.chain(self.counts.range(..=self.backlog_turn));
+        for (&number, counts) in in_turn.filter(|(_, it)| it.coding.backlog > 0) {
+            if chunks == 0 {
+                return;
+            }
+            chunks = chunks.saturating_sub(counts.coding.backlog);
+            self.backlog_turn = number;
+            self.next_pass.numbers.insert(number);
+        }
+    }
+
+    /// Has the blocks examined that have chunks which are too short to be coded.
+    pub(super) fn note_tiny_chunks(&mut self) {
+        let tiny = self.counts.iter().filter(|(_, it)| it.coding.tiny_bytes > 0);
+        self.next_pass.numbers.extend(tiny.map(|(number, _)| *number));
     }
 
     pub(super) fn begin_pass(&mut self) {
@@ -71,35 +103,38 @@ impl Blocks {
     }
 
     /// Records the count of the block that [`Self::next`] has returned, or that it has no chunks.
-    pub(super) fn record(&mut self, census: Option<Census>, is_settled: bool) {
+    pub(super) fn record(&mut self, counts: Option<Counts>, is_settled: bool) {
         let Some(number) = self.current else { return };
-        let old = match census {
-            Some(census) => self.counts.insert(number, census),
+        let old = match counts {
+            Some(counts) => self.counts.insert(number, counts),
             None => self.counts.remove(&number),
         };
         let rest = combine(self.total, old.unwrap_or_default(), |total, old| total - old);
-        self.total = combine(rest, census.unwrap_or_default(), |rest, new| rest + new);
+        self.total = combine(rest, counts.unwrap_or_default(), |rest, new| rest + new);
         if !is_settled {
             self.next_pass.numbers.insert(number);
         }
     }
 
     /// The count of all chunks.
-    pub(super) fn census(&self) -> Census {
+    pub(super) fn total(&self) -> Counts {
         self.total
     }
 }
 
-fn combine(a: Census, b: Census, with: impl Fn(u64, u64) -> u64) -> Census {
-    Census {
-        chunks: with(a.chunks, b.chunks),
-        bytes: with(a.bytes, b.bytes),
-        under_replicated: with(a.under_replicated, b.under_replicated),
-        missing: with(a.missing, b.missing),
-        misplaced: with(a.misplaced, b.misplaced),
-        damaged: with(a.damaged, b.damaged),
-        surplus: with(a.surplus, b.surplus),
-        repair_bytes: with(a.repair_bytes, b.repair_bytes),
+fn combine(a: Counts, b: Counts, with: impl Fn(u64, u64) -> u64) -> Counts {
+    macro_rules! each {
+        ($part:ident: $type:ident { $($field:ident),* }) => {
+            $type { $($field: with(a.$part.$field, b.$part.$field)),* }
+        };
+    }
+    Counts {
+        census: each!(census: Census {
+            chunks, bytes, under_replicated, missing, misplaced, damaged, surplus, repair_bytes
+        }),
+        coding: each!(coding: CodingCensus {
+            stripes, backlog, backlog_bytes, growing, savings_bytes, tiny_bytes, movable
+        }),
     }
 }
 
@@ -117,10 +152,11 @@ mod tests {
         while let Some(ids) = blocks.next(BLOCK_IDS, next_chunk) {
             let found: Vec<u64> = chunks.range(ids.start.0..ids.end.0).copied().collect();
             let census = Census { chunks: found.len() as u64, ..Census::default() };
-            blocks.record(Some(census).filter(|_| !found.is_empty()), !found.contains(&55));
+            let counts = Counts { census, ..Counts::default() };
+            blocks.record(Some(counts).filter(|_| !found.is_empty()), !found.contains(&55));
             examined.push(ids.start.0);
         }
-        assert_eq!(blocks.census().chunks, chunks.len() as u64);
+        assert_eq!(blocks.total().census.chunks, chunks.len() as u64);
         examined
     }
 

@@ -1,4 +1,4 @@
-//! Evaluates the replicas of one chunk: whether the chunk needs another copy, where to place it,
+//! Evaluates the copies of one chunk: whether the chunk needs another copy, where to place it,
 //! and which replica is surplus (GFS-7).
 
 use quorate_contracts::NodeId;
@@ -10,8 +10,6 @@ use crate::health::{Liveness, Replicas};
 
 /// A chunk is rebalanced only if the source's disk usage exceeds the destination's by this factor.
 pub(super) const IMBALANCE: f64 = 1.1;
-/// Up to this many servers are all considered as the destination of a move.
-const FEW_SERVERS: usize = 8;
 
 /// The reasons to copy a chunk, from most to least urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -36,12 +34,14 @@ impl Need {
     ];
 }
 
-/// The replicas of a chunk, excluding any that are on dead servers or are being deleted.
+/// The replicas of a chunk or of a fragment, excluding any that are on dead servers or are being deleted.
 pub(super) struct ChunkHealth<'a> {
-    id: ChunkId,
+    pub(super) id: ChunkId,
     pub(super) chunk: Chunk,
     servers: &'a Servers,
     pub(super) wanted: usize,
+    /// The number of intact replicas that would be as safe as the chunk's stripes are.
+    pub(super) equivalent: usize,
     /// Complete replicas on servers that are not draining.
     pub(super) good: Vec<&'a Server>,
     /// Complete replicas on draining servers.
@@ -64,13 +64,20 @@ fn sorted<'a>(servers: impl Iterator<Item = &'a Server>) -> Vec<NodeId> {
     nodes
 }
 
+/// Whether the replicas would span racks without one server's.
+fn spans_racks_without(holders: &[&Server], node: NodeId) -> bool {
+    spans_racks(holders.iter().copied().filter(|other| other.node != node))
+}
+
 /// Chooses the replica to delete. Prefers the fullest server that is not needed for rack diversity.
-fn victim<'a>(holders: &[&'a Server]) -> Option<&'a Server> {
-    let others = |node| holders.iter().copied().filter(move |other| other.node != node);
-    let rank = |server: &&Server| {
-        (spans_racks(others(server.node)), server.usage(0.0).to_bits(), server.node)
-    };
+fn victim<'a>(holders: &[&'a Server], usage: impl Fn(&Server) -> f64) -> Option<&'a Server> {
+    let rank = |it: &&Server| (spans_racks_without(holders, it.node), usage(it).to_bits(), it.node);
     holders.iter().copied().max_by_key(rank)
+}
+
+/// Whether a move would even out disk usage. The margin keeps chunks from moving back and forth.
+pub(super) fn is_fuller(donor: &Server, receiver: &Server, margin: f64) -> bool {
+    donor.usage(-margin) > receiver.usage(margin) * IMBALANCE
 }
 
 impl<'a> ChunkHealth<'a> {
@@ -88,16 +95,20 @@ impl<'a> ChunkHealth<'a> {
                 (false, _) => short.push(server),
             }
         }
-        Self { id, chunk, servers, wanted, good, leaving, short }
+        Self { id, chunk, servers, wanted, equivalent: 0, good, leaving, short }
     }
 
     pub(super) fn holders(&self) -> impl Iterator<Item = &'a Server> {
         self.good.iter().chain(&self.leaving).chain(&self.short).copied()
     }
 
+    pub(super) fn complete(&self) -> impl Iterator<Item = &'a Server> {
+        self.good.iter().chain(&self.leaving).copied()
+    }
+
     /// The complete replicas that can be read.
     pub(super) fn intact(&self) -> impl Iterator<Item = &'a Server> {
-        self.good.iter().chain(&self.leaving).copied().filter(|server| server.is_live())
+        self.complete().filter(|server| server.is_live())
     }
 
     /// Whether a drain waits for the chunk to be sealed, and sealing harms no upload. Only a chunk
@@ -116,7 +127,7 @@ impl<'a> ChunkHealth<'a> {
     }
 
     pub(super) fn need(&self) -> Need {
-        match self.intact().count() {
+        match self.intact().count().max(self.equivalent) {
             _ if self.good.len() >= self.wanted && self.is_misplaced() => Need::OneRack,
             _ if self.good.len() >= self.wanted => Need::Balance,
             0 => Need::Salvage,
@@ -126,25 +137,13 @@ impl<'a> ChunkHealth<'a> {
         }
     }
 
-    /// Whether the chunk would benefit from a new replica on some server. The search ends after a
-    /// few servers, because almost any server can take a missing replica, and a move needs an empty one.
-    pub(super) fn benefits_from_any(&self, chunk_bytes: u32) -> bool {
-        let summary = &self.servers.summary;
-        let rest = match self.need() {
-            _ if !self.holders().any(Server::is_live) => return false,
-            Need::Balance if summary.able.len() > FEW_SERVERS => &[],
-            _ => &summary.able[..],
-        };
-        let mut servers = self.servers.able(&summary.emptiest).chain(self.servers.able(rest));
-        servers.any(|server| self.benefits_from(server, chunk_bytes))
-    }
-
     /// Whether the chunk would benefit from a new replica on this server.
     pub(super) fn benefits_from(&self, server: &Server, chunk_bytes: u32) -> bool {
         let is_free =
             !includes(&self.good, server.node) && !server.pending_deletions.contains_key(&self.id);
         let is_able = server.takes_chunks() && !server.is_stalled();
-        if !is_free || !is_able || !self.holders().any(Server::is_live) {
+        let has_source = self.equivalent > 0 || self.holders().any(Server::is_live);
+        if !is_free || !is_able || !has_source {
             return false;
         }
         match self.need() {
@@ -153,15 +152,15 @@ impl<'a> ChunkHealth<'a> {
         }
     }
 
-    /// Whether moving the chunk to `receiver` would even out disk usage. The margin keeps chunks
-    /// from moving back and forth.
+    /// Whether moving the chunk to `receiver` would even out disk usage.
     fn balances_usage(&self, receiver: &Server, margin: f64) -> bool {
-        let is_fuller = |donor: &Server| donor.usage(-margin) > receiver.usage(margin) * IMBALANCE;
+        let is_fuller = |donor: &Server| is_fuller(donor, receiver, margin);
         self.good.len() == self.wanted
             && receiver.usage(0.0) <= self.servers.summary.usage_mean
             && self.good.iter().any(|server| is_fuller(server))
             && self.good.iter().all(|server| server.is_live())
-            && victim(&[&self.good[..], &[receiver]].concat()).is_some_and(is_fuller)
+            && victim(&[&self.good[..], &[receiver]].concat(), |it| it.usage(0.0))
+                .is_some_and(is_fuller)
     }
 
     /// Whether a server's replica can be deleted. Only replicas on `trusted` servers count towards
@@ -173,7 +172,21 @@ impl<'a> ChunkHealth<'a> {
             return self.chunk.sealed && sure.len() >= self.wanted;
         }
         let has_surplus = self.chunk.sealed && sure.len() > self.chunk.replication.max(1).into();
-        has_surplus && victim(&sure).is_some_and(|victim| victim.node == node)
+        let keeps_racks = |victim: &Server| {
+            spans_racks_without(&sure, node) || !spans_racks_without(&sure, victim.node)
+        };
+        has_surplus && includes(&sure, node) && victim(&sure, |_| 0.0).is_some_and(keeps_racks)
+    }
+
+    /// The servers that should delete their replicas. Of the complete ones, that is at most one.
+    pub(super) fn surplus(&self, usage: impl Fn(&Server) -> f64) -> Vec<&'a Server> {
+        let mut found = Vec::from_iter(self.leaving.iter().chain(&self.short).copied());
+        if self.good.len() > self.chunk.replication.into() {
+            let live = Vec::from_iter(self.good.iter().copied().filter(|it| it.is_live()));
+            found.extend(victim(&live, usage));
+        }
+        found.retain(|server| self.can_spare(server.node, Server::is_live));
+        found
     }
 
     pub(super) fn replicas(&self) -> Replicas {
@@ -186,6 +199,7 @@ impl<'a> ChunkHealth<'a> {
             intact: sorted(self.intact()),
             damaged: sorted(damaged.copied()),
             unreachable: sorted(silent),
+            stripe: None,
         }
     }
 }

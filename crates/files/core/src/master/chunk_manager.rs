@@ -5,37 +5,44 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::{ChunkId, Command};
+use quorate_namespace::{Chunk, ChunkId, Command, Layout};
 
-use super::chunk_health::ChunkHealth;
+use super::blocks::Counts;
+use super::cluster_state::ClusterState;
 use super::compaction::Compaction;
+use super::conversion::{Step, VoterProgress};
+use super::erasure;
+use super::forms::Forms;
 use super::io::Reply;
 use super::placement::Placement;
-use super::repair::{self, EXAMINED_MAX, Progress};
+use super::repair::{self, EXAMINED_MAX};
+use super::report::Estimates;
 use super::server::Server;
 use super::servers::Servers;
-use super::sweep::{ClusterState, Sweep};
+use super::sweep::Sweep;
 use crate::config::{Config, Tuning};
 use crate::error::Error;
-use crate::health::{Health, Replicas};
-use crate::heartbeat::{CopyOrder, Fence, Heartbeat, Orders};
+use crate::health::Replicas;
+use crate::heartbeat::{Fence, Heartbeat, Order, Orders};
 use crate::link::Notice;
-use crate::removal::Removal;
+use crate::places::Places;
 use crate::state::{Item, State};
 use crate::topology::Topology;
 
 /// A worker gets the list of primaries when it changes, and with every heartbeat of this many.
 const PRIMARIES_EVERY: u64 = 8;
-/// The most chunks that are examined at once to see whether a removal loses data.
-const SCANNED_MAX: u64 = 1 << 19;
+/// Stripes give way to copies only while fewer repairs than this wait, and so not faster than they are copied.
+const RETIRED_MAX: usize = 256;
 
 pub(super) struct ChunkManager {
-    node: NodeId,
-    config: Config,
+    pub(super) node: NodeId,
+    pub(super) config: Config,
     random: Random,
     pub(super) servers: Servers,
-    sweep: Sweep,
-    progress: Progress,
+    pub(super) sweep: Sweep,
+    pub(super) estimates: Estimates,
+    /// See [`Request::ExpiryTime`](crate::Request::ExpiryTime). Nothing has expired by 0.
+    pub(super) expiry_ms: i64,
     /// The fencing token of the latest orders, or `None` if this master is not the leader.
     leading: Option<Fence>,
     /// The last serial number of the masters that this one has replaced. It may lead in their term.
@@ -53,7 +60,8 @@ impl ChunkManager {
             random: Random::new(boot),
             servers: Servers::new(boot),
             sweep: Sweep::default(),
-            progress: Progress::default(),
+            estimates: Estimates::default(),
+            expiry_ms: 0,
             leading: None,
             inherited_serial: 0,
             deadline: None,
@@ -90,7 +98,18 @@ impl ChunkManager {
             self.leading = term.map(|term| Fence { term, serial: self.inherited_serial });
             self.sweep.restart_leases();
             self.compaction.leader_changed();
+            self.servers.conversion.leader_changed();
         }
+    }
+
+    pub(super) fn record_voters(&mut self, now: Time, progress: VoterProgress) {
+        if self.is_leading() {
+            self.servers.conversion.record(now, progress);
+        }
+    }
+
+    pub(super) fn cluster<'a>(&'a self, now: Time, state: &'a State) -> ClusterState<'a> {
+        ClusterState { now, names: state.namespace(), servers: &self.servers, config: &self.config }
     }
 
     pub(super) fn is_passive(&self) -> bool {
@@ -120,6 +139,7 @@ impl ChunkManager {
 
     pub(super) fn place(
         &mut self,
+        now: Time,
         writer: NodeId,
         replication: u16,
         avoid: &[NodeId],
@@ -128,71 +148,45 @@ impl ChunkManager {
             return Err(Error::Busy);
         }
         let placement = Placement { node: writer, servers: &self.servers, config: &self.config };
-        let chain = placement.chain(replication.max(1).into(), avoid, &mut self.random)?;
-        for node in &chain {
-            self.servers.by_id.entry(*node).and_modify(|server| server.placed += 1);
+        let Servers { summary, conversion, .. } = &self.servers;
+        let crowded = if conversion.has_stripes_as_target() { &summary.crowded[..] } else { &[] };
+        let mut avoided = Vec::from_iter(crowded.iter().copied().filter(|it| !avoid.contains(it)));
+        avoided.extend(avoid);
+        let chain = placement.chain(replication.max(1).into(), &avoided, &mut self.random);
+        let is_tight = match &chain {
+            Ok(chain) => chain.iter().any(|node| crowded.contains(node)),
+            Err(error) => *error == Error::NoSpace,
+        };
+        let is_freeing_space = || {
+            let narrowest = conversion.usual_target().map(|it| Layout { data: 2, ..it });
+            let Counts { census, coding } = self.sweep.found.counts;
+            let has_old_forms = census.surplus > 0 && coding.stripes > 0;
+            (coding.savings_bytes > 0 || has_old_forms)
+                && !conversion.is_paused(now, summary, &self.config)
+                && narrowest.is_some_and(|it| has_old_forms || placement.can_place(it))
+        };
+        if is_tight && is_freeing_space() {
+            return Err(Error::FreeingSpace);
         }
+        let chain = chain?;
+        self.servers.count_placement(&chain);
         Ok(chain)
     }
 
-    pub(super) fn sources(&mut self, reader: NodeId, chunk: ChunkId) -> Vec<NodeId> {
-        Placement { node: reader, servers: &self.servers, config: &self.config }
-            .sources(chunk, &mut self.random)
+    pub(super) fn places(&mut self, state: &State, reader: NodeId, id: ChunkId) -> Places {
+        let names = state.namespace();
+        // A chunk that has been freed may still have readers.
+        let chunk = names.chunk(id).unwrap_or(Chunk { sealed: true, ..Chunk::default() });
+        if let Some(best) = Forms::of(id, chunk, names.stripes_of(id), &self.servers).best_stripe()
+        {
+            return Places::Stripe(best.map());
+        }
+        let placement = Placement { node: reader, servers: &self.servers, config: &self.config };
+        Places::Replicas(placement.sources(id, &mut self.random))
     }
 
-    pub(super) fn replicas(&self, state: &State, id: ChunkId) -> Replicas {
-        let health = |chunk| ChunkHealth::of(id, chunk, &self.servers).replicas();
-        state.namespace().chunk(id).map(health).unwrap_or_default()
-    }
-
-    /// Whether the removed servers may hold a chunk that has no complete replica on another live one.
-    /// A server without a complete report may hold any chunk. In a large cluster, the answer is yes for
-    /// any server with replicas, until it is down and a later sweep has found no chunk missing.
-    pub(super) fn would_lose_data(&self, state: &State, removal: &Removal) -> bool {
-        let removed = &removal.leaving;
-        let servers = &self.servers;
-        let leaving = || removed.iter().map(|node| servers.by_id.get(node));
-        let is_known = |it: &Server| it.loaded || (it.is_heard() && !it.is_chunkserver());
-        let may_hold_any = !leaving().all(|it| it.is_some_and(is_known));
-        if !may_hold_any && leaving().flatten().all(|it| it.chunks == 0) {
-            return false;
-        }
-        if state.namespace().chunk_count() > SCANNED_MAX {
-            let found = &self.sweep.found;
-            let is_swept = |it: &Server| !it.is_live() && found.began >= Some(it.changed);
-            let is_complete = found.census.chunks > 0 && found.census.missing == 0;
-            return !(is_complete && leaving().flatten().all(is_swept));
-        }
-        let is_lost = |id, chunk| {
-            let complete =
-                servers.holders(id).filter(|(it, held)| it.is_complete(id, chunk, *held));
-            let (going, staying): (Vec<_>, Vec<_>) =
-                complete.map(|(server, _)| server).partition(|it| removed.contains(&it.node));
-            let stays = |node| removal.staying.contains(&node) && servers.is_in_cluster(node);
-            let is_kept = staying.iter().any(|it| it.is_live() && stays(it.node));
-            (may_hold_any || !going.is_empty()) && !is_kept
-        };
-        let mut chunks = state.namespace().chunks_from(ChunkId(0));
-        chunks.any(|(id, chunk)| chunk.live_bytes > 0 && is_lost(id, chunk))
-    }
-
-    /// A server that is down cannot delete its replicas. It holds nothing once a pass that began
-    /// after its failure has found every chunk fully replicated.
-    pub(super) fn holdings(&self, now: Time, state: &State, node: NodeId) -> Option<u64> {
-        if !state.is_used() {
-            return Some(0);
-        }
-        self.deadline?;
-        let Some(server) = self.servers.by_id.get(&node).filter(|it| it.is_chunkserver()) else {
-            return Some(0);
-        };
-        if server.is_live() {
-            return server.loaded.then_some(server.chunks + server.copies().count() as u64);
-        }
-        let found = &self.sweep.found;
-        let is_current = found.began >= Some(server.changed) && !self.servers.are_loading(now);
-        let most = if server.loaded { server.chunks } else { u64::MAX };
-        is_current.then_some(found.census.under_replicated.min(most))
+    pub(super) fn replicas(&self, now: Time, state: &State, id: ChunkId) -> Replicas {
+        self.cluster(now, state).forms(id).map(|forms| forms.replicas()).unwrap_or_default()
     }
 
     pub(super) fn receive(
@@ -203,12 +197,16 @@ impl ChunkManager {
         heartbeat: Heartbeat,
     ) -> Option<Notice> {
         let Heartbeat { boot, sequence, .. } = heartbeat;
-        self.sweep.renew(now, &heartbeat.leases);
+        self.sweep.renew(now, &heartbeat);
         // A deletion that the server has not obeyed leaves no change.
         let pending_deletions =
             self.servers.by_id.get(&from).into_iter().flat_map(|it| it.pending_deletions.keys());
         let changed = heartbeat.changes.iter().map(|(chunk, _)| chunk).chain(pending_deletions);
-        self.sweep.blocks.note_changes(changed.copied(), self.config.sweep_block_ids);
+        // A fragment is examined with its chunk. After a server's first report, all chunks are.
+        let is_loaded = self.servers.by_id.get(&from).is_some_and(|it| it.loaded);
+        let stripe = |id: &ChunkId| is_loaded.then(|| state.namespace().stripe_with(*id)).flatten();
+        let changed = changed.map(|id| stripe(id).map_or(*id, |stripe| stripe.chunk));
+        self.sweep.blocks.note_changes(changed, self.config.sweep_block_ids);
         if self.is_passive() || !self.servers.receive(now, from, heartbeat) {
             return None;
         }
@@ -226,7 +224,7 @@ impl ChunkManager {
         let listed = listed.map(|ids| ids.split_off(ids.len().saturating_sub(EXAMINED_MAX)));
         let mut delete = listed.unwrap_or_default();
         delete.retain(|id| self.mark_for_deletion(now, state, *id, node, fence).is_some());
-        let copy = std::iter::from_fn(|| self.order_copy(now, state, node, fence)).collect();
+        let copy = std::iter::from_fn(|| self.next_order(now, state, node, fence)).collect();
         let summary = &self.servers.summary;
         let server = self.servers.by_id.get_mut(&node)?;
         let is_new = std::mem::replace(&mut server.primaries_sent, summary.primaries_version)
@@ -237,8 +235,7 @@ impl ChunkManager {
         Some(Orders { fence, delete, copy, live, ..Orders::default() })
     }
 
-    /// Marks a replica for deletion if that is safe. The server counts as emptier at once, so that
-    /// it does not lose every surplus replica that it shares with others.
+    /// Marks a replica for deletion if that is safe. The server counts as emptier at once.
     fn mark_for_deletion(
         &mut self,
         now: Time,
@@ -247,10 +244,8 @@ impl ChunkManager {
         node: NodeId,
         fence: Fence,
     ) -> Option<()> {
-        let servers = &self.servers;
-        let config = &self.config;
-        let cluster = ClusterState { now, names: state.namespace(), servers, config };
-        let (server, replica) = servers.holders(id).find(|(server, _)| server.node == node)?;
+        let cluster = self.cluster(now, state);
+        let (server, replica) = self.servers.holders(id).find(|(server, _)| server.node == node)?;
         repair::can_delete(&cluster, id, server, fence.term).then_some(())?;
         repair::check_deletion(&cluster, id, node, fence.term);
         let server = self.servers.by_id.get_mut(&node)?;
@@ -259,30 +254,32 @@ impl ChunkManager {
         Some(())
     }
 
-    fn order_copy(
+    fn next_order(
         &mut self,
         now: Time,
         state: &State,
         node: NodeId,
         fence: Fence,
-    ) -> Option<CopyOrder> {
+    ) -> Option<Order> {
         let servers = &self.servers;
         let config = &self.config;
         let cluster = ClusterState { now, names: state.namespace(), servers, config };
-        let (order, is_move) = repair::next_copy(
-            &cluster,
-            &mut self.sweep.work,
-            servers.by_id.get(&node)?,
-            &mut self.random,
-        )?;
-        self.servers.summary.copies.add(order.chunk, node, order.sources.first().copied());
+        let server = servers.by_id.get(&node)?;
+        let (order, moved_bytes) =
+            repair::next_order(&cluster, &mut self.sweep.work, server, &mut self.random)?;
+        let mut source = None;
+        match &order {
+            Order::Copy(copy) => source = copy.sources.first().copied(),
+            Order::Restore(_) => {}
+            Order::Encode(encode) => self.servers.count_placement(&encode.hosts),
+        }
+        self.servers.summary.copies.add(order.subject(), node, source);
         let server = self.servers.by_id.get_mut(&node)?;
-        server.expected.insert(order.chunk, fence);
-        if is_move {
+        server.expected.insert(order.subject(), fence);
+        if let Some(bytes) = moved_bytes {
             // Orders come with heartbeats, so the time since the last one counts towards the rate.
             let earliest = Time::ZERO + now.since(Time::ZERO + config.heartbeat);
-            let pause =
-                Duration::from_secs_f64(f64::from(order.length) / config.balance_rate as f64);
+            let pause = Duration::from_secs_f64(f64::from(bytes) / config.balance_rate as f64);
             server.balance_at = server.balance_at.max(earliest) + pause;
         }
         Some(order)
@@ -301,12 +298,55 @@ impl ChunkManager {
         if sweep.is_running() {
             return Vec::new();
         }
-        self.progress.observe(now, sweep.found.census.repair_bytes);
-        let chunks = std::mem::take(&mut sweep.found.to_seal);
-        let seal = (!chunks.is_empty()).then(|| Command::Seal { chunks }.to_versioned());
-        let seal = seal.map(|command| Item::Namespace { command });
-        let listings = self.servers.all().filter_map(listing);
-        listings.chain(seal).filter(|_| self.is_leading()).collect()
+        self.estimates.observe(now, &self.sweep.found.counts, &self.servers);
+        let Some(Fence { term, .. }) = self.leading else { return Vec::new() };
+        let mut commands = self.plan_stripes(now, state, term);
+        let mut chunks = std::mem::take(&mut self.sweep.found.to_seal);
+        if self.config.has_level_15() {
+            let erasures = erasure::plan(&self.cluster(now, state), self.expiry_ms);
+            let found = &mut self.sweep.found;
+            chunks.extend(erasures.to_seal);
+            found.sparse.splice(..0, erasures.to_empty);
+            commands.extend(erasures.commands);
+            commands.extend(found.to_note.drain(..).map(|chunk| Command::NoteDeadBytes { chunk }));
+        }
+        commands.extend((!chunks.is_empty()).then_some(Command::Seal { chunks }));
+        let items = commands.iter().map(|it| Item::Namespace { command: it.to_versioned() });
+        self.servers.all().filter_map(listing).chain(items).collect()
+    }
+
+    /// Rechecks the stripes that the last pass has listed, and returns the commands that retire and drop them.
+    fn plan_stripes(&mut self, now: Time, state: &State, term: u64) -> Vec<Command> {
+        let to_retire = std::mem::take(&mut self.sweep.found.to_retire);
+        let to_drop = std::mem::take(&mut self.sweep.found.to_drop);
+        let cluster = self.cluster(now, state);
+        let Servers { conversion, summary, .. } = cluster.servers;
+        if self.servers.are_loading(now) {
+            return Vec::new();
+        }
+        let mut commands = Vec::new();
+        for forms in to_retire.into_iter().filter_map(|id| cluster.forms(id)) {
+            // A retirement takes effect at once, but its copies take their space only later.
+            let waiting = self.sweep.work.repairs.len() + commands.len();
+            let promised =
+                (waiting * forms.copies.wanted) as f64 * f64::from(forms.copies.chunk.length);
+            if waiting >= RETIRED_MAX || (waiting > 0 && promised > summary.room_to_grow) {
+                break;
+            }
+            if let Some(Step::Retire(first)) = conversion.step(now, &forms, summary, cluster.config)
+            {
+                commands.push(Command::RetireStripe { first });
+            }
+        }
+        // Any fragment that the masters do not know of becomes an orphan.
+        let is_unneeded = |first: &ChunkId| {
+            let forms = cluster.forms(cluster.chunk_of(*first));
+            forms.is_none_or(|it| it.is_switch_final(|server| repair::is_fenced(server, term)))
+        };
+        commands.extend(
+            to_drop.into_iter().filter(is_unneeded).map(|first| Command::DropStripe { first }),
+        );
+        commands
     }
 
     /// Looks for extents to merge, and returns the commands that the leader should propose.
@@ -339,18 +379,6 @@ impl ChunkManager {
     pub(super) fn spare_servers(&self, replication: usize) -> Option<isize> {
         let placement = Placement { node: self.node, servers: &self.servers, config: &self.config };
         placement.spare(replication).filter(|_| self.deadline.is_some() && !self.is_passive())
-    }
-
-    pub(super) fn health(&self, now: Time, state: &State) -> Health {
-        let servers = self.servers.all().filter(|server| server.is_chunkserver());
-        let is_starting = state.is_used() && self.deadline.is_none();
-        Health {
-            loading: is_starting || self.servers.are_loading(now),
-            census: self.sweep.found.census,
-            repaired_bytes: self.progress.done,
-            repair_estimate: self.progress.estimate(now),
-            servers: servers.map(Server::health).collect(),
-        }
     }
 }
 

@@ -5,18 +5,21 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::{ChunkId, Command, Extent, Namespace};
+use quorate_namespace::{ChunkId, Command, Extent};
 
+use super::cluster_state::ClusterState;
 use super::io::Reply;
 use super::merging::{Merge, Merging};
 use super::remotes::Remote;
-use super::sweep::ClusterState;
 use crate::config::RECORD_BYTES_MAX;
 use crate::link::{FromMaster, Notice};
 use crate::remote::Down;
 
-/// The most steps in the cluster at a time. Each extent that they move takes a command in the log.
-const STEPS_MAX: usize = 8;
+/// The most steps in the cluster at a time.
+const STEPS_MAX: usize = 32;
+/// The most extents that one step moves out of a chunk. Below level 15, each takes a command in the log.
+const EXTENTS_MAX: usize = 2_048;
+const SINGLE_EXTENTS_MAX: usize = 256;
 /// The most sparse chunks that are passed over because their nodes are busy.
 const PASSED_MAX: usize = 64;
 
@@ -50,15 +53,25 @@ struct PlannedStep {
     replication: u16,
 }
 
-/// Chooses the next extents to move out of a sparse chunk. Extents are buffered in memory while
-/// they are moved, so large ones are left in place.
-fn next_extents(names: &Namespace, chunk: ChunkId) -> Vec<Extent> {
-    let mut bytes = 0;
-    let fits = |extent: &Extent| {
-        bytes += extent.length;
-        bytes <= RECORD_BYTES_MAX
-    };
-    names.live_extents(chunk, 0).take(256).take_while(fits).collect()
+/// Chooses the next ranges to move out of a chunk. They are buffered in memory, so a long extent
+/// moves in parts. Below level 15 it is left in place.
+fn next_ranges(cluster: &ClusterState<'_>, chunk: ChunkId) -> Vec<Extent> {
+    let moves_many = cluster.config.has_level_15();
+    let extents = cluster.names.live_extents(chunk, 0);
+    let mut ranges: Vec<Extent> = Vec::new();
+    let mut room = RECORD_BYTES_MAX;
+    for mut extent in extents.take(if moves_many { EXTENTS_MAX } else { SINGLE_EXTENTS_MAX }) {
+        if room == 0 || (!moves_many && extent.length > room) {
+            break;
+        }
+        let part = extent.take(room);
+        room -= part.length;
+        match ranges.last_mut() {
+            Some(last) if moves_many && last.is_followed_by(part) => last.length += part.length,
+            _ => ranges.push(part),
+        }
+    }
+    ranges
 }
 
 impl Compaction {
@@ -158,7 +171,7 @@ impl Compaction {
                 self.sparse.remove(at);
             } else if let Some(node) = self.free_node(cluster, chunk, random) {
                 self.sparse.remove(at);
-                let extents = next_extents(cluster.names, chunk);
+                let extents = next_ranges(cluster, chunk);
                 if let Some(known) = cluster.names.chunk(chunk).filter(|_| !extents.is_empty()) {
                     let replication = known.replication;
                     return Some(PlannedStep {
@@ -182,9 +195,14 @@ impl Compaction {
         chunk: ChunkId,
         random: &mut Random,
     ) -> Option<NodeId> {
-        let holders = cluster.servers.holders(chunk).map(|(server, _)| server);
-        let workers = holders.filter(|server| server.is_worker && server.is_live());
-        let mut nodes: Vec<NodeId> = workers.map(|server| server.node).collect();
+        let mut nodes = Vec::new();
+        // Tiny chunks are packed by one node, so that they end up in one chunk.
+        if let Some(forms) = cluster.forms(chunk)
+            && !cluster.servers.conversion.is_tiny(forms.copies.chunk, cluster.config)
+        {
+            let holders = forms.files().flat_map(|file| file.holders());
+            nodes.extend(holders.filter(|it| it.is_worker && it.is_live()).map(|it| it.node));
+        }
         if nodes.is_empty() {
             nodes.push(self.own);
         }

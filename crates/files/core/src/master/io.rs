@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_contracts::NodeId;
 use quorate_namespace::{Answer, ChunkId, Command, Outcome, Query};
 
+use super::conversion::VoterProgress;
 use crate::config::Tuning;
 use crate::error::Error;
 use crate::health::{Health, Replicas};
@@ -39,6 +40,8 @@ pub enum Request {
     /// The Unix time in milliseconds by which the trash, drafts and backups' leases expire, or `None`
     /// to keep them. Send it about once a second.
     ExpiryTime(Option<i64>),
+    /// How far the voters have stored the log. Send it about once a second while this master leads.
+    VoterProgress(VoterProgress),
     /// A message from this node's data path.
     Data(ToMaster),
     /// The cluster's nodes. Send this at startup and whenever they change.

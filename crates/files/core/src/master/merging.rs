@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_contracts::Time;
 use quorate_namespace::{COALESCED_EXTENTS_MAX, ChunkId, Command, Extent, Namespace, Place};
 
-use super::sweep::ClusterState;
+use super::cluster_state::ClusterState;
 use crate::config::BLOCK_BYTES;
 
 /// The extents that the leader looks at for each heartbeat, or before each step.
@@ -94,8 +94,8 @@ fn can_move(names: &Namespace, extents: &[Extent]) -> bool {
 fn replication(cluster: &ClusterState<'_>, extents: &[Extent]) -> Option<u16> {
     let chunks: BTreeSet<ChunkId> = extents.iter().map(|extent| extent.chunk).collect();
     chunks.into_iter().try_fold(0, |most, id| {
-        let health = cluster.health(id).filter(|it| it.intact().next().is_some())?;
-        Some(health.chunk.replication.max(most))
+        let forms = cluster.forms(id).filter(|it| it.is_readable())?;
+        Some(forms.copies.chunk.replication.max(most))
     })
 }
 
@@ -131,7 +131,10 @@ impl Merging {
             }
             room -= rows.len();
             if needs_copy {
-                merge.extents.extend(extents);
+                // The extents of a clone move with those of its file.
+                let new =
+                    Vec::from_iter(extents.into_iter().filter(|it| !merge.extents.contains(it)));
+                merge.extents.extend(new);
                 merge.runs.push(run);
                 merge.replication = replication;
             } else {

@@ -4,7 +4,12 @@
 mod blocks;
 mod chunk_health;
 mod chunk_manager;
+mod cluster_state;
 mod compaction;
+mod conversion;
+mod erasure;
+mod findings;
+mod forms;
 mod io;
 mod locations;
 mod merging;
@@ -14,9 +19,11 @@ mod proposals;
 mod queries;
 mod remotes;
 mod repair;
+mod report;
 mod room;
 mod server;
 mod servers;
+mod stripe_health;
 mod summary;
 mod sweep;
 mod work;
@@ -32,6 +39,8 @@ use crate::link::{Call, FromMaster, Notice, ToMaster};
 use crate::removal::Removal;
 use crate::state::{Item, Proposer, State, frees_space, limited};
 use chunk_manager::ChunkManager;
+pub(crate) use conversion::GROWTH_FULLNESS_MAX;
+pub use conversion::VoterProgress;
 pub use io::{Reply, Request, Ticket};
 pub use outage::{TurnedAway, Unanswered};
 use proposals::{Proposals, Waiter};
@@ -48,8 +57,6 @@ pub struct Master {
     queries: Queries,
     chunk_manager: ChunkManager,
     remotes: Remotes,
-    /// See [`Request::ExpiryTime`]. Nothing has expired by 0.
-    expiry_ms: i64,
     /// The earliest time for the next step of the namespace's garbage collection.
     collect_at: Time,
     has_garbage: bool,
@@ -69,7 +76,6 @@ impl Master {
             remotes: Remotes::default(),
             node,
             config,
-            expiry_ms: 0,
             collect_at: Time::ZERO,
             has_garbage: false,
             limit: None,
@@ -128,9 +134,10 @@ impl Master {
             Request::Limit(bytes) => self.limit = Some(bytes),
             Request::Tune(tuning) => self.chunk_manager.tune(*tuning),
             Request::ExpiryTime(unix_ms) => {
-                self.expiry_ms = unix_ms.unwrap_or(0);
+                self.chunk_manager.expiry_ms = unix_ms.unwrap_or(0);
                 self.look_for_garbage(state);
             }
+            Request::VoterProgress(progress) => self.chunk_manager.record_voters(now, progress),
             Request::Change(ticket, command) if state.namespace().is_slow(&command) => {
                 let item = Item::Namespace { command: command.to_versioned() };
                 self.proposals.submit_slow(now, item, Waiter::Client(ticket));
@@ -149,7 +156,7 @@ impl Master {
             }
             Request::Locate(ticket, chunks) => {
                 let replicas =
-                    chunks.iter().map(|chunk| self.chunk_manager.replicas(state, *chunk));
+                    chunks.iter().map(|chunk| self.chunk_manager.replicas(now, state, *chunk));
                 return Some(Reply::Located(ticket, replicas.collect()));
             }
             Request::Health(ticket) => return Some(Reply::Health(ticket, self.health(now, state))),
@@ -182,7 +189,7 @@ impl Master {
             }
             Call::Allocate { stream, replication, avoid } => {
                 let command = Command::Allocate { replication };
-                match self.chunk_manager.place(from, replication, &avoid) {
+                match self.chunk_manager.place(now, from, replication, &avoid) {
                     Ok(chain) => self.propose(now, &command, Waiter::Stream(stream, chain)),
                     Err(error) => return Some(to_data_path(Notice::Allocated(stream, Err(error)))),
                 }
@@ -196,7 +203,7 @@ impl Master {
             Call::Locate(id) => {
                 return Some(to_data_path(Notice::Located(
                     id,
-                    Ok(self.chunk_manager.sources(from, id)),
+                    Ok(self.chunk_manager.places(state, from, id)),
                 )));
             }
             Call::Compacted { moved } => {
@@ -229,7 +236,11 @@ impl Master {
             // On large rows or cold pages, a collection outlasts the interval. A backlog of them
             // would stall the group's thread.
             if !self.proposals.is_collecting() {
-                self.propose(now, &Command::Collect { unix_ms: self.expiry_ms }, Waiter::Collector);
+                self.propose(
+                    now,
+                    &Command::Collect { unix_ms: self.chunk_manager.expiry_ms },
+                    Waiter::Collector,
+                );
             }
         }
         out.extend(self.proposals.wake(now).into_iter().map(ServiceOutput::Propose));
@@ -241,7 +252,12 @@ impl Master {
     }
 
     fn look_for_garbage(&mut self, state: &State) {
-        let is_due = || state.namespace().collect_due_ms().is_some_and(|due| due <= self.expiry_ms);
+        let is_due = || {
+            state
+                .namespace()
+                .collect_due_ms()
+                .is_some_and(|due| due <= self.chunk_manager.expiry_ms)
+        };
         self.has_garbage = self.chunk_manager.is_leading() && is_due();
     }
 }

@@ -1,11 +1,12 @@
-//! Chooses the servers that store a new chunk, and the order in which a reader tries servers
+//! Chooses the servers that store a new chunk or stripe, and the order in which a reader tries servers
 //! (GFS-3, GFS-7).
 
 use std::collections::BTreeSet;
 
 use quorate_contracts::{NodeId, Random};
-use quorate_namespace::ChunkId;
+use quorate_namespace::{ChunkId, Layout};
 
+use super::conversion::CROWDED_FULLNESS;
 use super::server::Server;
 use super::servers::Servers;
 use crate::config::Config;
@@ -57,6 +58,34 @@ impl Placement<'_> {
         suspects.truncate(needed.saturating_sub(chain.len()));
         chain.extend(suspects.iter().map(|server| server.node));
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
+    }
+
+    /// Chooses a server for each fragment of a new stripe, with no more in one rack than there is parity.
+    pub(super) fn stripe(&self, layout: Layout, random: &mut Random) -> Option<Vec<NodeId>> {
+        let summary = &self.servers.summary;
+        let rack_max =
+            if summary.present_hosts.has_racks() { layout.parity.into() } else { usize::MAX };
+        let choose = |nodes: &[NodeId], random: &mut Random| {
+            let mut ranked = self
+                .ranked(self.servers.able(nodes).filter(|it| !it.is_stalled()).collect(), random);
+            ranked.sort_by_key(|server| server.fullness() > CROWDED_FULLNESS);
+            let mut chosen: Vec<&Server> = Vec::new();
+            for server in ranked {
+                let neighbours =
+                    chosen.iter().filter(|it| it.last.rack == server.last.rack).count();
+                if chosen.len() < layout.width() && neighbours < rack_max {
+                    chosen.push(server);
+                }
+            }
+            (chosen.len() == layout.width()).then(|| chosen.iter().map(|it| it.node).collect())
+        };
+        choose(&self.sample(layout.width(), random), random)
+            .or_else(|| choose(&summary.able, random))
+    }
+
+    /// Whether the servers could take a new stripe.
+    pub(super) fn can_place(&self, layout: Layout) -> bool {
+        self.stripe(layout, &mut Random::new(0)).is_some()
     }
 
     /// How many more servers accept chunks than a write needs, unless first heartbeats are awaited.

@@ -154,8 +154,8 @@ impl Master {
             Question::Sources(chunk) => {
                 self.remotes.take(ticket);
                 self.chunk_manager.refresh(now, state);
-                let sources = self.chunk_manager.sources(from.node(), chunk);
-                return Some(from.answer(id, Ok(Response::Sources(sources))));
+                let places = self.chunk_manager.places(state, from.node(), chunk);
+                return Some(from.answer(id, Ok(Response::places(places))));
             }
         };
         self.request(now, request, state)
@@ -168,8 +168,8 @@ fn response(reply: Reply) -> Result<Response, Error> {
         Reply::Changed(_, outcome) => Response::changed(outcome),
         Reply::Answered(_, Ok(answer)) if is_long(&answer) => return Err(Error::TooLarge),
         Reply::Answered(_, answer) => Response::answered(answer),
-        Reply::Located(_, replicas) => Response::Located(replicas),
-        Reply::Health(_, health) => Response::Health(Box::new(health)),
+        Reply::Located(_, replicas) => Response::located(replicas),
+        Reply::Health(_, health) => Response::health(health),
         Reply::Draining(_, is_known) => Response::Draining(is_known),
         Reply::WouldLoseData(_, loses) => Response::WouldLoseData(loses),
         Reply::Data(FromMaster(Notice::Allocated(_, result))) => {

@@ -2,76 +2,92 @@
 //!
 //! Repair is pull-based: the leader answers each heartbeat with the most urgent chunks that the
 //! sender can copy. A lost server's chunks are therefore spread over all other servers, and faster
-//! servers copy more of them.
+//! servers copy more of them. Conversions come after repairs, and moves come last.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::ChunkId;
-use std::collections::BTreeSet;
+use quorate_namespace::{ChunkId, Layout};
 
-use super::chunk_health::{ChunkHealth, IMBALANCE, Need};
+use super::chunk_health::{IMBALANCE, Need};
+use super::cluster_state::ClusterState;
+use super::conversion::{Step, savings};
+use super::forms::Forms;
+use super::placement::Placement;
 use super::server::Server;
-use super::sweep::ClusterState;
 use super::work::WorkList;
-use crate::heartbeat::CopyOrder;
+use crate::heartbeat::{CopyOrder, EncodeOrder, Order, RestoreOrder};
 
 /// The maximum number of work list entries examined per heartbeat.
 pub(super) const EXAMINED_MAX: usize = 512;
 /// Every server with little data examines moves, so it examines fewer.
 const MOVES_EXAMINED_MAX: usize = 32;
 
-/// Whether a server can delete its replica of a chunk safely.
+/// Whether a server's files count for the leader of `term`. No earlier leader can have them deleted.
+pub(super) fn is_fenced(server: &Server, term: u64) -> bool {
+    server.is_live() && server.last.obeyed.term == term && server.last.complete
+}
+
+/// Whether a server can delete its replica of a chunk or of a fragment safely.
 pub(super) fn can_delete(
     cluster: &ClusterState<'_>,
     id: ChunkId,
     server: &Server,
     term: u64,
 ) -> bool {
-    let is_fenced = |other: &Server| other.last.obeyed.term == term && other.last.complete;
     // A server forgets its fencing token when it restarts. Delay deletions until a deposed leader
     // has had time to notice that it lost leadership.
     let is_steady = cluster.now.since(server.since) >= cluster.config.stale_after;
     // A drain can lower the number of wanted replicas to one. That one must not be on a server that failed just
     // before the drain, and still counts as live.
     let is_recent = |other: &Server| !server.draining || other.heard > server.changed;
-    let is_trusted = |other: &Server| other.is_live() && is_fenced(other) && is_recent(other);
-    let is_surplus =
-        |health: ChunkHealth<'_>| is_steady && health.can_spare(server.node, is_trusted);
-    cluster.is_orphan(id) || cluster.health(id).is_some_and(is_surplus)
+    let is_trusted = |other: &Server| is_fenced(other, term) && is_recent(other);
+    let is_surplus = |forms: Forms<'_>| is_steady && forms.can_spare(id, server.node, is_trusted);
+    cluster.is_orphan(id) || cluster.forms(cluster.chunk_of(id)).is_some_and(is_surplus)
 }
 
-/// Asserts that a replica's deletion loses no data. Either the chunk has been freed, or it is
-/// sealed and has a complete replica on another server that follows the leader of `term`.
+/// Asserts that a file's deletion loses no data. Either the chunk has been freed, or it is sealed, and the
+/// servers that follow the leader of `term` keep a complete replica of that file, or all of another form.
 pub(super) fn check_deletion(cluster: &ClusterState<'_>, id: ChunkId, node: NodeId, term: u64) {
     let next = cluster.names.next_chunk_id();
     assert!(
         id < next,
         "Safe deletion: the master knows only the chunks below {next}, and {node} would delete {id}"
     );
-    let Some(chunk) = cluster.names.chunk(id) else { return };
-    assert!(chunk.sealed, "Safe deletion: {id} must be sealed before {node} deletes it");
-    let mut others = cluster.servers.holders(id).filter(|(other, _)| other.node != node);
+    let Some(forms) = cluster.forms(cluster.chunk_of(id)) else { return };
     assert!(
-        others
-            .any(|(other, it)| other.is_complete(id, chunk, it) && other.last.obeyed.term == term),
+        forms.copies.chunk.sealed,
+        "Safe deletion: {id} must be sealed before {node} deletes it"
+    );
+    let follows = |other: &Server| other.last.obeyed.term == term;
+    let is_kept = match forms.old_files().any(|file| file.id == id) {
+        true => forms.is_whole(follows),
+        false => {
+            let mut others =
+                forms.files().filter(|file| file.id == id).flat_map(|file| file.complete());
+            others.any(|other| other.node != node && follows(other))
+        }
+    };
+    assert!(
+        is_kept,
         "Safe deletion: {id} needs a complete replica besides the one on {node} in term {term}"
     );
 }
 
-/// Chooses the next chunk that a server should copy, subject to the per-server and cluster-wide
-/// limits. The flag says whether the copy only evens out disk usage.
-pub(super) fn next_copy(
+/// Chooses a server's next order, subject to the per-server and cluster-wide limits. An order that only
+/// evens out disk usage comes with the bytes that it moves.
+pub(super) fn next_order(
     cluster: &ClusterState<'_>,
     work: &mut WorkList,
     server: &Server,
     random: &mut Random,
-) -> Option<(CopyOrder, bool)> {
+) -> Option<(Order, Option<u32>)> {
     let summary = &cluster.servers.summary;
     let config = cluster.config;
     let has_room = server.copies().count() < config.copies_per_server
         && summary.copies.count() < config.copies_max;
-    if cluster.servers.are_loading(cluster.now) || !server.takes_chunks() || !has_room {
+    if cluster.servers.are_loading(cluster.now) || !has_room {
         return None;
     }
     let usage = server.usage(0.0);
@@ -79,44 +95,69 @@ pub(super) fn next_copy(
         && server.balance_at <= cluster.now
         && usage <= summary.usage_mean
         && usage * IMBALANCE < summary.usage_max;
-    let take = |list, most| take_fitting(cluster, list, most, server);
-    let moves = if may_move { MOVES_EXAMINED_MAX } else { 0 };
-    let (chunk, health) =
-        take(&mut work.repairs, EXAMINED_MAX).or_else(|| take(&mut work.moves, moves))?;
-    let mut sources: Vec<&Server> = health.holders().collect();
-    let is_short = |source: &Server| health.short.iter().any(|short| short.node == source.node);
+    let mut taken = take_fitting(cluster, &mut work.repairs, EXAMINED_MAX, server);
+    if taken.is_none()
+        && work.repairs.is_empty()
+        && let Some(order) = take_conversion(cluster, &mut work.conversions, server, random)
+    {
+        return Some((Order::Encode(order), None));
+    }
+    if taken.is_none() && may_move {
+        taken = take_fitting(cluster, &mut work.moves, MOVES_EXAMINED_MAX, server);
+    }
+    let (file, forms) = taken?;
+    let length = forms.current().map_or(forms.copies.chunk.length, |it| it.stripe.fragment_bytes());
+    let moved_bytes = (forms.need() == Need::Balance).then_some(length);
+    Some((copy_order(cluster, file, &forms, random), moved_bytes))
+}
+
+/// Tells a server where to get a file of a chunk's wanted form.
+fn copy_order(
+    cluster: &ClusterState<'_>,
+    file: ChunkId,
+    forms: &Forms<'_>,
+    random: &mut Random,
+) -> Order {
+    let copies = &forms.copies;
+    let has_copy = copies.intact().next().is_some();
+    if let Some(stripe) = forms.current().or_else(|| forms.best_stripe().filter(|_| !has_copy)) {
+        let hashes = cluster.names.fragment_hashes(&stripe.stripe);
+        return Order::Restore(RestoreOrder { chunk: file, source: stripe.map(), hashes });
+    }
+    let mut sources: Vec<&Server> = copies.holders().collect();
+    let is_short = |source: &Server| copies.short.iter().any(|short| short.node == source.node);
     sources.sort_by_cached_key(|it| {
-        let load = summary.copies.sent_by(it.node);
+        let load = cluster.servers.summary.copies.sent_by(it.node);
         (it.liveness, is_short(it), it.has_hanging_disk(), load, random.next_u64())
     });
     let sources = sources.iter().map(|source| source.node).collect();
-    Some((
-        CopyOrder { chunk, length: health.chunk.length, sources },
-        health.need() == Need::Balance,
-    ))
+    Order::Copy(CopyOrder { chunk: file, length: copies.chunk.length, sources })
 }
 
-/// Takes the first entry of a list that the server can copy. Entries that need no copy are dropped.
+/// Takes the first entry of a list of which the server can copy a file. Entries that need no copy are dropped.
 fn take_fitting<'a>(
     cluster: &ClusterState<'a>,
     list: &mut BTreeSet<(Need, ChunkId)>,
     examined_max: usize,
     server: &Server,
-) -> Option<(ChunkId, ChunkHealth<'a>)> {
+) -> Option<(ChunkId, Forms<'a>)> {
+    if !server.takes_chunks() {
+        return None;
+    }
     let mut taken = Vec::new();
     let mut found = None;
     for &(need, id) in list.iter().take(examined_max) {
-        let is_wanted = |it: &ChunkHealth<'_>| {
+        let is_wanted = |it: &Forms<'_>| {
             let is_repaired = need != Need::Balance && it.need() == Need::Balance;
-            it.chunk.sealed && !is_repaired && !cluster.servers.summary.copies.contains(id)
+            it.copies.chunk.sealed && !is_repaired && !it.is_busy()
         };
-        let Some(health) = cluster.health(id).filter(is_wanted) else {
+        let Some(forms) = cluster.forms(id).filter(is_wanted) else {
             taken.push((need, id));
             continue;
         };
-        if health.benefits_from(server, cluster.config.chunk_bytes) {
+        if let Some(file) = forms.file_for(server, forms.need(), cluster.config.chunk_bytes) {
             taken.push((need, id));
-            found = Some((id, health));
+            found = Some((file, forms));
             break;
         }
     }
@@ -124,12 +165,47 @@ fn take_fitting<'a>(
     found
 }
 
-/// Estimates when a repair will finish, based on how fast its backlog has shrunk.
+/// Takes the first conversion of a chunk that the server has a file of, so that it reads those bytes locally.
+fn take_conversion(
+    cluster: &ClusterState<'_>,
+    list: &mut BTreeSet<ChunkId>,
+    server: &Server,
+    random: &mut Random,
+) -> Option<EncodeOrder> {
+    let ClusterState { now, names, servers, config } = *cluster;
+    let is_held = |file| servers.holders(file).any(|(it, _)| it.node == server.node);
+    let is_near = |id: &&ChunkId| {
+        let has_copies = servers.holders(**id).any(|(it, _)| it.is_live());
+        is_held(**id)
+            || (!has_copies && names.stripes_of(**id).flat_map(|it| it.fragments()).any(is_held))
+    };
+    let placement = Placement { node: server.node, servers, config };
+    // A few entries may turn out to be obsolete, or to have no place.
+    for _ in 0..MOVES_EXAMINED_MAX {
+        let id = *list.iter().take(EXAMINED_MAX).find(is_near)?;
+        list.remove(&id);
+        let Some(forms) = cluster.forms(id).filter(|it| !it.is_busy()) else { continue };
+        let Some(Step::Encode { layout, is_urgent }) =
+            servers.conversion.step(now, &forms, &servers.summary, config)
+        else {
+            continue;
+        };
+        // Full servers take no fragments, so only a narrower layout may be able to relieve them.
+        let narrower = (2..layout.data).rev().map(|data| Layout { data, ..layout });
+        let relieves = |it: &Layout| is_urgent && savings(&forms, Some(*it)) > Some(0);
+        let mut layouts = [layout].into_iter().chain(narrower.filter(relieves));
+        let (layout, hosts) = layouts.find_map(|it| Some((it, placement.stripe(it, random)?)))?;
+        return Some(EncodeOrder { chunk: id, length: forms.copies.chunk.length, layout, hosts });
+    }
+    None
+}
+
+/// Estimates when a repair or other work will finish, based on how fast its backlog has shrunk.
 #[derive(Default)]
 pub(super) struct Progress {
     /// When the repair began. This timestamp keeps advancing until the repair first makes progress.
     began: Time,
-    left: u64,
+    pub(super) left: u64,
     pub(super) done: u64,
 }
 

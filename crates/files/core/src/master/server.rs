@@ -93,6 +93,20 @@ impl Server {
         self.liveness == Liveness::Live
     }
 
+    pub(super) fn stays(&self) -> bool {
+        !self.draining
+    }
+
+    pub(super) fn is_live_and_stays(&self) -> bool {
+        self.is_live() && self.stays()
+    }
+
+    /// Whether the server holds fragments, or is expected to again in a moment.
+    pub(super) fn is_present(&self) -> bool {
+        self.liveness != Liveness::Dead
+            && (!self.is_heard() || self.working_disks().next().is_some())
+    }
+
     /// Whether the server's replica of a chunk is complete and is not being deleted.
     pub(super) fn is_complete(&self, id: ChunkId, chunk: Chunk, replica: Holding) -> bool {
         let has_all = replica.length >= chunk.length || (replica.growing && !chunk.sealed);
@@ -128,6 +142,16 @@ impl Server {
     /// The fraction of disk capacity that chunks would use after adding `extra` bytes.
     pub(super) fn usage(&self, extra: f64) -> f64 {
         (self.used as f64 + extra) / self.capacity.max(1) as f64
+    }
+
+    /// The space that chunks may still take.
+    pub(super) fn free(&self) -> u64 {
+        self.working_disks().map(|disk| disk.free).fold(0, u64::saturating_add)
+    }
+
+    /// The used fraction of the room for chunks. Unlike [`Self::usage`], it allows for other files on the disks.
+    pub(super) fn fullness(&self) -> f64 {
+        self.used as f64 / self.used.saturating_add(self.free()).max(1) as f64
     }
 
     /// The number of chunks that the server is receiving.

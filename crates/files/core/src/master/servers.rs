@@ -13,6 +13,7 @@ use quorate_contracts::{NodeId, Time};
 use quorate_namespace::ChunkId;
 use rustc_hash::FxHashMap;
 
+use super::conversion::Conversion;
 use super::locations::{Locations, Slot};
 use super::server::Server;
 use super::summary::Summary;
@@ -36,6 +37,7 @@ pub(super) struct Servers {
     slots: FxHashMap<Slot, NodeId>,
     last_slot: Slot,
     pub(super) summary: Summary,
+    pub(super) conversion: Conversion,
     /// When the summary was computed, and whether a server's status has changed since.
     refreshed: Option<Time>,
     is_outdated: bool,
@@ -54,6 +56,7 @@ impl Servers {
             slots: FxHashMap::default(),
             last_slot: Slot::default(),
             summary: Summary::default(),
+            conversion: Conversion::default(),
             refreshed: None,
             is_outdated: false,
             changed: true,
@@ -99,6 +102,13 @@ impl Servers {
     /// The servers of a list that can still accept a chunk.
     pub(super) fn able<'a>(&'a self, nodes: &'a [NodeId]) -> impl Iterator<Item = &'a Server> {
         nodes.iter().filter_map(|node| self.by_id.get(node)).filter(|server| server.takes_chunks())
+    }
+
+    /// Makes servers that have just been given a file less likely to get the next one.
+    pub(super) fn count_placement(&mut self, nodes: &[NodeId]) {
+        for node in nodes {
+            self.by_id.entry(*node).and_modify(|server| server.placed += 1);
+        }
     }
 
     /// The servers that have reported a replica of a chunk.
@@ -165,6 +175,7 @@ impl Servers {
         let staying = self.summary.staying;
         self.summary.update(now, &self.by_id, config);
         self.changed |= self.summary.staying != staying;
+        self.changed |= self.conversion.refresh(now, state.namespace(), &self.summary, config);
     }
 
     /// Records a heartbeat. Returns false if a newer one has already arrived.

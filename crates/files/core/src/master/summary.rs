@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::ChunkId;
 
+use super::conversion::{CROWDED_FULLNESS, GROWTH_FULLNESS_MAX};
 use super::server::Server;
 use crate::config::Config;
+use crate::layouts::Hosts;
 
 /// The most nodes that take forwarded records. It keeps the size of an order constant.
 const PRIMARIES_MAX: usize = 32;
@@ -20,6 +22,11 @@ pub(super) struct Summary {
     pub(super) staying: usize,
     /// The same, and the nodes that may be chunkservers but have not been heard.
     pub(super) possible: usize,
+    /// The racks of the staying servers, and of those of them that are not dead.
+    pub(super) staying_hosts: Hosts,
+    pub(super) present_hosts: Hosts,
+    /// Whether a voter sends no heartbeats.
+    pub(super) lacks_voter: bool,
     /// The servers that could accept a chunk if they had space.
     pub(super) working: usize,
     /// The servers that accept chunks.
@@ -29,6 +36,13 @@ pub(super) struct Summary {
     /// The mean and the highest usage of the working servers.
     pub(super) usage_mean: f64,
     pub(super) usage_max: f64,
+    /// The fullness of the working servers together, and of the fullest.
+    pub(super) fullness: f64,
+    pub(super) fullness_max: f64,
+    /// The bytes that conversions may still add.
+    pub(super) room_to_grow: f64,
+    /// The servers that accept chunks but are nearly full, the fullest last.
+    pub(super) crowded: Vec<NodeId>,
     /// The new nodes whose first heartbeat may still be on its way.
     pub(super) awaited: usize,
     /// Whether one of those would be in a second rack.
@@ -53,7 +67,20 @@ impl Summary {
         self.staying = staying().filter(|server| server.is_chunkserver()).count();
         self.possible = staying().filter(|it| it.is_chunkserver() || !it.is_heard()).count();
 
-        let usages = || all().filter(|server| server.is_working()).map(|server| server.usage(0.0));
+        let chunkservers = || staying().filter(|server| server.is_chunkserver());
+        self.staying_hosts = chunkservers().map(|it| it.last.rack.as_str()).collect();
+        self.present_hosts =
+            chunkservers().filter(|it| it.is_present()).map(|it| it.last.rack.as_str()).collect();
+        self.lacks_voter = all().any(|server| server.is_voter && !server.is_live());
+
+        let working = || all().filter(|server| server.is_working());
+        let used: f64 = working().map(|server| server.used as f64).sum();
+        let free: f64 = working().map(|server| server.free() as f64).sum();
+        self.fullness = used / (used + free).max(1.0);
+        self.room_to_grow = (used + free) * GROWTH_FULLNESS_MAX - used;
+        self.fullness_max = working().map(Server::fullness).fold(0.0, f64::max);
+
+        let usages = || working().map(|server| server.usage(0.0));
         self.working = usages().count();
         self.usage_mean = usages().sum::<f64>() / self.working.max(1) as f64;
         self.usage_max = usages().fold(0.0, f64::max);
@@ -61,6 +88,9 @@ impl Summary {
         let able: Vec<&Server> = all().filter(|server| server.takes_chunks()).collect();
         let emptiest = emptiest_by_rack(&able);
         self.able = able.iter().map(|server| server.node).collect();
+        let mut crowded = Vec::from_iter(able.iter().filter(|it| it.fullness() > CROWDED_FULLNESS));
+        crowded.sort_by_key(|server| server.fullness().to_bits());
+        self.crowded = crowded.iter().map(|server| server.node).collect();
         self.emptiest = emptiest.iter().map(|server| server.node).collect();
 
         let awaited =

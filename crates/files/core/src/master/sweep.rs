@@ -9,86 +9,22 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Time};
-use quorate_namespace::{Chunk, ChunkId, Namespace};
+use quorate_contracts::Time;
+use quorate_namespace::{ChunkId, Stripe, StripeState};
 
 use super::blocks::Blocks;
-use super::chunk_health::{ChunkHealth, Need};
-use super::server::Server;
-use super::servers::Servers;
-use super::work::WorkList;
-use crate::config::Config;
-use crate::health::Census;
+use super::cluster_state::ClusterState;
+use super::findings::{Findings, list};
+use super::forms::Forms;
+use super::work::{CONVERSIONS_MAX, WorkList};
+use crate::heartbeat::Heartbeat;
 
 /// A slice ends with the block in which it reaches this many chunks.
 const SLICE_CHUNKS: u32 = 256;
 /// The chunks that are examined per heartbeat, and the same until all have been counted once.
 const CHUNKS_PER_HEARTBEAT: u32 = 50_000;
 const FIRST_CHUNKS_PER_HEARTBEAT: u32 = 400_000;
-const LIST_MAX: usize = 4096;
 const TRACKED_MAX: usize = 65_536;
-
-/// The result of a pass.
-#[derive(Default)]
-pub(super) struct Findings {
-    /// The count of all chunks. During a pass, that of the block that is being examined.
-    pub(super) census: Census,
-    /// When the pass began, or `None` before the first one.
-    pub(super) began: Option<Time>,
-    pub(super) to_delete: BTreeMap<NodeId, Vec<ChunkId>>,
-    pub(super) to_seal: Vec<ChunkId>,
-    /// Sealed chunks that are mostly garbage.
-    pub(super) sparse: Vec<ChunkId>,
-    /// When each unreferenced chunk was first seen, or last needed by a reader.
-    orphans: BTreeMap<ChunkId, Time>,
-    /// Whether the block that is being examined needs another pass even if nothing changes.
-    unsettled: bool,
-}
-
-/// The cluster state that a pass examines.
-pub(super) struct ClusterState<'a> {
-    pub(super) now: Time,
-    pub(super) names: &'a Namespace,
-    pub(super) servers: &'a Servers,
-    pub(super) config: &'a Config,
-}
-
-impl<'a> ClusterState<'a> {
-    pub(super) fn health(&self, id: ChunkId) -> Option<ChunkHealth<'a>> {
-        self.names.chunk(id).map(|chunk| ChunkHealth::of(id, chunk, self.servers))
-    }
-
-    /// Whether the chunk has been freed. Chunk ids are never reused, so this check is safe even on
-    /// a lagging master.
-    pub(super) fn is_orphan(&self, id: ChunkId) -> bool {
-        id < self.names.next_chunk_id() && self.names.chunk(id).is_none()
-    }
-
-    /// The chunkservers that have reported all their replicas, or 0 while more are expected.
-    fn complete_reports(&self) -> usize {
-        let loaded = self.servers.all().filter(|server| server.loaded && server.is_chunkserver());
-        if self.servers.are_loading(self.now) { 0 } else { loaded.count() }
-    }
-
-    /// The first chunk from `first` on that the namespace or a server has.
-    fn next_chunk(&self, first: ChunkId) -> Option<ChunkId> {
-        let known = self.names.chunks_from(first).map(|(id, _)| id).next();
-        let held = self.servers.locations().starting_at(first).map(|(id, _)| id).next();
-        known.into_iter().chain(held).min()
-    }
-
-    /// The chunks in a range that the namespace or a server has. Only the first have a row.
-    fn chunks(&self, ids: &Range<ChunkId>) -> BTreeMap<ChunkId, Option<Chunk>> {
-        let held = self.servers.locations().starting_at(ids.start).map(|(id, _)| (id, None));
-        let known = self.names.chunks_from(ids.start).map(|(id, chunk)| (id, Some(chunk)));
-        let is_within = |(id, _): &(ChunkId, Option<Chunk>)| ids.contains(id);
-        let mut chunks: BTreeMap<_, _> = known.take_while(is_within).collect();
-        for (id, none) in held.take_while(is_within) {
-            chunks.entry(id).or_insert(none);
-        }
-        chunks
-    }
-}
 
 /// A step of a pass.
 pub(super) struct Slice {
@@ -116,17 +52,13 @@ pub(super) struct Sweep {
     first_count: FirstCount,
     /// The reports that the first count has begun with. A further one restarts it.
     reports: usize,
-    /// When the lease of each open chunk was last renewed (GFS-4).
+    /// When the lease of each open chunk or stripe was last renewed (GFS-4).
     leases: BTreeMap<ChunkId, Time>,
     /// The first chunk id that was unallocated when the last pass ended. Replicas of newer chunks
     /// may not have been reported yet.
     horizon: Option<ChunkId>,
-}
-
-fn list(list: &mut Vec<ChunkId>, id: ChunkId) {
-    if list.len() < LIST_MAX {
-        list.push(id);
-    }
+    /// Whether this pass lists the chunks that are too short to be coded.
+    packs: bool,
 }
 
 impl Sweep {
@@ -135,9 +67,14 @@ impl Sweep {
     }
 
     /// Renews the leases of open chunks, and the grace periods of freed chunks that are being read.
-    pub(super) fn renew(&mut self, now: Time, leases: &[ChunkId]) {
-        for chunk in leases {
-            for times in [&mut self.leases, &mut self.found.orphans, &mut self.finding.orphans] {
+    pub(super) fn renew(&mut self, now: Time, heartbeat: &Heartbeat) {
+        let read = heartbeat.leases_of_readers();
+        for (times, chunks) in [
+            (&mut self.leases, &heartbeat.leases[..]),
+            (&mut self.found.orphans, read),
+            (&mut self.finding.orphans, read),
+        ] {
+            for chunk in chunks {
                 times.entry(*chunk).and_modify(|renewed| *renewed = now);
             }
         }
@@ -160,6 +97,14 @@ impl Sweep {
         }
         if !self.is_running() {
             self.finding.began = Some(now);
+            self.blocks.note_backlog(
+                (CONVERSIONS_MAX / 2).saturating_sub(self.work.conversions.len()) as u64,
+            );
+            self.packs =
+                cluster.servers.conversion.should_pack(now, &self.found.counts.coding, config);
+            if self.packs {
+                self.blocks.note_tiny_chunks();
+            }
             self.blocks.begin_pass();
         }
         let mut examined = Vec::new();
@@ -180,136 +125,116 @@ impl Sweep {
         Slice { examined, pause: config.heartbeat * count / pace }
     }
 
-    /// Examines a block, and returns the number of its chunks.
+    /// Examines a block, and returns the number of its chunks. A stripe counts as two more.
     fn examine(&mut self, cluster: &ClusterState<'_>, ids: &Range<ChunkId>) -> u32 {
         self.work.forget(ids);
-        let chunks = cluster.chunks(ids);
+        let (mut chunks, with_fragments_here) = cluster.chunks(ids);
+        let stripes = cluster.names.stripes_from(ids.start).take_while(|it| it.chunk < ids.end);
+        let stripes = Vec::from_iter(stripes);
+        stripes.iter().for_each(|stripe| _ = chunks.entry(stripe.chunk).or_insert(None));
+        let mut rest = &stripes[..];
         for (&id, &chunk) in &chunks {
+            let own;
+            (own, rest) = rest.split_at(rest.partition_point(|it| it.chunk == id));
             match chunk {
-                Some(it) => self.inspect(cluster, id, &ChunkHealth::of(id, it, cluster.servers)),
-                None if cluster.is_orphan(id) => self.inspect_orphan(cluster, id),
+                Some(it) => self.inspect(
+                    cluster,
+                    &Forms::of(id, it, own.iter().copied(), cluster.servers),
+                    own,
+                ),
+                None if cluster.is_orphan(id) => self.inspect_orphan(cluster, id, own),
                 None => {}
             }
         }
-        let census = std::mem::take(&mut self.finding.census);
+        let counts = std::mem::take(&mut self.finding.counts);
         let is_settled = !std::mem::take(&mut self.finding.unsettled);
-        self.blocks.record(Some(census).filter(|_| !chunks.is_empty()), is_settled);
-        chunks.len() as u32
+        self.blocks.record(Some(counts).filter(|_| !chunks.is_empty()), is_settled);
+        (chunks.len() + stripes.len() + with_fragments_here) as u32
     }
 
     fn end_pass(&mut self, cluster: &ClusterState<'_>) {
-        self.found = Findings { census: self.blocks.census(), ..std::mem::take(&mut self.finding) };
-        self.horizon = Some(cluster.names.next_chunk_id());
-        self.leases.retain(|id, _| cluster.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
+        self.found = std::mem::take(&mut self.finding);
+        self.found.counts = self.blocks.total();
+        let names = cluster.names;
+        self.horizon = Some(names.next_chunk_id());
+        self.leases.retain(|id, _| match names.chunk(*id) {
+            Some(chunk) => !chunk.sealed,
+            None => names.stripe_with(*id).is_some_and(|it| it.state == StripeState::Open),
+        });
         if self.first_count == FirstCount::Running {
             self.first_count = FirstCount::Done;
         }
     }
 
-    fn inspect(&mut self, cluster: &ClusterState<'_>, id: ChunkId, health: &ChunkHealth<'_>) {
-        let is_young = self.horizon.is_some_and(|horizon| id >= horizon);
-        self.finding.unsettled |= is_young || !health.chunk.sealed;
-        if !health.chunk.sealed {
-            self.check_lease(cluster, id);
+    /// `stripes` includes the chunk's open ones.
+    fn inspect(&mut self, cluster: &ClusterState<'_>, forms: &Forms<'_>, stripes: &[Stripe]) {
+        let Forms { id, copies, .. } = forms;
+        let is_young = |id: ChunkId| self.horizon.is_some_and(|horizon| id >= horizon);
+        let has_young_stripe = stripes.iter().any(|it| is_young(it.first));
+        let is_young = is_young(*id);
+        self.finding.unsettled |= is_young || has_young_stripe;
+        if !copies.chunk.sealed {
+            self.check_lease(cluster, *id);
         }
-        if health.is_open_on_draining_server() {
-            list(&mut self.finding.to_seal, id);
+        for open in stripes.iter().filter(|it| it.state == StripeState::Open) {
+            self.check_lease(cluster, open.first);
         }
-        if health.chunk.live_bytes == 0 {
+        if copies.is_open_on_draining_server() {
+            list(&mut self.finding.to_seal, *id);
+        }
+        if copies.chunk.live_bytes == 0 {
             return;
         }
-        self.finding.census.chunks += 1;
-        self.finding.census.bytes += u64::from(health.chunk.length);
+        self.finding.counts.census.chunks += 1;
+        self.finding.counts.census.bytes += u64::from(copies.chunk.length);
         if !is_young {
-            self.finding.count(health);
-            self.finding.plan_copy(cluster, &mut self.work, id, health);
-            self.finding.plan_cleanup(id, health);
+            self.finding.count(cluster, forms);
+            self.finding.plan_deletions(forms);
+        }
+        if !is_young && !has_young_stripe {
+            self.finding.plan_copy(cluster, &mut self.work, forms);
+            self.finding.plan_rewrite(cluster, &mut self.work, forms, self.packs);
         }
     }
 
     fn check_lease(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
+        self.finding.unsettled = true;
         let renewed = *self.leases.entry(id).or_insert(cluster.now);
         if cluster.now.since(renewed) >= cluster.config.lease {
             list(&mut self.finding.to_seal, id);
         }
     }
 
-    /// Schedules a freed chunk's replicas for deletion after a grace period and any backup, or
+    /// Schedules a freed chunk's replicas and fragments for deletion after a grace period and any backup, or
     /// immediately if the server needs the space (GFS-6). A draining server need not wait either, if
-    /// another one keeps the chunk for its readers.
-    fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
+    /// another one keeps the file for its readers.
+    ///
+    /// Readers and backups name the chunk. Its fragments may have ids that a backup's lease does not cover.
+    fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId, stripes: &[Stripe]) {
         let since = self.found.orphans.get(&id).copied().unwrap_or(cluster.now);
         let is_due = cluster.now.since(since) >= cluster.config.collect_after
             && !cluster.names.is_leased(id);
-        let holders = || cluster.servers.holders(id).filter(|(server, _)| server.is_live());
-        for (server, replica) in holders() {
-            if self.finding.orphans.len() < TRACKED_MAX {
-                self.finding.orphans.insert(id, since);
+        let holders = |file| cluster.servers.holders(file).filter(|(server, _)| server.is_live());
+        let mut is_tracked = !stripes.is_empty();
+        for file in stripes.iter().flat_map(Stripe::fragments).chain([id]) {
+            for (server, replica) in holders(file) {
+                is_tracked = true;
+                let is_full = server.is_working() && !server.takes_chunks();
+                let is_spare = server.draining
+                    && holders(file).any(|(other, kept)| {
+                        other.takes_chunks() && (kept.growing || kept.length >= replica.length)
+                    });
+                self.finding.add_surplus(server, file, is_due || is_full || is_spare);
             }
-            let is_full = server.is_working() && !server.takes_chunks();
-            let is_spare = server.draining
-                && holders().any(|(other, kept)| {
-                    other.takes_chunks() && (kept.growing || kept.length >= replica.length)
-                });
-            self.finding.add_surplus(server, id, is_due || is_full || is_spare);
         }
-    }
-}
-
-fn is_sparse(chunk: Chunk) -> bool {
-    chunk.sealed && chunk.live_bytes < u64::from(chunk.length / 2)
-}
-
-impl Findings {
-    fn count(&mut self, health: &ChunkHealth<'_>) {
-        let live = health.good.iter().filter(|server| server.is_live()).count();
-        let lacking = health.wanted.saturating_sub(live) as u64;
-        self.census.under_replicated += u64::from(lacking > 0);
-        self.census.repair_bytes += lacking * u64::from(health.chunk.length);
-        self.census.missing += u64::from(health.intact().next().is_none());
-        self.census.misplaced += u64::from(health.is_misplaced());
-        self.census.damaged += health.short.len() as u64;
-    }
-
-    /// Plans an additional replica of a chunk. An open chunk is sealed first, so that its copy
-    /// cannot miss a later append.
-    fn plan_copy(
-        &mut self,
-        cluster: &ClusterState<'_>,
-        work: &mut WorkList,
-        id: ChunkId,
-        health: &ChunkHealth<'_>,
-    ) {
-        let need = health.need();
-        let summary = &cluster.servers.summary;
-        let is_off = need == Need::Balance && cluster.config.balance_rate == 0;
-        if is_off || !health.benefits_from_any(cluster.config.chunk_bytes) {
-            return;
+        if is_tracked && self.finding.orphans.len() < TRACKED_MAX {
+            self.finding.orphans.insert(id, since);
         }
-        self.unsettled = true;
-        if !health.chunk.sealed && !cluster.servers.are_loading(cluster.now) {
-            list(&mut self.to_seal, id);
-        }
-        if health.chunk.sealed && !summary.copies.contains(id) {
-            work.add(need, id, summary.able.len());
-        }
-    }
-
-    fn plan_cleanup(&mut self, id: ChunkId, health: &ChunkHealth<'_>) {
-        for server in health.holders().filter(|it| health.can_spare(it.node, Server::is_live)) {
-            self.add_surplus(server, id, true);
-        }
-        if is_sparse(health.chunk) && health.intact().next().is_some() {
-            self.unsettled = true;
-            list(&mut self.sparse, id);
-        }
-    }
-
-    fn add_surplus(&mut self, server: &Server, id: ChunkId, is_due: bool) {
-        self.census.surplus += 1;
-        self.unsettled = true;
-        if is_due {
-            list(self.to_delete.entry(server.node).or_default(), id);
+        for stripe in stripes {
+            self.finding.unsettled = true;
+            if is_due && stripe.fragments().flat_map(holders).next().is_none() {
+                list(&mut self.finding.to_drop, stripe.first);
+            }
         }
     }
 }

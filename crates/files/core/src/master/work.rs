@@ -1,4 +1,4 @@
-//! The chunks that need a copy, most urgent first. The sweep adds them as it finds them, so repair
+//! The chunks that need a copy or a conversion, most urgent first. The sweep adds them as it finds them, so repair
 //! does not wait for the end of a pass. The entries are only hints.
 
 use std::collections::BTreeSet;
@@ -11,14 +11,16 @@ use super::chunk_health::Need;
 /// The list has room for this many repairs per server, and for no fewer than `REPAIRS_MIN`.
 const REPAIRS_PER_SERVER: usize = 256;
 const REPAIRS_MIN: usize = 4096;
-/// It has room for one move per server, and for no fewer than this. Few moves are listed at a time,
-/// because reported disk usage takes time to reflect a move.
-const MOVES_MIN: usize = 8;
+/// It has room for one move per server, and for no fewer than this. Fewer moves than repairs are listed,
+/// because the donors' disk usage reflects a move only after the next pass.
+const MOVES_MIN: usize = 512;
+pub(super) const CONVERSIONS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct WorkList {
     pub(super) repairs: BTreeSet<(Need, ChunkId)>,
     pub(super) moves: BTreeSet<(Need, ChunkId)>,
+    pub(super) conversions: BTreeSet<ChunkId>,
 }
 
 impl WorkList {
@@ -28,6 +30,12 @@ impl WorkList {
             let list = if need == Need::Balance { &mut self.moves } else { &mut self.repairs };
             list.extract_if((need, chunks.start)..(need, chunks.end), |_| true).for_each(drop);
         }
+        self.conversions.extract_if(chunks.clone(), |_| true).for_each(drop);
+    }
+
+    /// Returns false if the list is full.
+    pub(super) fn add_conversion(&mut self, chunk: ChunkId) -> bool {
+        self.conversions.len() < CONVERSIONS_MAX && self.conversions.insert(chunk)
     }
 
     pub(super) fn add(&mut self, need: Need, chunk: ChunkId, servers: usize) {

@@ -1,16 +1,16 @@
 //! Moves the live extents out of a sparse chunk, or the extents of a file next to each other.
 //!
-//! Each extent is read and then rewritten like a small file. A single log entry then points its
+//! The extents are read and then rewritten like a small file. A single log entry then points their
 //! files at the new location, so a crash at any point leaves at most unreferenced data behind. The
 //! old chunk is freed once its last extent has moved.
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_contracts::Time;
 use quorate_namespace::{Command, Extent};
 
-use super::context::{Context, join, pace};
+use super::context::{Context, pace};
 use super::uploads::Uploads;
 use crate::link::{Call, Job};
 
@@ -18,8 +18,10 @@ use crate::link::{Call, Job};
 pub(super) struct Compaction {
     replication: u16,
     unread: VecDeque<Extent>,
-    /// The bytes received so far for the first unread extent.
-    parts: Vec<Bytes>,
+    /// The bytes received so far for the unread extents.
+    body: BytesMut,
+    /// Whether one entry can move all extents, which needs level 15.
+    moves_many: bool,
     writing: usize,
     moved: bool,
     /// The earliest time at which the rate limit allows the running step to finish.
@@ -30,7 +32,8 @@ impl Compaction {
     pub(super) fn new(cx: &Context, extents: Vec<Extent>, replication: u16) -> Self {
         let duration = pace(Extent::total(&extents) as usize, cx.config.repair_rate);
         let paid_until = Some(cx.now + duration.max(cx.tick()));
-        Self { replication, unread: extents.into(), paid_until, ..Self::default() }
+        let moves_many = cx.config.has_level_15();
+        Self { replication, unread: extents.into(), paid_until, moves_many, ..Self::default() }
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -38,17 +41,21 @@ impl Compaction {
     }
 
     pub(super) fn read(&mut self, cx: &mut Context, uploads: &mut Uploads, bytes: Bytes) {
-        // Copy the bytes, so that a small file does not keep its whole block in memory.
-        self.parts.push(Bytes::copy_from_slice(&bytes));
-        let length: usize = self.parts.iter().map(Bytes::len).sum();
-        let Some(from) = self.unread.pop_front_if(|it| it.length as usize == length) else {
+        self.body.extend_from_slice(&bytes);
+        let count = if self.moves_many { self.unread.len() } else { 1 };
+        let ranges = &self.unread.make_contiguous()[..count];
+        if Extent::total(ranges) > self.body.len() as u64 {
             return;
+        }
+        let command = match *ranges {
+            [from] if !self.moves_many => Command::Relocate { from, to: from },
+            _ => Command::Move { ranges: ranges.to_vec(), extents: Vec::new() },
         };
-        let job = Job::Compaction(cx.serial());
-        let body = join(&std::mem::take(&mut self.parts));
+        self.unread.drain(..count);
         self.writing += 1;
-        cx.counters.compacted_bytes += length as u64;
-        uploads.write(cx, job, self.replication, body, Some(Command::Relocate { from, to: from }));
+        cx.counters.compacted_bytes += self.body.len() as u64;
+        let job = Job::Compaction(cx.serial());
+        uploads.write(cx, job, self.replication, self.body.split().freeze(), Some(command));
     }
 
     pub(super) fn stop_reading(&mut self) {

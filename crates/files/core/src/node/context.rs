@@ -12,6 +12,7 @@ use crate::health::Counters;
 use crate::link::{Call, ToMaster};
 use crate::message::{Head, Message, Route};
 use crate::piece::Piece;
+use crate::reed_solomon::Codec;
 
 #[derive(Default)]
 pub(super) struct Context {
@@ -22,6 +23,7 @@ pub(super) struct Context {
     /// Messages that this node has sent to itself. They are handled before the step ends.
     pub(super) loopback: VecDeque<Message>,
     pub(super) counters: Counters,
+    pub(super) codec: Codec,
     /// Nodes that have sent nothing since their connection broke, each with the time of that.
     pub(super) lost: BTreeMap<NodeId, Time>,
     /// When each node last failed a write or was too slow.

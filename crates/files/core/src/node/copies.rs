@@ -1,7 +1,7 @@
-//! Copies sealed chunks to this server at a limited rate (GFS-7).
+//! Copies sealed chunks and fragments to this server at a limited rate (GFS-7).
 //!
 //! A copy is renamed to the chunk's file name only when it is complete and durable, so it can
-//! safely replace a damaged replica.
+//! safely replace a damaged replica. A copy from a stripe must also match the stripe's hashes.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,17 @@ use super::fetches::Sources;
 use super::store::{Replica, Store};
 use crate::config::CHUNK_BYTES_MAX;
 use crate::disk::{Work, file_name, staged_name};
-use crate::heartbeat::CopyOrder;
+use crate::heartbeat::{CopyOrder, RestoreOrder};
 use crate::piece::{Piece, Tail};
+use crate::places::Places;
+use crate::reed_solomon::HashCheck;
 
 struct Incoming {
     disk: usize,
     name: String,
     length: u32,
     tail: Tail,
+    check: Option<HashCheck>,
     /// When to request the next piece, or `None` while a piece is being fetched or written.
     due: Option<Time>,
 }
@@ -35,20 +38,49 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    pub(super) fn chunks(&self) -> Vec<ChunkId> {
-        self.all.keys().copied().collect()
+    pub(super) fn chunks(&self) -> impl Iterator<Item = ChunkId> {
+        self.all.keys().copied()
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
         self.all.values().filter_map(|copy| copy.due).min()
     }
 
-    pub(super) fn start(
+    pub(super) fn copy(
         &mut self,
         cx: &mut Context,
         store: &mut Store,
         downloads: &mut Downloads,
         CopyOrder { chunk, length, sources }: CopyOrder,
+    ) {
+        let whole = Extent { chunk, offset: 0, length };
+        self.start(cx, store, downloads, whole, Places::Replicas(sources), None);
+    }
+
+    pub(super) fn restore(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        downloads: &mut Downloads,
+        order: RestoreOrder,
+    ) {
+        let whole = Extent { chunk: order.chunk, offset: 0, length: order.length() };
+        let stripe = order.source.stripe;
+        let covered =
+            stripe.index_of(order.chunk).map_or(0..stripe.layout.data.into(), |at| at..at + 1);
+        let Some(hashes) = order.hashes.get(covered) else { return };
+        let check = HashCheck::new(hashes.to_vec(), stripe.fragment_bytes());
+        self.start(cx, store, downloads, whole, Places::Stripe(order.source), Some(check));
+    }
+
+    fn start(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        downloads: &mut Downloads,
+        whole @ Extent { chunk, length, .. }: Extent,
+        places: Places,
+        check: Option<HashCheck>,
     ) {
         let in_place = store.replicas.get(&chunk).map(|replica| replica.disk);
         let in_place = in_place.filter(|disk| store.has_room(*disk) && !store.hangs(*disk));
@@ -57,13 +89,8 @@ impl Copies {
         let Some(disk) = disk.filter(|_| is_needed && store.locked.insert(chunk)) else { return };
         let name = staged_name(chunk, cx.serial());
         let due = Some(self.paid_until);
-        self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), due });
-        downloads.add(
-            cx,
-            Sink::Copy(chunk),
-            &[Extent { chunk, offset: 0, length }],
-            Sources::Among(sources),
-        );
+        self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), check, due });
+        downloads.add(cx, Sink::Copy(chunk), &[whole], Sources::Among(places));
     }
 
     pub(super) fn wake(&mut self, cx: &mut Context, store: &Store, downloads: &mut Downloads) {
@@ -84,10 +111,15 @@ impl Copies {
         let Some(copy) = self.all.get_mut(&chunk) else { return };
         self.paid_until = self.paid_until.max(cx.now) + pace(bytes.len(), cx.config.repair_rate);
         cx.counters.copied_bytes += bytes.len() as u64;
+        copy.check.iter_mut().for_each(|check| check.update(&bytes));
         let piece = Piece::after(copy.tail, bytes);
         copy.tail = piece.tail;
         let name = copy.name.clone();
         let last = copy.tail.length == copy.length;
+        if last && copy.check.take().is_some_and(|check| !check.finish()) {
+            cx.warn(format!("the bytes restored for {} do not match their hash", file_name(chunk)));
+            return self.abandon(cx, store, chunk);
+        }
         store.submit(cx, copy.disk, Work::Stage { chunk, name, piece, last });
     }
 

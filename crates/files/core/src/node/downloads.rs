@@ -7,7 +7,7 @@ use quorate_contracts::Time;
 use quorate_namespace::{ChunkId, Extent};
 
 use super::context::Context;
-use super::fetches::{Fetches, Sources};
+use super::fetches::{Fetches, Sources, Split};
 use super::io::Transfer;
 use super::store::Store;
 use crate::config::BLOCK_BYTES;
@@ -23,14 +23,20 @@ pub(super) enum Sink {
     Client(Transfer),
     Copy(ChunkId),
     Compaction,
+    /// A conversion, and the position of one of its fragments.
+    Conversion(u64, usize),
 }
 
 struct Part {
     key: u64,
     range: Extent,
-    /// The memory that this read may use. Even a short read keeps a whole block in memory.
     cost: usize,
     result: Option<Result<Bytes, Error>>,
+}
+
+/// The memory that a read may use. Even a short read keeps a whole block in memory.
+fn cost(range: Extent) -> usize {
+    range.length.max(BLOCK_BYTES) as usize
 }
 
 struct Download {
@@ -164,7 +170,11 @@ impl Downloads {
 
     /// Collects the results of finished fetches.
     pub(super) fn collect(&mut self, cx: &mut Context, store: &Store) {
-        while let Some((key, result)) = self.fetches.ended.pop() {
+        loop {
+            while let Some(split) = self.fetches.splits.pop_front() {
+                self.split(split);
+            }
+            let Some((key, result)) = self.fetches.ended.pop() else { return };
             let Some(sink) = self.sinks.remove(&key) else { continue };
             let mut parts = self.all.get_mut(&sink).into_iter().flat_map(|it| &mut it.parts);
             if let Some(part) = parts.find(|part| part.key == key) {
@@ -175,13 +185,29 @@ impl Downloads {
         }
     }
 
+    /// Gives the end of a part to a part of its own.
+    fn split(&mut self, Split { key, rest_key, rest }: Split) {
+        let Some(&sink) = self.sinks.get(&key) else { return };
+        let Some(download) = self.all.get_mut(&sink) else { return };
+        let Some(at) = download.parts.iter().position(|part| part.key == key) else { return };
+        let before = download.cost();
+        let part = &mut download.parts[at];
+        part.range.length -= rest.length;
+        part.cost = cost(part.range);
+        download
+            .parts
+            .insert(at + 1, Part { key: rest_key, range: rest, cost: cost(rest), result: None });
+        self.sinks.insert(rest_key, sink);
+        self.cost = self.cost - before + download.cost();
+    }
+
     fn deliver(&mut self, sink: Sink) {
         while let Some(download) = self.all.get_mut(&sink).filter(|download| download.credit > 0)
-            && let cost = download.cost()
+            && let before = download.cost()
             && let Some(result) = download.take_piece()
         {
             download.credit -= 1;
-            self.cost -= cost - download.cost();
+            self.cost -= before - download.cost();
             if result.is_err() || (download.parts.is_empty() && download.rest.is_empty()) {
                 self.remove(sink);
             }
@@ -195,12 +221,13 @@ impl Downloads {
         let pieces_ahead = if is_slow { 0 } else { PIECES_AHEAD };
         let window = pieces_ahead * download.piece_bytes.max(BLOCK_BYTES) as usize;
         while ((download.parts.is_empty() && download.credit > 0)
-            || (download.cost() < window && self.cost < cx.config.memory_bytes))
+            || (download.cost() < window
+                && self.cost + self.fetches.decoding_bytes() < cx.config.memory_bytes))
             && let Some(range) = download.next_range()
         {
             let is_local = store.reads_quickly(range) && !cx.suspects(cx.node);
             let key = self.fetches.start(cx, range, is_local, download.sources.clone());
-            let cost = range.length.max(BLOCK_BYTES) as usize;
+            let cost = cost(range);
             self.sinks.insert(key, sink);
             self.cost += cost;
             download.parts.push_back(Part { key, range, cost, result: None });

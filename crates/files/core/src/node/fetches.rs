@@ -1,19 +1,21 @@
 //! Fetches byte ranges from the nearest replica, and falls back to the next one after a failure
-//! (GFS-3).
+//! (GFS-3). A range of a stripe comes from the one fragment that has it, or else is decoded from others.
 //!
 //! Outdated locations are harmless: a server either returns correct data or reports that it does
 //! not have the range.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{ChunkId, Extent};
 
 use super::context::{Context, join};
+use super::decoding::Decodings;
 use crate::error::Error;
 use crate::link::Call;
 use crate::message::Head;
+use crate::places::{Holder, Places, StripeMap};
 
 const CACHED_MAX: usize = 4096;
 /// How long a fetch waits in the queues of busy servers, as a multiple of the timeout.
@@ -24,7 +26,7 @@ const QUEUED_TIMEOUTS_MAX: u32 = 3;
 pub(super) enum Sources {
     Nearest,
     /// The servers that the leader chose for a copy.
-    Among(Vec<NodeId>),
+    Among(Places),
     /// The server whose replica is being checked.
     Only(NodeId),
 }
@@ -33,7 +35,16 @@ pub(super) enum Sources {
 enum Step {
     Locating,
     Asking(NodeId, Time),
+    /// With the key of the decoding.
+    Decoding(u64),
     Pausing(Time),
+}
+
+/// A fetch that spans several fragments has left the rest of its range to another one.
+pub(super) struct Split {
+    pub(super) key: u64,
+    pub(super) rest_key: u64,
+    pub(super) rest: Extent,
 }
 
 struct Fetch {
@@ -45,6 +56,7 @@ struct Fetch {
     parts: Vec<Bytes>,
     sources: Sources,
     tried: Vec<NodeId>,
+    has_decoded: bool,
     step: Step,
     began: Time,
     /// Whether a server has declined for lack of resources, so that a later attempt may succeed.
@@ -61,15 +73,25 @@ pub(super) struct Fetches {
     running: BTreeMap<u64, Fetch>,
     /// The cached locations of each chunk. An entry is `None` while a lookup at the master is
     /// pending.
-    locations: BTreeMap<ChunkId, Option<Vec<NodeId>>>,
+    locations: BTreeMap<ChunkId, Option<Places>>,
+    /// When each cached stripe was first decoded. Its fragment may be back soon, or on another server.
+    decoded_at: BTreeMap<ChunkId, Time>,
+    decodings: Decodings,
     /// When each server last sent bytes. This tells a busy server from a dead one.
     served_at: BTreeMap<NodeId, Time>,
+    /// Handle these before `ended`.
+    pub(super) splits: VecDeque<Split>,
     pub(super) ended: Vec<(u64, Result<Bytes, Error>)>,
 }
 
 impl Fetches {
     pub(super) fn is_empty(&self) -> bool {
         self.running.is_empty()
+    }
+
+    /// The memory of the fragments that are being fetched for decoding.
+    pub(super) fn decoding_bytes(&self) -> usize {
+        self.decodings.bytes
     }
 
     /// Starts a fetch, and returns the key that identifies its result.
@@ -81,24 +103,9 @@ impl Fetches {
         sources: Sources,
     ) -> u64 {
         let key = cx.serial();
-        let parts = Vec::new();
-        let tried = Vec::new();
-        let fetch = Fetch {
-            key,
-            range,
-            parts,
-            sources,
-            tried,
-            step: Step::Locating,
-            began: cx.now,
-            was_declined: false,
-            is_queued: false,
-            is_unanswered: false,
-            was_denied: false,
-        };
-        let fetch = self.running.entry(key).or_insert(fetch);
+        let fetch = self.running.entry(key).or_insert(Fetch::new(cx, key, range, sources));
         if is_local && !matches!(fetch.sources, Sources::Only(_)) {
-            fetch.ask(cx, key, cx.node)
+            fetch.ask(cx, key, cx.node, range)
         } else {
             self.advance(cx, key)
         }
@@ -110,22 +117,86 @@ impl Fetches {
     fn advance(&mut self, cx: &mut Context, id: u64) {
         let Some(fetch) = self.running.get_mut(&id) else { return };
         let chunk = fetch.range.chunk;
+        if self.decoded_at.get(&chunk).is_some_and(|at| *at + cx.config.heartbeat <= cx.now) {
+            self.decoded_at.remove(&chunk);
+            self.locations.remove(&chunk);
+        }
         let locate = || {
             cx.call(Call::Locate(chunk));
             None
         };
-        let sources = match &fetch.sources {
-            Sources::Nearest => self.locations.entry(chunk).or_insert_with(locate).as_deref(),
-            Sources::Among(nodes) => Some(&nodes[..]),
-            Sources::Only(node) => Some(std::slice::from_ref(node)),
-        };
         fetch.step = Step::Locating;
-        let Some(sources) = sources else { return };
+        let places = match &fetch.sources {
+            Sources::Nearest => self.locations.entry(chunk).or_insert_with(locate).as_ref(),
+            Sources::Among(places) => Some(places),
+            Sources::Only(node) => Some(&Places::Replicas(vec![*node])),
+        };
+        let sources = match places {
+            None => return,
+            Some(Places::Stripe(map)) => {
+                let map = map.clone();
+                return self.read_stripe(cx, id, map);
+            }
+            Some(Places::Replicas(sources)) => sources,
+        };
         let untried = sources.iter().copied().filter(|node| !fetch.tried.contains(node));
         if let Some(next) = untried.min_by_key(|node| cx.suspects(*node)) {
-            return fetch.ask(cx, id, next);
+            return fetch.ask(cx, id, next, fetch.range);
         }
         self.pause_or_fail(cx, id, Error::Unreadable(chunk));
+    }
+
+    /// Asks the fragment's server, unless decoding is more likely to be quick. The other way is tried next.
+    fn read_stripe(&mut self, cx: &mut Context, id: u64, map: StripeMap) {
+        let Some(fetch) = self.running.get_mut(&id) else { return };
+        let chunk = fetch.range.chunk;
+        let Some((index, range)) = map.find(fetch.range) else {
+            return self.pause_or_fail(cx, id, Error::Unreadable(chunk));
+        };
+        let mut rest = fetch.range;
+        fetch.range = rest.take(range.length);
+        let split = (rest.length > 0).then(|| (fetch.key, fetch.sources.clone()));
+        let is_quick = |it: &Holder| it.is_ready && !cx.suspects(it.node);
+        let can_decode_quickly = map.holders.iter().flatten().filter(|it| is_quick(it)).count()
+            >= map.stripe.layout.data.into();
+        match map.holders[index].filter(|it| !fetch.tried.contains(&it.node)) {
+            Some(holder) if is_quick(&holder) || !can_decode_quickly || fetch.has_decoded => {
+                fetch.ask(cx, id, holder.node, range);
+            }
+            _ if fetch.has_decoded => self.pause_or_fail(cx, id, Error::Unreadable(chunk)),
+            _ => {
+                if matches!(fetch.sources, Sources::Nearest) {
+                    self.decoded_at.entry(chunk).or_insert(cx.now);
+                }
+                fetch.has_decoded = true;
+                fetch.step = Step::Decoding(self.decodings.start(cx, id, map, (index, range)));
+            }
+        }
+        if let Some((key, sources)) = split {
+            let rest_key = cx.serial();
+            self.splits.push_back(Split { key, rest_key, rest });
+            self.running.insert(rest_key, Fetch::new(cx, rest_key, rest, sources));
+            self.advance(cx, rest_key);
+        }
+    }
+
+    /// Continues the fetches whose decodings have ended. Returns false if there were none.
+    pub(super) fn collect_decodings(&mut self, cx: &mut Context) -> bool {
+        let ended = std::mem::take(&mut self.decodings.ended);
+        let has_any = !ended.is_empty();
+        for (id, result) in ended {
+            match (self.running.get_mut(&id), result) {
+                (None, _) => {}
+                (Some(_), Ok(bytes)) => self.accept(cx, id, bytes),
+                (Some(fetch), Err(shortfall)) => {
+                    fetch.was_declined |= shortfall.was_declined;
+                    fetch.was_denied |= shortfall.was_denied;
+                    fetch.is_unanswered |= shortfall.is_unanswered;
+                    self.advance(cx, id);
+                }
+            }
+        }
+        has_any
     }
 
     /// Ends a round of attempts. `cause` is reported if the time is up and no server was busy.
@@ -133,6 +204,7 @@ impl Fetches {
         let Some(fetch) = self.running.get_mut(&id) else { return };
         self.locations.remove(&fetch.range.chunk);
         fetch.tried.clear();
+        fetch.has_decoded = false;
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
         let was_queued = std::mem::take(&mut fetch.is_queued);
         let was_denied = std::mem::take(&mut fetch.was_denied);
@@ -164,11 +236,13 @@ impl Fetches {
         }
     }
 
-    pub(super) fn located(&mut self, cx: &mut Context, chunk: ChunkId, sources: Vec<NodeId>) {
-        if self.locations.len() >= CACHED_MAX {
+    pub(super) fn located(&mut self, cx: &mut Context, chunk: ChunkId, places: Places) {
+        if self.locations.len().max(self.decoded_at.len()) >= CACHED_MAX {
             self.locations.clear();
+            self.decoded_at.clear();
         }
-        self.locations.insert(chunk, Some(sources));
+        self.decoded_at.remove(&chunk);
+        self.locations.insert(chunk, Some(places));
         self.advance_all(cx, |fetch| fetch.is_locating(chunk));
     }
 
@@ -188,7 +262,7 @@ impl Fetches {
         }
         let Some(fetch) = self.running.get_mut(&id) else {
             self.running.entry(!id).and_modify(|fetch| fetch.was_declined = true);
-            return;
+            return self.decodings.fetched(cx, id, bytes);
         };
         if (1..=fetch.range.length as usize).contains(&bytes.len()) {
             self.accept(cx, id, bytes);
@@ -197,14 +271,19 @@ impl Fetches {
             self.running.remove(&id);
         } else if fetch.is_asking(from) {
             fetch.was_denied = true;
-            let cached = self.locations.get_mut(&fetch.range.chunk).into_iter().flatten();
-            cached.for_each(|sources| sources.sort_by_key(|node| *node == from));
+            if let Some(Some(Places::Replicas(cached))) = self.locations.get_mut(&fetch.range.chunk)
+            {
+                cached.sort_by_key(|node| *node == from);
+            }
             self.advance(cx, id);
         }
     }
 
     fn accept(&mut self, cx: &mut Context, id: u64, bytes: Bytes) {
         let Some(mut fetch) = self.running.remove(&id) else { return };
+        if let Step::Decoding(key) = fetch.step {
+            self.decodings.cancel(key);
+        }
         fetch.range.offset += bytes.len() as u32;
         fetch.range.length -= bytes.len() as u32;
         fetch.parts.push(bytes);
@@ -214,15 +293,17 @@ impl Fetches {
         // Use a new id for the remaining range, so that late replies to the old request are
         // ignored.
         let id = cx.serial();
-        self.running.insert(id, Fetch { tried: Vec::new(), ..fetch });
+        self.running.insert(id, Fetch { tried: Vec::new(), has_decoded: false, ..fetch });
         self.advance(cx, id);
     }
 
     pub(super) fn lost(&mut self, cx: &mut Context, node: NodeId) {
+        self.decodings.lost(cx, node);
         self.advance_all(cx, |fetch| fetch.is_asking(node));
     }
 
     pub(super) fn tick(&mut self, cx: &mut Context) {
+        self.decodings.tick(cx);
         let now = cx.now;
         let is_due =
             |it: &Fetch| matches!(it.step, Step::Asking(_, at) | Step::Pausing(at) if at <= now);
@@ -240,10 +321,28 @@ impl Fetches {
 }
 
 impl Fetch {
-    fn ask(&mut self, cx: &mut Context, id: u64, node: NodeId) {
+    fn new(cx: &Context, key: u64, range: Extent, sources: Sources) -> Self {
+        Self {
+            key,
+            range,
+            parts: Vec::new(),
+            sources,
+            tried: Vec::new(),
+            has_decoded: false,
+            step: Step::Locating,
+            began: cx.now,
+            was_declined: false,
+            is_queued: false,
+            is_unanswered: false,
+            was_denied: false,
+        }
+    }
+
+    /// `range` is where the server has the fetch's bytes.
+    fn ask(&mut self, cx: &mut Context, id: u64, node: NodeId, range: Extent) {
         self.tried.push(node);
         self.step = Step::Asking(node, cx.now + cx.config.slow_after);
-        cx.send_head(node, Head::Fetch { id, range: self.range });
+        cx.send_head(node, Head::Fetch { id, range });
     }
 
     fn is_locating(&self, chunk: ChunkId) -> bool {

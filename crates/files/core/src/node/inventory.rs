@@ -1,14 +1,13 @@
-//! Notices chunk files that were deleted or truncated, long before the scrub reaches them.
+//! Notices chunk files that were deleted, truncated or lengthened, long before the scrub reaches them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::Time;
-use quorate_namespace::ChunkId;
 
 use super::context::Context;
 use super::store::{Replica, Store};
-use crate::disk::{Work, file_name};
+use crate::disk::{Resized, Work, file_name};
 
 /// The pause between two inventories grows by this much per replica, so that they take a small and
 /// fixed share of the time.
@@ -28,7 +27,7 @@ impl Inventory {
             return;
         }
         self.due = cx.now + PAUSE_PER_REPLICA * store.replicas.len() as u32;
-        let mut by_disk = vec![Vec::new(); store.health().len()];
+        let mut by_disk = vec![Vec::new(); store.health(cx).len()];
         for (chunk, replica) in &store.replicas {
             by_disk[replica.disk].push((*chunk, replica.serial, replica.intact));
         }
@@ -39,26 +38,38 @@ impl Inventory {
         }
     }
 
-    /// Marks replicas as damaged. A locked one waits for the next inventory, because a copy may
+    /// Marks short replicas as damaged. A locked one waits for the next inventory, because a copy may
     /// have been replacing its file.
+    ///
+    /// A failed append can leave bytes behind. They count as a part of the replica, as they do after
+    /// a restart, so that the leader has them erased. Those that a read has shown to be torn are cut off.
     pub(super) fn finished(
         &mut self,
         cx: &mut Context,
         store: &mut Store,
         disk: usize,
-        mut shrunken: Vec<(ChunkId, u64, u32)>,
+        resized: Vec<Resized>,
     ) {
         self.running.remove(&disk);
-        shrunken.retain(|(chunk, serial, size)| {
-            let is_new = |it: &&Replica| it.serial == *serial && *size < it.intact;
-            let replica = store.replicas.get(chunk).filter(is_new).copied();
-            let Some(replica) = replica.filter(|_| !store.locked.contains(chunk)) else {
-                return false;
-            };
-            store.set(*chunk, Some(Replica { intact: *size, growing: false, ..replica }));
-            true
-        });
-        if let [(first, ..), ..] = shrunken[..] {
+        let mut shrunken = Vec::new();
+        for Resized { chunk, serial, size, has_shrunk } in resized {
+            let is_same = |it: &&Replica| it.serial == serial && !store.locked.contains(&chunk);
+            let Some(&replica) = store.replicas.get(&chunk).filter(is_same) else { continue };
+            if has_shrunk && size < replica.intact {
+                store.set(
+                    chunk,
+                    Some(Replica { intact: size, growing: false, is_torn: false, ..replica }),
+                );
+                shrunken.push(chunk);
+            } else if size > replica.intact && replica.is_torn {
+                store.locked.insert(chunk);
+                store.set(chunk, Some(Replica { size: replica.intact, ..replica }));
+                store.submit(cx, replica.disk, Work::Truncate { chunk, size: replica.intact });
+            } else if size > replica.size && replica.intact == replica.size && !replica.growing {
+                store.set(chunk, Some(Replica { size, intact: size, ..replica }));
+            }
+        }
+        if let [first, ..] = shrunken[..] {
             let count = shrunken.len();
             let name = file_name(first);
             cx.warn(format!(

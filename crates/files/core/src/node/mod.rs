@@ -4,15 +4,18 @@
 //! | --- | --- |
 //! | chunkserver | `store` → `disk` → `disk_queue`, `appends`, `copies`, `scrub`, `inventory`, `reports` |
 //! | primary | `gateway` → `uploads` → `streams` → `stream`, `leases`, `compaction` |
-//! | reader | `downloads` → `fetches` |
+//! | encoder | `encoding` |
+//! | reader | `downloads` → `fetches` → `decoding` |
 
 mod appends;
 mod compaction;
 mod context;
 mod copies;
+mod decoding;
 mod disk;
 mod disk_queue;
 mod downloads;
+mod encoding;
 mod fetches;
 mod gateway;
 mod inventory;
@@ -35,15 +38,18 @@ use crate::config::{CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX};
 use crate::disk::{DiskDone, Done, Purpose, Work};
 use crate::error::Error;
 use crate::health::{Counters, DiskHealth};
-use crate::heartbeat::Orders;
+use crate::heartbeat::Heartbeat;
+use crate::heartbeat::{Order, Orders};
 use crate::link::{Call, FromMaster, Job, Notice};
 use crate::message::{Head, Message};
 use crate::piece::Piece;
+use crate::reed_solomon::Codec;
 use appends::Appends;
 use compaction::Compaction;
 use context::Context;
 use copies::Copies;
 use downloads::{Downloads, Sink};
+use encoding::Conversions;
 use fetches::Sources;
 use gateway::{Gateway, Write};
 use inventory::Inventory;
@@ -60,6 +66,7 @@ pub struct DataNode {
     store: Store,
     appends: Appends,
     copies: Copies,
+    conversions: Conversions,
     scrub: Scrub,
     inventory: Inventory,
     reports: Reports,
@@ -83,6 +90,7 @@ impl DataNode {
             store: Store::new(disks),
             appends: Appends::default(),
             copies: Copies::default(),
+            conversions: Conversions::default(),
             scrub: Scrub::default(),
             inventory: Inventory::default(),
             reports: Reports::new(boot),
@@ -107,7 +115,7 @@ impl DataNode {
 
     /// The state of this node's disks.
     pub fn disks(&self) -> Vec<DiskHealth> {
-        self.store.health()
+        self.store.health(&self.cx)
     }
 
     /// Says of each disk that has failed or hangs what is wrong with it.
@@ -149,6 +157,7 @@ impl DataNode {
             self.store.deadline(&self.cx),
             self.scrub.deadline(&self.store),
             self.copies.deadline(),
+            self.conversions.deadline(),
             self.compaction.deadline(),
         ];
         timers.into_iter().flatten().min()
@@ -218,7 +227,7 @@ impl DataNode {
         } else if let Some((sink, result)) = self.downloads.delivered.pop_front() {
             self.downloaded(sink, result);
         } else {
-            return false;
+            return self.downloads.fetches.collect_decodings(&mut self.cx);
         }
         true
     }
@@ -235,18 +244,23 @@ impl DataNode {
         uploads.streams.flush(cx);
         self.appends.flush(cx, store);
         self.copies.wake(cx, store, downloads);
+        self.conversions.wake(cx, store, downloads);
         self.scrub.wake(cx, store);
         self.compaction.wake(cx);
         if self.probe_at <= cx.now {
             self.probe_at = cx.now + cx.config.heartbeat * 2;
             cx.forget_failures();
+            // This frees the buffers of a codec that is no longer used.
+            cx.codec = Codec::default();
             downloads.drop_unused_read_ahead(cx);
             store.probe(cx);
             self.inventory.wake(cx, store);
         }
         if self.reports.deadline(cx, store).is_some_and(|due| due <= cx.now) {
-            let leases = [uploads.streams.leases.chunks(), downloads.renewals(cx)].concat();
-            self.reports.send(cx, store, leases, self.copies.chunks());
+            let open = [uploads.streams.leases.chunks(), self.conversions.leases()].concat();
+            let leases = Heartbeat::list_leases(open, &downloads.renewals(cx));
+            let copying = self.copies.chunks().chain(self.conversions.chunks()).collect();
+            self.reports.send(cx, store, leases, copying);
         }
     }
 
@@ -260,8 +274,14 @@ impl DataNode {
                 let piece = Piece { offset, sums, tail, bytes: payload };
                 self.appends.receive(cx, store, from, route, piece);
             }
-            Head::Synced { chunk, length } => uploads.synced(cx, from, chunk, length),
-            Head::Broken { chunk, at } => uploads.streams.broken(cx, chunk, at),
+            Head::Synced { chunk, length } => {
+                uploads.synced(cx, from, chunk, length);
+                self.conversions.synced(cx, from, chunk, length);
+            }
+            Head::Broken { chunk, at } => {
+                uploads.streams.broken(cx, chunk, at);
+                self.conversions.broken(cx, chunk, at);
+            }
             Head::Finish { chunk } => self.appends.close(store, chunk),
             Head::Fetch { id, range } => store.serve(cx, from, id, range),
             Head::Fetched { id } => self.downloads.fetches.fetched(cx, from, id, payload),
@@ -300,8 +320,12 @@ impl DataNode {
             store.delete(cx, chunk);
         }
         for order in orders.copy {
-            appends.close(store, order.chunk);
-            self.copies.start(cx, store, &mut self.downloads, order);
+            appends.close(store, order.subject());
+            match order {
+                Order::Copy(order) => self.copies.copy(cx, store, &mut self.downloads, order),
+                Order::Restore(order) => self.copies.restore(cx, store, &mut self.downloads, order),
+                Order::Encode(order) => self.conversions.start(cx, order),
+            }
         }
     }
 
@@ -310,6 +334,7 @@ impl DataNode {
         self.appends.lost(&mut self.cx, &mut self.store, node);
         self.uploads.streams.lost(&mut self.cx, node);
         self.downloads.fetches.lost(&mut self.cx, node);
+        self.conversions.lost(&mut self.cx, node);
         self.gateway.reclaim(&mut self.cx, &mut self.uploads);
     }
 
@@ -324,10 +349,11 @@ impl DataNode {
                 uploads.streams.allocated(cx, id, chunk, chain)
             }
             Notice::Allocated(id, Err(error)) => uploads.streams.refused(cx, id, error),
-            Notice::Committed(job, result) => uploads.committed(cx, job, result),
-            Notice::Located(chunk, Ok(sources)) => {
-                self.downloads.fetches.located(cx, chunk, sources)
+            Notice::Committed(Job::Conversion(id), result) => {
+                self.conversions.committed(cx, id, result)
             }
+            Notice::Committed(job, result) => uploads.committed(cx, job, result),
+            Notice::Located(chunk, Ok(places)) => self.downloads.fetches.located(cx, chunk, places),
             Notice::Located(chunk, Err(error)) => {
                 self.downloads.fetches.lookup_failed(cx, chunk, error)
             }
@@ -347,11 +373,13 @@ impl DataNode {
         match job.work {
             Work::Scan | Work::Probe { .. } => {}
             Work::Inventory { .. } => {
-                let shrunken =
-                    if let Ok(Done::Shrunken(found)) = result { found } else { Vec::new() };
-                self.inventory.finished(cx, store, job.disk, shrunken);
+                let resized =
+                    if let Ok(Done::Resized(found)) = result { found } else { Vec::new() };
+                self.inventory.finished(cx, store, job.disk, resized);
             }
-            Work::Remove { chunk, .. } => appends.unlock(store, chunk),
+            Work::Truncate { chunk, .. } | Work::Remove { chunk, .. } => {
+                appends.unlock(store, chunk)
+            }
             Work::Append { chunk, pieces, .. } => {
                 let last = pieces.last().filter(|_| result.is_ok());
                 appends.written(cx, store, chunk, last.map(|piece| piece.tail.length));
@@ -395,6 +423,7 @@ impl DataNode {
         match job {
             Job::Client(id) => self.gateway.ended(&mut self.cx, Transfer(id), result),
             Job::Record(from, id) => self.cx.send_head(from, gateway::recorded(id, &result)),
+            Job::Conversion(_) => unreachable!("a conversion has no upload"),
             Job::Compaction(_) => self.compaction.written(matches!(result, Ok(Ok(_)))),
         }
     }
@@ -407,6 +436,10 @@ impl DataNode {
             (Sink::Copy(chunk), Err(_)) => self.copies.abandon(cx, store, chunk),
             (Sink::Compaction, Ok(bytes)) => {
                 self.compaction.read(cx, &mut self.uploads, bytes);
+                self.downloads.next(cx, store, sink);
+            }
+            (Sink::Conversion(id, index), result) => {
+                self.conversions.downloaded(cx, id, index, result);
                 self.downloads.next(cx, store, sink);
             }
             (Sink::Compaction, Err(_)) => self.compaction.stop_reading(),

@@ -104,7 +104,7 @@ impl Reports {
         store.has_changes = false;
         let Self { boot, sequence, obeyed, .. } = *self;
         let rack = cx.config.rack.clone();
-        let disks = store.health();
+        let disks = store.health(cx);
         let common = Heartbeat {
             boot,
             sequence,

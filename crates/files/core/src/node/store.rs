@@ -28,11 +28,13 @@ pub(super) struct Replica {
     /// The length of the prefix that has no known damage.
     pub(super) intact: u32,
     pub(super) growing: bool,
+    /// Whether the bytes after `intact` are the remains of an append that was never acknowledged.
+    pub(super) is_torn: bool,
 }
 
 impl Replica {
     pub(super) fn new(cx: &mut Context, disk: usize, size: u32) -> Self {
-        Self { disk, serial: cx.serial(), size, intact: size, growing: false }
+        Self { disk, serial: cx.serial(), size, intact: size, growing: false, is_torn: false }
     }
 }
 
@@ -61,8 +63,10 @@ impl Store {
         self.disks.iter().all(|disk| disk.scanned || disk.health.failed)
     }
 
-    pub(super) fn health(&self) -> Vec<DiskHealth> {
-        self.disks.iter().map(|disk| disk.health).collect()
+    /// The reserve does not count as free, because chunks may not take it.
+    pub(super) fn health(&self, cx: &Context) -> Vec<DiskHealth> {
+        let free = |disk: &Disk| disk.health.free.saturating_sub(cx.config.reserve_bytes);
+        self.disks.iter().map(|disk| DiskHealth { free: free(disk), ..disk.health }).collect()
     }
 
     pub(super) fn is_idle(&self, disk: usize) -> bool {
@@ -137,8 +141,10 @@ impl Store {
     /// Jobs run concurrently, so a job that changes a chunk's files needs the chunk's lock. A
     /// replica must leave the table before its file is removed, because the masters count it.
     fn check_change(&self, disk: usize, work: &Work) {
-        if let Work::Append { chunk, .. } | Work::Stage { chunk, .. } | Work::Remove { chunk, .. } =
-            work
+        if let Work::Append { chunk, .. }
+        | Work::Stage { chunk, .. }
+        | Work::Truncate { chunk, .. }
+        | Work::Remove { chunk, .. } = work
         {
             assert!(
                 self.locked.contains(chunk),
@@ -233,7 +239,15 @@ impl Store {
         let read = if let Ok(Done::Read(read)) = result { read } else { Verified::default() };
         let is_new = |it: &&Replica| it.serial == serial && read.end < range.end().min(it.intact);
         if let Some(&replica) = self.replicas.get(&range.chunk).filter(is_new) {
-            self.set(range.chunk, Some(Replica { intact: read.end, growing: false, ..replica }));
+            self.set(
+                range.chunk,
+                Some(Replica {
+                    intact: read.end,
+                    growing: false,
+                    is_torn: read.at_tail,
+                    ..replica
+                }),
+            );
             self.has_changes = true;
             if !read.at_tail {
                 let cause =

@@ -67,6 +67,7 @@ impl Upload {
         match (&mut command, &self.extents[..]) {
             (Command::Edit(edit), extents) => edit.set_extents(extents.to_vec()),
             (Command::Relocate { to, .. }, [extent]) => *to = *extent,
+            (Command::Move { extents: copy, .. }, extents) => *copy = extents.to_vec(),
             _ => return None,
         }
         Some(command)

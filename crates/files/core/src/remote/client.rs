@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::link::{Call, FromMaster, Job, Notice, ToMaster};
 use crate::master::{Reply, Request, Ticket};
+use crate::places::Places;
 
 /// The questions in flight. This also limits the ids that the namespace must remember for one node.
 const FLIGHTS_MAX: usize = 64;
@@ -185,6 +186,7 @@ impl RemoteMaster {
             Request::Limit(_)
             | Request::Tune(_)
             | Request::ExpiryTime(_)
+            | Request::VoterProgress(_)
             | Request::Topology(_)
             | Request::Worker(..)
             | Request::WorkerLost(_) => return,
@@ -327,7 +329,7 @@ impl InFlight {
     fn reply(self, result: Result<Response, Error>) -> Reply {
         let notice = |notice| Reply::Data(FromMaster(notice));
         let error = result.as_ref().err().copied().unwrap_or(Error::Unknown);
-        match (self.requester, self.question, result.ok()) {
+        match (self.requester, self.question, result.ok().map(Response::joined)) {
             (Requester::Client(id), Question::Change(_), Some(Response::Changed(outcome))) => {
                 Reply::Changed(id, outcome.map(|it| it.0).map_err(|it| it.0))
             }
@@ -358,7 +360,10 @@ impl InFlight {
             }
             (Requester::Stream(id), ..) => notice(Notice::Allocated(id, Err(error))),
             (Requester::Reader(chunk), _, Some(Response::Sources(all))) => {
-                notice(Notice::Located(chunk, Ok(all)))
+                notice(Notice::Located(chunk, Ok(Places::Replicas(all))))
+            }
+            (Requester::Reader(chunk), _, Some(Response::Stripe(map))) => {
+                notice(Notice::Located(chunk, Ok(Places::Stripe(map))))
             }
             (Requester::Reader(chunk), ..) => notice(Notice::Located(chunk, Err(error))),
         }

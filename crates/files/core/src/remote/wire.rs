@@ -6,8 +6,11 @@ use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter, w
 use quorate_namespace::{Answer, ChunkId, Command, Done, Extent, Query};
 
 use crate::error::Error;
-use crate::health::{Census, Health, Liveness, Replicas, ServerHealth};
+use crate::health::{
+    Census, CodingCensus, Health, Liveness, Obstacle, Replicas, ServerHealth, SpaceHealth,
+};
 use crate::heartbeat::{Heartbeat, Orders};
+use crate::places::{Places, StripeMap};
 use crate::removal::Removal;
 
 /// A message for a voter's master.
@@ -70,9 +73,51 @@ pub(crate) enum Response {
     Allocated(ChunkId, Vec<NodeId>),
     Sources(Vec<NodeId>),
     WouldLoseData(bool),
+    /// This and the next two add what level 15 knows to `Sources`, `Located` and `Health`.
+    Stripe(StripeMap),
+    LocatedWithStripes(Vec<(Replicas, Option<StripeMap>)>),
+    HealthWithSpace(Box<Health>, Box<SpaceHealth>),
 }
 
 impl Response {
+    pub(crate) fn places(places: Places) -> Self {
+        match places {
+            Places::Replicas(nodes) => Self::Sources(nodes),
+            Places::Stripe(map) => Self::Stripe(map),
+        }
+    }
+
+    pub(crate) fn located(all: Vec<Replicas>) -> Self {
+        if all.iter().all(|it| it.stripe.is_none()) {
+            return Self::Located(all);
+        }
+        let split = |mut replicas: Replicas| {
+            let stripe = replicas.stripe.take();
+            (replicas, stripe)
+        };
+        Self::LocatedWithStripes(all.into_iter().map(split).collect())
+    }
+
+    pub(crate) fn health(mut health: Health) -> Self {
+        match health.space.take() {
+            Some(space) => Self::HealthWithSpace(Box::new(health), Box::new(space)),
+            None => Self::Health(Box::new(health)),
+        }
+    }
+
+    /// The inverse of [`Self::located`] and [`Self::health`].
+    pub(crate) fn joined(self) -> Self {
+        match self {
+            Self::LocatedWithStripes(all) => Self::Located(
+                all.into_iter().map(|(it, stripe)| Replicas { stripe, ..it }).collect(),
+            ),
+            Self::HealthWithSpace(health, space) => {
+                Self::Health(Box::new(Health { space: Some(*space), ..*health }))
+            }
+            other => other,
+        }
+    }
+
     pub(crate) fn changed(outcome: quorate_namespace::Outcome) -> Self {
         Self::Changed(outcome.map(Versioned).map_err(Versioned))
     }
@@ -115,18 +160,25 @@ wire_format!(enum Question {
 wire_format!(enum Response {
     1 => Changed(outcome), 2 => Answered(answer), 3 => Located(replicas), 4 => Health(health),
     5 => Draining(is_known), 6 => Allocated(chunk, chain), 7 => Sources(nodes), 8 => WouldLoseData(loses),
+    9 => Stripe(map), 10 => LocatedWithStripes(all), 11 => HealthWithSpace(health, space),
 });
 wire_format!(enum Error {
     1 => Unknown, 2 => NoLeader, 3 => Busy, 4 => Shortage, 5 => TooLarge, 6 => TooFewServers { needed, found },
-    7 => NoSpace, 8 => Interrupted, 9 => Unreadable(chunk),
+    7 => NoSpace, 8 => Interrupted, 9 => Unreadable(chunk), 10 => FreeingSpace,
 });
 wire_format!(enum Liveness { 1 => Live, 2 => Stale, 3 => Dead });
 wire_format!(struct Census { chunks, bytes, under_replicated, missing, misplaced, damaged, surplus, repair_bytes });
+wire_format!(struct CodingCensus { stripes, backlog, backlog_bytes, growing, savings_bytes, tiny_bytes, movable });
+wire_format!(enum Obstacle { 1 => NewLayout(left_ms), 2 => Voter, 3 => Servers, 4 => Full });
+wire_format!(struct SpaceHealth {
+    coding, layout, layout_without_racks, census, obstacle, coding_left_ms, rebalance_bytes, rebalance_left_ms,
+    unerased_ms, overdue, absent
+});
 wire_format!(struct ServerHealth { node, rack, liveness, draining, chunks, copying, disks });
 
 impl WireFormat for Replicas {
     fn encode(&self, out: &mut WireWriter) {
-        let Self { wanted, length, intact, damaged, unreachable } = self;
+        let Self { wanted, length, intact, damaged, unreachable, stripe: _ } = self;
         out.u32(*wanted as u32);
         out.u32(*length);
         [intact, damaged, unreachable].into_iter().for_each(|nodes| out.put(nodes));
@@ -141,13 +193,14 @@ impl WireFormat for Replicas {
             intact: input.get()?,
             damaged: input.get()?,
             unreachable: input.get()?,
+            stripe: None,
         })
     }
 }
 
 impl WireFormat for Health {
     fn encode(&self, out: &mut WireWriter) {
-        let Self { loading, census, repaired_bytes, repair_estimate, servers } = self;
+        let Self { loading, census, repaired_bytes, repair_estimate, servers, space: _ } = self;
         out.bool(*loading);
         out.put(census);
         out.u64(*repaired_bytes);
@@ -162,6 +215,7 @@ impl WireFormat for Health {
             repaired_bytes: input.u64()?,
             repair_estimate: input.get::<Option<u64>>()?.map(Duration::from_millis),
             servers: input.get()?,
+            space: None,
         })
     }
 }

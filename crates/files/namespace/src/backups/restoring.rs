@@ -2,9 +2,7 @@
 //! copies of their bytes, so snapshots, the trash and shared extents all stay as they were.
 //! *Importing* adds a single file or directory of a backup to any namespace.
 
-use crate::chunks::Place;
 use crate::command::{Command, DONE, Edit, Outcome};
-use crate::contents::COPIED_EXTENTS_MAX;
 use crate::edits::check_replication;
 use crate::error::ensure;
 use crate::extent::{ChunkId, Extent};
@@ -18,6 +16,7 @@ impl Namespace {
     /// Prepares the snapshot of a backup for a new cluster.
     pub fn reset_for_new_cluster(&mut self, backup: u64) {
         while self.expire_lease(i64::MAX).is_some() {}
+        self.restart_coding();
         let chunks = self.chunks_from(ChunkId(0)).map(|(id, _)| id).collect();
         self.store.put(&schema::origin(), &(backup, self.next_chunk_id()));
         for command in [Command::Seal { chunks }, Command::SkipIds] {
@@ -37,39 +36,8 @@ impl Namespace {
         let fits = ranges.iter().all(|range| range.chunk < first_new)
             && Extent::total(ranges) == Extent::total(copy);
         ensure!(fits, InvalidArgument, "The bytes do not belong to the restored backup");
-        let mut copy = copy.iter();
-        let mut to = Extent::default();
-        let mut budget = COPIED_EXTENTS_MAX;
-        for mut range in ranges.iter().copied() {
-            while range.length > 0 {
-                if to.length == 0 {
-                    to = *copy.next().expect("the totals are equal");
-                }
-                let length = range.length.min(to.length);
-                budget -= self.move_starts(range.take(length), to.take(length), budget);
-            }
-        }
+        self.point_at(ranges, copy);
         DONE
-    }
-
-    /// Moves up to `count` extents that start in `from`, and returns their number. The part of an
-    /// extent that lies beyond the range stays behind as an extent of its own.
-    fn move_starts(&mut self, from: Extent, to: Extent, count: usize) -> usize {
-        let replication = self.chunk(from.chunk).map_or(0, |chunk| chunk.replication);
-        let uses = self.uses(from.chunk, from.offset);
-        let moving = Vec::from_iter(uses.take_while(|(_, it)| it.offset < from.end()).take(count));
-        for &(place, old) in &moving {
-            let mut rest = old;
-            let length = rest.take(from.end() - old.offset).length;
-            let moved = Extent { offset: to.offset + (old.offset - from.offset), length, ..to };
-            let end = place.end - u64::from(rest.length);
-            self.put_extent(Place { end, ..place }, moved, replication);
-            if rest.length > 0 {
-                self.put_extent(place, rest, replication);
-            }
-            self.remove_use(place, old);
-        }
-        moving.len()
     }
 
     /// Names are not checked, because S3 stores some that no other edit can create.

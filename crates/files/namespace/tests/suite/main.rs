@@ -9,5 +9,6 @@ mod model;
 mod objects;
 mod paging;
 mod random;
+mod stripes;
 mod support;
 mod versions;

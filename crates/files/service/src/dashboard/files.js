@@ -14,7 +14,7 @@ import { fetchWithKey } from "./session.js";
  * @typedef {{ nodes: { id: number, files?: Status, ports?: { s3?: { address: string } } }[] }} Cluster
  * @typedef {{ capacity: number, free: number, full: boolean, failed: boolean }} Disk
  * @typedef {{ node: number, rack: string, state: string, chunks: number, used: number, disks: Disk[] }} Server
- * @typedef {{ servers: Server[], repairBytesDone: number, repairBytesLeft: number, repairSecondsLeft: number | null }} Health
+ * @typedef {{ servers: Server[], repairBytesDone: number, repairBytesLeft: number, repairSecondsLeft: number | null, spaceNotes?: string[] }} Health
  * @typedef {Record<"pathSuffix" | "type" | "owner" | "group" | "permission", string>} Names
  * @typedef {Names & Record<"length" | "childrenNum" | "replication" | "modificationTime", number> & { snapshotEnabled?: boolean }} Entry
  * @typedef {{ chunk: number, offset: number, length: number, nodes: number[] }} Block
@@ -103,8 +103,9 @@ async function updateHealth() {
 }
 
 /** @param {Health} health */
-function showHealth({ servers, repairBytesDone: done, repairBytesLeft: left, repairSecondsLeft: seconds }) {
+function showHealth({ servers, repairBytesDone: done, repairBytesLeft: left, repairSecondsLeft: seconds, spaceNotes = [] }) {
   showServers(servers);
+  byId("files-space")?.replaceChildren(...spaceNotes.map((text) => make("p", { text })));
   const progress = make("progress", { value: done, max: done + left, "aria-label": "Repair" });
   const text = `Repair has ${bytes(left)} left to copy${seconds ? `, and ends in about ${span(1000 * seconds)}` : ""}.`;
   byId("files-repair")?.replaceChildren(...(left ? [progress, text] : []));

@@ -195,9 +195,12 @@ impl Api {
 /// whereas status 403 makes them give up.
 pub(super) fn error_response(error: Error) -> Response {
     match error {
-        Error::Unknown | Error::NoLeader | Error::Busy | Error::Shortage | Error::Interrupted => {
-            Response::unavailable(&error.to_string())
-        }
+        Error::Unknown
+        | Error::NoLeader
+        | Error::Busy
+        | Error::Shortage
+        | Error::Interrupted
+        | Error::FreeingSpace => Response::unavailable(&error.to_string()),
         Error::TooLarge | Error::TooFewServers { .. } | Error::NoSpace | Error::Unreadable(_) => {
             Response::refused(&error.to_string())
         }

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_files::webhdfs::{Location, LocationsReply, Response, opened};
-use quorate_files::{DiskHealth, Error, Liveness, PIECE_BYTES_MAX, Replicas, ServerHealth};
+use quorate_files::{
+    DiskHealth, Error, Liveness, PIECE_BYTES_MAX, Replicas, ServerHealth, describe_lack_of_room,
+};
 use quorate_namespace::{Answer, ChunkId, Extent, Query, QueryKind};
 use serde_json::{Value, json};
 
 use super::api::{Api, HandlerResult, error_response};
+use crate::space::Space;
 
 const PROBLEMS_MAX: usize = 1_000;
 /// The maximum number of chunks to locate per request. The limit keeps the master's thread from
@@ -29,6 +32,7 @@ pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
     let estimate = health.repair_estimate;
     let seconds_left = estimate.map(|estimate| estimate.as_secs_f64().max(0.001));
     let leader = api.data_path.shared.activity().leader.or(api.data_path.driver.borrow().leader());
+    let space = Space::of(&health);
     Ok(as_json(&json!({"Health": {
         "leader": leader, "loading": health.loading,
         "files": usage.files, "directories": usage.directories, "bytes": usage.length,
@@ -37,6 +41,7 @@ pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
         "repairBytesDone": health.repaired_bytes, "repairBytesLeft": census.repair_bytes,
         "repairBytesPerSecond": seconds_left.map_or(0, |left| (census.repair_bytes as f64 / left) as u64),
         "repairSecondsLeft": seconds_left.map(|left| left.ceil() as u64),
+        "space": space, "spaceNotes": space.describe(),
         "servers": health.servers.iter().map(describe).collect::<Value>(),
     }})))
 }
@@ -52,33 +57,22 @@ fn describe(server: &ServerHealth) -> Value {
     let disks = server.disks.iter().map(|DiskHealth { capacity, free, used, full, failed, .. }| {
         json!({"capacity": capacity, "free": free, "used": used, "full": full, "failed": failed})
     });
-    let Usage { used, free } = usage(&server.disks);
     json!({
-        "node": server.node, "rack": server.rack, "state": state, "chunks": server.chunks, "used": used, "free": free,
+        "node": server.node, "rack": server.rack, "state": state, "chunks": server.chunks,
+        "used": server.used(), "free": server.free(),
         "failedDisks": server.disks.iter().filter(|disk| disk.failed).count(), "disks": disks.collect::<Value>(),
     })
 }
 
-/// Space on disks, in bytes.
-struct Usage {
-    used: u64,
-    free: u64,
-}
-
-/// Adds up the space on all working disks.
-fn usage<'a>(disks: impl IntoIterator<Item = &'a DiskHealth, IntoIter: Clone>) -> Usage {
-    let working = disks.into_iter().filter(|disk| !disk.failed);
-    Usage { used: working.clone().map(|it| it.used).sum(), free: working.map(|it| it.free).sum() }
-}
-
 pub(super) async fn capacity(api: &Api) -> HandlerResult<Response> {
-    let servers = api.health().await?.servers;
-    let alive = servers.iter().filter(|server| server.liveness != Liveness::Dead);
-    let Usage { used, free } = usage(alive.flat_map(|server| &server.disks));
-    Ok(Response::capacity(used, free))
+    let Space { used_bytes, free_bytes, .. } = Space::of(&api.health().await?);
+    Ok(Response::capacity(used_bytes, free_bytes))
 }
 
 pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> HandlerResult<Response> {
+    if !cancel && let Some(cause) = describe_lack_of_room(&api.health().await?, node) {
+        return Err(Response::refused(&cause));
+    }
     let is_known = api.data_path.drain(node, !cancel).await.map_err(error_response)?;
     let unknown = || format!("{node} is not a chunkserver; `quorate fs health` lists them");
     if is_known { Ok(Response::empty()) } else { Err(Response::bad_request(&unknown())) }
@@ -92,19 +86,20 @@ pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
     while let Some((Answer::Walked { files, .. }, _reserved)) = api.next_page(&mut next).await? {
         let located =
             locate(api, files.iter().flat_map(|file| &file.chunks).copied().collect()).await?;
-        for (_, Replicas { intact, wanted, .. }) in
-            located.iter().filter(|(chunk, _)| seen.insert(**chunk))
-        {
-            under_replicated += u64::from(intact.len() < *wanted);
-            missing += u64::from(intact.is_empty() && *wanted > 0);
+        for (_, found) in located.iter().filter(|(chunk, _)| seen.insert(**chunk)) {
+            under_replicated += u64::from(found.intact.len() < found.wanted);
+            missing += u64::from(found.is_missing() && found.wanted > 0);
         }
         for file in &files {
             count += 1;
             bytes = bytes.saturating_add(file.length);
             for chunk in &file.chunks {
-                let Replicas { intact, wanted, .. } = &located[chunk];
+                let Replicas { intact, wanted, stripe, .. } = &located[chunk];
                 if intact.len() < *wanted && problems.len() < PROBLEMS_MAX {
-                    problems.push(json!({"path": file.path, "chunk": chunk.0, "replicas": intact.len(), "wanted": wanted}));
+                    problems.push(json!({
+                        "path": file.path, "chunk": chunk.0, "replicas": intact.len(), "wanted": wanted,
+                        "layout": stripe.as_ref().map(|it| it.stripe.layout.to_string()),
+                    }));
                 }
             }
         }
@@ -115,7 +110,7 @@ pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
     }})))
 }
 
-/// Reads one replica of a chunk in full. A server that finds damage reports it, which starts the repair.
+/// Reads one replica or fragment of a chunk in full. A server that finds damage reports it, which starts the repair.
 pub(super) async fn check_replica(
     api: &Api,
     query: Query,
@@ -127,7 +122,9 @@ pub(super) async fn check_replica(
         Ok::<_, Response>(locate(api, [chunk].into()).await?.remove(&chunk).unwrap_or_default())
     };
     let _memory = api.reserve(PIECE_BYTES_MAX as usize).await?;
-    let range = Extent { chunk, offset: 0, length: replicas().await?.length };
+    let Replicas { length, stripe, .. } = replicas().await?;
+    let fragment = stripe.and_then(|it| it.fragment_on(node));
+    let range = fragment.unwrap_or(Extent { chunk, offset: 0, length });
     let state = match api.data_path.check(range, node).await {
         Ok(()) => "intact",
         Err(Error::Unreadable(_)) => {
@@ -162,7 +159,20 @@ pub(super) async fn locations(
         let rack = servers.iter().find(|server| server.node == *node)?.rack.clone();
         Some(Location { node: *node, host: host.into(), port: port.parse().ok()?, rack })
     };
-    Ok(form.reply(&slice, &|chunk| located[&chunk].intact.iter().filter_map(location).collect()))
+    let hosts = |chunk| hosts(&located[&chunk], form);
+    Ok(form.reply(&slice, &|chunk| hosts(chunk).iter().filter_map(location).collect()))
+}
+
+/// Schedulers are told where a stripe's data lies. `fsck` and the dashboard also need its parity.
+fn hosts(replicas: &Replicas, form: LocationsReply) -> Vec<NodeId> {
+    let is_for_scheduler = form != LocationsReply::BlocksWithIds;
+    let with_data =
+        replicas.stripe.iter().filter(|_| is_for_scheduler).flat_map(|it| it.data_hosts());
+    match Vec::from_iter(with_data) {
+        _ if replicas.is_missing() => Vec::new(),
+        none if none.is_empty() => replicas.intact.clone(),
+        hosts => hosts,
+    }
 }
 
 /// A write can be acknowledged before any chunkserver has reported its chunk's final length. So a

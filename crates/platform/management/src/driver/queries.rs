@@ -15,6 +15,7 @@ use quorate_runtime::catalog::{Backup, Catalog, Descriptor};
 use quorate_runtime::cluster::views;
 use quorate_runtime::config::ReplaceDeadVoters;
 use quorate_runtime::members::Moves;
+use quorate_runtime::service::Intent;
 use quorate_runtime::status::{GroupStatus, ServiceStatuses};
 use serde::Deserialize;
 
@@ -45,6 +46,8 @@ impl Driver {
             Query::Losses(departure, done) => {
                 self.finish(done, async move |node| node.services.losses_by(&departure).await)
             }
+            Query::LackOfRoom(of, done) => self
+                .finish(done, async move |node| node.services.objection(Intent::Drain(of)).await),
             Query::FreeDisk(done) => self.finish(done, async |node| {
                 let disk = rustix::fs::statvfs(node.data_dir.path()).ok()?;
                 Some(disk.f_bavail.saturating_mul(disk.f_frsize))

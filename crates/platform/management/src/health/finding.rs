@@ -84,6 +84,7 @@ names! {
     Warning CertificateRefused "certificate_refused",
     Warning BackupFailing "backup_failing",
     Warning ImportUnfinished "import_unfinished",
+    Warning ErasureOverdue "erasure_overdue",
     Advice NearlyFull "nearly_full",
     Advice CertificateExpires "certificate_expires",
     Advice BackupOld "backup_old",
@@ -93,6 +94,7 @@ names! {
     Advice LevelHeld "level_held",
     Advice NotStarted "not_started",
     Advice FewVoters "few_voters",
+    Advice VotersShareRack "voters_share_rack",
 }
 
 impl fmt::Display for Name {

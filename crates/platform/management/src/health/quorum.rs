@@ -1,10 +1,10 @@
 //! Whether the voters have a majority, and how many of them may fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_contracts::NodeId;
-use quorate_runtime::status::{NodeStatus, ServiceStatuses};
+use quorate_runtime::status::{NodeStatus, ServiceStatuses, names};
 use serde::Serialize;
 
 use crate::health::{Cluster, Findings, Name, Node, impairment, links};
@@ -63,6 +63,7 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     let is_available = working > judged.len() / 2;
     let is_parked = cluster.answers().flat_map(|it| &it.groups).any(|it| it.parked_at().is_some());
     let voters = voters(cluster);
+    examine_racks(cluster, &voters, found);
     // A removal is pending while the remaining voters lack a majority.
     let is_unlisted = |id: &&NodeId| judged.iter().all(|node| node.id != Some(**id));
     let unlisted = voters.iter().find(is_unlisted).filter(|_| !is_available);
@@ -104,6 +105,28 @@ fn spare_voters<S: ServiceStatuses>(cluster: &Cluster<'_, S>, voters: &[NodeId])
         }
     }
     well.len().saturating_sub(voters.len() / 2 + 1)
+}
+
+/// Names a rack whose loss would stop the cluster, if other hosts could vote instead.
+fn examine_racks<S>(cluster: &Cluster<'_, S>, voters: &[NodeId], found: &mut Findings) {
+    let mut racks = BTreeMap::<&str, Vec<NodeId>>::new();
+    for node in cluster.answers().filter(|it| !it.rack.is_empty() && !it.draining) {
+        racks.entry(&node.rack).or_default().push(node.id);
+    }
+    let spare = voters.len().saturating_sub(1) / 2;
+    if racks.values().map(|hosts| hosts.len().min(spare)).sum::<usize>() < voters.len() {
+        return;
+    }
+    for (rack, mut hosts) in racks {
+        hosts.retain(|id| voters.contains(id));
+        if hosts.len() > spare {
+            found.add(
+                Name::VotersShareRack,
+                format!("the voters {} are in rack {rack}, so its loss stops the cluster", names(&hosts)),
+                "add a voter with `quorate config set voters`, then set that back and `quorate node demote` one of these",
+            );
+        }
+    }
 }
 
 fn examine_number<S>(cluster: &Cluster<'_, S>, voters: usize, found: &mut Findings) {

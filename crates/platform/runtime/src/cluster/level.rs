@@ -29,7 +29,8 @@ impl ClusterLevel {
         self.risen_above(feature.level() - 1).await;
     }
 
-    pub(crate) async fn risen_above(&self, level: u32) {
+    /// Waits until the level is higher than this one.
+    pub async fn risen_above(&self, level: u32) {
         if self.0.clone().wait_for(|it| *it > level).await.is_err() {
             std::future::pending::<()>().await;
         }

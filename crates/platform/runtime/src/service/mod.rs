@@ -15,7 +15,7 @@ use crate::status::{Metrics, NodeStatus};
 pub use crate::threads::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
 pub use quorate_roster::Departure;
-pub use traits::{Figure, Holding, NodeService, Running};
+pub use traits::{Figure, Holding, Intent, NodeService, Running};
 
 /// The services that have started.
 #[derive(Clone)]
@@ -78,6 +78,16 @@ impl Services {
             losses.extend(service.loss_by(departure).await);
         }
         losses
+    }
+
+    /// Returns the first answer to [`Running::objection`].
+    pub async fn objection(&self, intent: Intent<'_>) -> Option<String> {
+        for service in &*self.running {
+            if let Some(cause) = service.objection(intent).await {
+                return Some(cause);
+            }
+        }
+        None
     }
 
     /// Creates what a user needs to use the granted services.

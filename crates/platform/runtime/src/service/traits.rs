@@ -106,6 +106,11 @@ pub trait Running {
         Box::pin(async { None })
     }
 
+    /// Says why the cluster, as it is now, cannot do what an operator asks for.
+    fn objection<'a>(&'a self, _: Intent<'a>) -> LocalFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Creates what a user needs to use the service, after the user has been given grants.
     fn prepare_for<'a>(
         &'a self,
@@ -128,4 +133,13 @@ pub trait Running {
     fn edit(&self, _act: &str, _: &Value, _: &Author) -> Option<PendingEdit> {
         None
     }
+}
+
+/// What an operator asks for, if a service may [object](Running::objection) to it.
+#[derive(Clone, Copy)]
+pub enum Intent<'a> {
+    /// To move everything off a node.
+    Drain(NodeId),
+    /// To give a setting of the cluster this value.
+    Set(&'a str, &'a serde_json::Value),
 }

@@ -87,9 +87,11 @@ fn released_json_fields_and_metrics_are_stable() {
     fields.extend(links.map(str::to_owned));
     list::check("fields.txt", fields);
 
-    until("a request to S3 is counted", || {
+    exits_with(0, &["fs", "--cluster", &directory, "mkdir", "/photos"]);
+    until("a request to S3 and a bucket are counted", || {
         get(&cluster.address(1, "s3"), "/");
-        get(&admin, "/metrics").contains("quorate_s3_")
+        let metrics = get(&admin, "/metrics");
+        metrics.contains("quorate_s3_requests_total") && metrics.contains("bucket=\"photos\"")
     });
     let metrics = get(&admin, "/metrics");
     let names = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::SkipRequest;
 use crate::Node;
 use crate::calls::{Call, RoleRequest};
+use crate::effects::{Effect, Query};
 
 use OperationError::{NotFound, Refused, Unknown};
 
@@ -176,6 +177,10 @@ impl Node {
             Operation::Progress(node) => Ok(json!(self.require_progress(node).await?)),
             Operation::Drain(node, is_draining) => {
                 self.placement().role(node).ok_or(NotFound)?;
+                if is_draining {
+                    let lack = self.ask(|done| Effect::Query(Query::LackOfRoom(node, done))).await;
+                    lack.map_or(Ok(()), |cause| Err(Refused(cause)))?;
+                }
                 self.edit_table(TableEdit::Drain(node, is_draining)).await?;
                 Ok(json!(self.require_progress(node).await?))
             }

@@ -15,8 +15,8 @@ mod paths;
 use bytes::Bytes;
 use quorate_contracts::WireReader;
 use quorate_namespace::{
-    CallId, Caller, Change, ChunkId, Command, Done, Edit, ErrorKind, Extent, Namespace, Outcome,
-    Place, Query, QueryKind,
+    CallId, Caller, Change, ChunkId, Command, Done, Edit, ErrorKind, Extent, FragmentHash, Layout,
+    Namespace, Outcome, Place, Query, QueryKind,
 };
 
 use crate::choices::Choices;
@@ -48,6 +48,12 @@ impl Generator for Commands {
             ("lease", 1),
             ("mark", 1),
             ("protect", 2),
+            ("begin stripe", 3),
+            ("commit stripe", 3),
+            ("retire stripe", 1),
+            ("drop stripe", 1),
+            ("move", 3),
+            ("dead bytes", 1),
             ("skip ids", 1),
         ];
         // An edit of many extents is sent again until it is finished, while other edits go on.
@@ -82,6 +88,22 @@ impl Generator for Commands {
             },
             "mark" => Command::Mark { backup: c.number() },
             "protect" => Command::Protect { unix_ms: c.unix_ms() },
+            "begin stripe" => {
+                let layout = Layout { data: c.near(2) as u8, parity: c.near(1) as u8 };
+                Command::BeginStripe { chunk: chunk(c, names), layout }
+            }
+            "commit stripe" => {
+                let (first, width) = stripe(c, names);
+                Command::CommitStripe { first, hashes: vec![FragmentHash([0; 32]); width] }
+            }
+            "retire stripe" => Command::RetireStripe { first: stripe(c, names).0 },
+            "drop stripe" => Command::DropStripe { first: stripe(c, names).0 },
+            "move" => {
+                let ranges = vec![live_range(c, names)];
+                Command::Move { extents: vec![copy_of(c, names, ranges[0])], ranges }
+            }
+            "dead bytes" if c.flag() => Command::NoteDeadBytes { chunk: chunk(c, names) },
+            "dead bytes" => Command::RecheckDeadBytes { chunk: chunk(c, names) },
             _ => Command::SkipIds,
         };
         self.is_stepping = matches!(command, Command::Step(_));
@@ -150,6 +172,13 @@ fn open_chunks(names: &Namespace) -> impl Iterator<Item = (ChunkId, u32)> {
 fn chunk(c: &mut Choices<'_>, names: &Namespace) -> ChunkId {
     let known = c.any(names.chunks_from(ChunkId(0))).map_or(0, |(id, _)| id.0);
     ChunkId(c.near(known))
+}
+
+/// Usually a stripe's first fragment, and its number of fragments.
+fn stripe(c: &mut Choices<'_>, names: &Namespace) -> (ChunkId, usize) {
+    let known = c.any(names.stripes_from(ChunkId(0)));
+    let (first, width) = known.map_or((0, 0), |it| (it.first.0, it.layout.width()));
+    (ChunkId(c.near(first)), width)
 }
 
 /// Usually new bytes at the end of an open chunk.

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Random, RequestId, Time, WireFormat};
+use quorate_contracts::{BUILD_LEVEL, GroupId, NodeId, Random, RequestId, Time, WireFormat};
 use quorate_files::{
-    Config, DataDriver, DataNode, FromVoter, Health, Input, Master, NodeInfo, Reply, Request, Role,
-    SERVICE, State, Ticket, ToVoter, Topology,
+    Coding, Config, DataDriver, DataNode, FromVoter, Health, Input, Master, NodeInfo, Reply,
+    Request, Role, SERVICE, State, Ticket, ToVoter, Topology, VoterProgress,
 };
-use quorate_namespace::Namespace;
+use quorate_namespace::{Command, Namespace};
 use quorate_raft::Replica;
 use quorate_roster::Placement;
 use quorate_sim::{Cluster, Groups, Handle, HostEvent, LinkEvent, Mailbox, WorldOptions};
@@ -30,6 +30,10 @@ const ONLY_GROUP: GroupId = GroupId(1);
 /// How long a driver may take to start a round. Inputs that arrive meanwhile share the round.
 const ROUND_DELAY_MICROS_MAX: u64 = 200;
 const LINK_SILENCE: Duration = Duration::from_millis(600);
+
+/// Names among the counts of a run.
+pub(super) const ENCODED: &str = "conversion into a stripe";
+pub(super) const DECODED: &str = "decoding of a fragment";
 
 pub(super) enum Event {
     Connection(ConnectionEvent),
@@ -128,8 +132,15 @@ pub(super) fn quick_config() -> Config {
         scrub_pause: Some(ms(3_000)),
         idle_after: ms(1_000),
         sweep_block_ids: 4,
+        level: BUILD_LEVEL,
         ..Config::default()
     }
+}
+
+/// Like [`quick_config`], with stripes after two seconds.
+pub(super) fn coding_config() -> Config {
+    let code_after = Duration::from_secs(2);
+    Config { coding: Some(Coding::Auto), code_after, coded_bytes_min: 2_000, ..quick_config() }
 }
 
 /// Fails if a warning blames a disk or a replica for something that says nothing about it.
@@ -396,6 +407,9 @@ impl Deployment {
         host.started = cluster.clock(node);
         host.io.node = node;
         self.learn_topology(cluster, node);
+        if self.hosts[&node].config.coding.is_some() {
+            self.send_tuning(cluster, node);
+        }
         if is_worker {
             for voter in cluster.link_peers(node) {
                 self.drive(node, |driver, _| driver.voter_connected(voter));
@@ -439,6 +453,7 @@ impl Deployment {
                 host.round_at = None;
                 let uptime = Time::ZERO + cluster.clock(node).since(host.started);
                 self.drive(node, |driver, io| driver.round(uptime, io));
+                self.send_facts(cluster, node)?;
             }
             Event::Round => {}
             Event::Disk(id) if host.holds_up(id) => {
@@ -455,6 +470,66 @@ impl Deployment {
             }
         }
         Ok(())
+    }
+
+    /// Tells a leading master what its service tells it once a second. Only scenarios with a setting for coding
+    /// need that. They also get the entry with which the service begins level 15.
+    fn send_facts(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
+        let now = cluster.now();
+        let host = self.host(node);
+        if host.config.coding.is_none() || now < host.facts_at {
+            return Ok(());
+        }
+        host.facts_at = now + host.config.heartbeat / 2;
+        let Some(replica) = cluster.replica(&self.masters, node) else { return Ok(()) };
+        let Some(on_all_voters) = replica.raft().durable_on_all_voters() else { return Ok(()) };
+        let names = replica.machine().namespace();
+        let progress = VoterProgress {
+            applied: replica.applied().index,
+            serial: names.last_serial(),
+            on_all_voters,
+        };
+        let unix_ms = 1 + now.since(Time::ZERO).as_millis() as i64;
+        let protect =
+            (!names.is_protected()).then_some(Request::Change(0, Command::Protect { unix_ms }));
+        for request in [Request::VoterProgress(progress), Request::ExpiryTime(Some(unix_ms))]
+            .into_iter()
+            .chain(protect)
+        {
+            cluster.request(&self.masters, node, request)?;
+        }
+        Ok(())
+    }
+
+    /// Changes a setting on all nodes. Those that are down get it when they start.
+    pub(super) fn tune(&mut self, cluster: &mut Cluster, change: impl Fn(&mut Config)) {
+        for node in cluster.ids() {
+            change(&mut self.host(node).config);
+            self.send_tuning(cluster, node);
+        }
+    }
+
+    fn send_tuning(&mut self, cluster: &mut Cluster, node: NodeId) {
+        let tuning = Box::new(self.hosts[&node].config.tuning());
+        self.input(node, Input::Tune(tuning.clone()));
+        if !self.hosts[&node].is_worker {
+            let now = cluster.now();
+            self.post(cluster, now, node, Event::Master(Request::Tune(tuning)));
+        }
+    }
+
+    /// Counts the conversions and the decoding of all nodes among the run's operations.
+    pub(super) fn count_coding(&mut self, cluster: &mut Cluster) {
+        for host in self.hosts.values_mut() {
+            let counters = host.driver.as_ref().map(DataDriver::counters).unwrap_or_default();
+            let before = std::mem::replace(&mut host.counted, counters);
+            if counters.encoded_bytes > before.encoded_bytes {
+                cluster.count(ENCODED);
+            }
+            if counters.decoded_bytes > before.decoded_bytes {
+                cluster.count(DECODED);
+            }
+        }
     }
 
     fn on_link(&mut self, cluster: &mut Cluster, node: NodeId, event: LinkEvent) -> Checked {

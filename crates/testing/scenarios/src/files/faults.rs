@@ -1,14 +1,16 @@
 //! Injects the plan's faults of the data path. The number of destroyed replicas of a chunk always
 //! stays below the number that a write requires.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
-use quorate_files::Request;
+use quorate_files::{Request, file_name};
+use quorate_namespace::ChunkId;
 use quorate_sim::Cluster;
 
 use super::deployment::Deployment;
+use super::stock::chunk_of;
 use super::volume::{Hang, SimVolume};
 use crate::faults::data_path::DataFault;
 use crate::simulation::Checked;
@@ -19,24 +21,11 @@ pub(super) struct Losses {
     pub(super) replicas_min: usize,
     /// How many servers have lost their disks.
     pub(super) wipes: usize,
-    /// The servers on which a bit was flipped, by file name.
-    pub(super) rotten: BTreeMap<String, Vec<NodeId>>,
+    /// The servers on which a bit was flipped, by file. A fragment also counts for its chunk.
+    pub(super) rotten: BTreeMap<ChunkId, Vec<NodeId>>,
 }
 
 impl Losses {
-    fn rot(&mut self, node: NodeId, volume: &mut SimVolume, random: &mut Random) {
-        let pick = random.below(volume.names().count() as u64 + 1) as usize;
-        let Some(name) = volume.names().nth(pick).filter(|it| it.ends_with(".chunk")).cloned()
-        else {
-            return;
-        };
-        let nodes = self.rotten.entry(name.clone()).or_default();
-        if self.wipes + nodes.len() + 1 < self.replicas_min {
-            nodes.push(node);
-            volume.rot(&name, random.next_u64());
-        }
-    }
-
     fn allow_wipe(&self) -> bool {
         self.wipes + self.rotten.values().map(Vec::len).max().unwrap_or(0) + 1 < self.replicas_min
     }
@@ -55,7 +44,19 @@ impl Deployment {
         let host = self.host(node);
         let disk = random.below(host.volumes.len().max(1) as u64) as usize;
         match fault {
-            DataFault::Rot => losses.rot(node, &mut host.volumes[disk], random),
+            DataFault::Rot => {
+                let Some((file, chunk)) = self.pick_file(cluster, node, disk, random) else {
+                    return self.poll(cluster);
+                };
+                if losses.wipes + losses.rotten.get(&chunk).map_or(0, Vec::len) + 1
+                    < losses.replicas_min
+                {
+                    for id in BTreeSet::from([file, chunk]) {
+                        losses.rotten.entry(id).or_default().push(node);
+                    }
+                    self.host(node).volumes[disk].rot(&file_name(file), random.next_u64());
+                }
+            }
             DataFault::Wipe if losses.allow_wipe() => {
                 losses.wipes += 1;
                 self.reboot(cluster, node)?;
@@ -94,6 +95,24 @@ impl Deployment {
             DataFault::Repair => self.repair(cluster, node),
         }
         self.poll(cluster)
+    }
+
+    /// Picks a file on a disk. Returns its id, and that of the chunk that it belongs to.
+    pub(super) fn pick_file(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        disk: usize,
+        random: &mut Random,
+    ) -> Option<(ChunkId, ChunkId)> {
+        let host = &self.hosts[&node];
+        let volume = &host.volumes[disk];
+        let name = volume.names().nth(random.below(volume.names().count() as u64 + 1) as usize)?;
+        let file = chunk_of(name)?;
+        if host.config.coding.is_none() {
+            return Some((file, file));
+        }
+        Some((file, self.namespace(cluster)?.stripe_with(file).map_or(file, |it| it.chunk)))
     }
 
     /// Cuts a chunkserver off. A worker also loses its links.

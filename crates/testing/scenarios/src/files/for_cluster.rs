@@ -5,19 +5,25 @@
 //! An acknowledged write may have only two replicas, or one if there is only one chunkserver. So
 //! the scenario must not destroy a second disk before the first one's chunks have been copied.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Random, RequestId};
-use quorate_files::{Config, HOLDINGS, Master, Removal, State, describe_loss, describe_shortfall};
+use quorate_contracts::{BUILD_LEVEL, GroupId, NodeId, Random, RequestId};
+use quorate_files::{
+    Coding, Config, HOLDINGS, Input, Master, Removal, State, describe_loss, describe_shortfall,
+    file_name,
+};
+use quorate_namespace::{ChunkId, Extent};
 use quorate_raft::Replica;
 use quorate_roster::{Departure, Registration};
 use quorate_sim::{Cluster, Groups, Handle};
 
 use super::audit;
 use super::clients::Clients;
-use super::deployment::{Deployment, topology_of};
+use super::deployment::{DECODED, Deployment, ENCODED, topology_of};
 use super::host::Host;
 use crate::Failure;
+use crate::faults::plan::Action;
 use crate::simulation::{Awaited, Checked, Workload};
 
 /// The masters' group, as in a real node.
@@ -25,10 +31,14 @@ const GROUP: GroupId = GroupId(5);
 /// With a tick of 20 ms, the clients begin two operations per second.
 const START_PPM: u32 = 40_000;
 const BODY_BYTES_MAX: u64 = 20_000;
+/// The name of a fault in a plan.
+pub(crate) const DAMAGE: &str = "damage a block of a file";
+/// What a run with that fault and enough hosts must count.
+pub(crate) const COUNTS: [&str; 3] = [ENCODED, DECODED, DAMAGE];
 
 pub(crate) type Handles = Handle<Master>;
 
-/// Small chunks, so that every server has some. Repair and cleanup begin within ten seconds.
+/// Small chunks, so that every server has some. Repair, coding and cleanup begin within ten seconds.
 fn config() -> Config {
     Config {
         chunk_bytes: 8_000,
@@ -37,6 +47,11 @@ fn config() -> Config {
         lease: Duration::from_secs(10),
         timeout: Duration::from_secs(10),
         collect_after: Duration::from_secs(10),
+        level: BUILD_LEVEL,
+        coding: Some(Coding::Auto),
+        code_after: Duration::from_secs(4),
+        coded_bytes_min: 1_000,
+        erase_within: Duration::from_secs(60),
         ..Config::default()
     }
 }
@@ -55,6 +70,7 @@ pub(crate) fn new(masters: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn
     Box::new(Files {
         site: Deployment::new(cluster, masters, hosts, seed),
         clients: Clients::new(random, Vec::new(), START_PPM, BODY_BYTES_MAX),
+        damaged: BTreeSet::new(),
         is_reading_back: false,
     })
 }
@@ -62,6 +78,8 @@ pub(crate) fn new(masters: Handles, cluster: &mut Cluster, seed: u64) -> Box<dyn
 struct Files {
     site: Deployment,
     clients: Clients,
+    /// The chunks that have had a damaged file.
+    damaged: BTreeSet<ChunkId>,
     is_reading_back: bool,
 }
 
@@ -71,17 +89,42 @@ impl Files {
         cluster.replica(&self.site.masters, node).filter(|it| it.outage().is_none())
     }
 
-    /// Checks on the disks that every chunk is on three of the running nodes that stay, or on all.
+    /// Flips a bit in a file of a chunk that could lose two hosts, and has had no damage yet. The node reads
+    /// the file at once, because no guard could allow for damage that nobody has found.
+    fn damage(&mut self, cluster: &mut Cluster, node: NodeId, random: &mut Random) -> Option<()> {
+        let (file, chunk) = self.site.pick_file(cluster, node, 0, random)?;
+        let row = self.site.namespace(cluster)?.chunk(chunk).filter(|it| it.sealed)?;
+        let whole = Extent { chunk, offset: 0, length: row.length };
+        let is_safe =
+            audit::is_as_safe_as(3, (cluster, &self.site), whole, |it| cluster.is_awake(it));
+        if is_safe && self.site.serves(node) && self.damaged.insert(chunk) {
+            cluster.annotate(Some(node), || format!("a bit flips in {file}"));
+            cluster.count(DAMAGE);
+            self.site.host(node).volumes[0].rot(&file_name(file), random.next_u64());
+            self.site.drive(node, |driver, _| {
+                let transfer = driver.begin_transfer(0);
+                driver.input(Input::Check(transfer, Extent { chunk: file, ..whole }, node));
+                driver.end_transfer(transfer);
+            });
+        }
+        Some(())
+    }
+
+    /// Checks on the disks that every chunk is as safe as on three of the running nodes that stay, or on all.
     fn check_replication(&self, cluster: &Cluster) -> Result<(), String> {
         let leader = cluster.leader_of(GROUP);
         let leader = leader.filter(|it| self.site.current_master(cluster, *it).is_some());
         let mut staying = topology_of(cluster.placement(leader.ok_or("no master leads")?)).nodes;
         staying.retain(|node, info| !info.is_draining && self.site.serves(*node));
         for range in audit::committed(cluster, &self.site) {
-            let mut holders = audit::holders(&self.site, range);
-            holders.retain(|node| staying.contains_key(node));
-            if holders.len() < staying.len().min(3) {
-                return Err(format!("{range:?} is only on {holders:?} of {:?}", staying.keys()));
+            let stays = |node| staying.contains_key(&node);
+            if !audit::is_as_safe_as(staying.len().clamp(1, 3), (cluster, &self.site), range, stays)
+            {
+                return Err(format!(
+                    "{}, of {:?}",
+                    audit::describe(cluster, &self.site, range),
+                    staying.keys()
+                ));
             }
         }
         Ok(())
@@ -102,9 +145,17 @@ impl Workload for Files {
     fn tick(&mut self, cluster: &mut Cluster) -> Checked {
         self.poll(cluster)?;
         self.site.crashed.clear();
+        self.site.count_coding(cluster);
         self.clients.gateways.clear();
         self.clients.gateways.extend(self.site.hosts.keys().filter(|it| self.site.serves(**it)));
         self.clients.tick(&mut self.site)?;
+        self.poll(cluster)
+    }
+
+    fn perform(&mut self, cluster: &mut Cluster, action: &Action) -> Checked {
+        if let Action::Custom { name: DAMAGE, node, pick } = *action {
+            self.damage(cluster, node, &mut Random::new(pick));
+        }
         self.poll(cluster)
     }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{Incarnation, NodeId, Random, Time};
 use quorate_files::{
-    Config, DataDriver, DataNode, DiskJob, HEADER_BYTES, Input, Output, ScrubProgress, Transfer,
-    file_name,
+    Config, Counters, DataDriver, DataNode, DiskJob, HEADER_BYTES, Input, Output, ScrubProgress,
+    Transfer, file_name,
 };
 use quorate_namespace::{ChunkId, Extent};
 
@@ -34,6 +34,9 @@ pub(super) struct Host {
     /// The scrub's progress when the last process ended.
     pub(super) scrub: ScrubProgress,
     pub(super) round_at: Option<Time>,
+    pub(super) facts_at: Time,
+    /// The counters that the run's counts include.
+    pub(super) counted: Counters,
     pub(super) disks_stalled_until: Time,
     /// Whether the data node is cut off from all other nodes. The master on this machine stays
     /// connected.

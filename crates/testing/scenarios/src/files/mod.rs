@@ -14,7 +14,8 @@
 //! | `for_cluster` | a light workload for a cluster whose nodes change |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
 //! | `case` | a healthy cluster and a client, for scripted runs |
-//! | `cases`, `compaction_cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
+//! | `stripes` | a fault at each step of a conversion, and against each of its safety rules |
+//! | `cases`, `compaction_cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `space_cases`, `stripe_cases`, `worker_cases` | tests of single behaviours |
 
 mod audit;
 mod case;
@@ -40,7 +41,12 @@ mod run;
 pub mod scale;
 #[cfg(test)]
 mod scrub_cases;
+#[cfg(test)]
+mod space_cases;
 mod stock;
+#[cfg(test)]
+mod stripe_cases;
+pub mod stripes;
 mod volume;
 #[cfg(test)]
 mod worker_cases;
@@ -58,6 +64,9 @@ pub const WORKERS: &str = "files-workers";
 /// The name of the scenario that adds conditional writes of objects.
 pub const OBJECTS: &str = "s3";
 
+/// The name of the scenario in which chunks become stripes, and change their layout.
+pub const CODED: &str = "files-coded";
+
 /// Runs the scenario with one seed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_as(NAME, seed, options)
@@ -71,6 +80,11 @@ pub fn run_with_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<
 /// Runs the scenario with S3's clients too. Odd seeds use workers.
 pub fn run_with_objects(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_as(OBJECTS, seed, options)
+}
+
+/// Runs the scenario with erasure coding, on six to ten chunkservers.
+pub fn run_with_stripes(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    run_as(CODED, seed, options)
 }
 
 fn run_as(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {

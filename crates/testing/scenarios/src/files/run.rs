@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use quorate_checker::models::Kv;
-use quorate_contracts::{NodeId, Random, Time};
+use quorate_contracts::{BUILD_LEVEL, LOWEST_LEVEL, NodeId, Random, Time};
 use quorate_files::{Config, Liveness};
 use quorate_sim::{Cluster, CoveragePoint};
 
 use super::audit;
 use super::clients::Clients;
-use super::deployment::{Deployment, quick_config};
+use super::deployment::{DECODED, Deployment, ENCODED, coding_config, quick_config};
 use super::faults::Losses;
 use super::host::Host;
 use super::model::BODY_BYTES_MAX;
@@ -30,6 +30,10 @@ const PHASES: Phases = Phases { tick: TICK, storm: STORM, recovery: Duration::fr
 const OBSERVER: NodeId = NodeId(1);
 /// The chunkserver that fails after recovery.
 const VICTIM: NodeId = NodeId(3);
+
+/// An action of the scenario with stripes, and the values that it chooses from.
+const CHANGE_CODING: &str = "change the setting for coding";
+const CODINGS: [&str; 5] = ["off", "auto", "auto", "2+2", "3+2"];
 
 pub(super) struct FileSystem {
     site: Deployment,
@@ -56,19 +60,28 @@ fn draw_config(random: &mut Random) -> Config {
         } else {
             1
         }),
+        // Compaction has other entries while an upgrade is held.
+        level: if random.derive("level").chance_ppm(250_000) { LOWEST_LEVEL } else { BUILD_LEVEL },
         ..quick_config()
     }
 }
 
 fn draw_hosts(script: &Script) -> (Vec<Host>, Targets) {
     let mut random = Random::new(script.seed).derive("files");
-    let config = draw_config(&mut random);
+    let mut config = draw_config(&mut random);
     let racks = 1 + random.below(3);
     let members = script.profile.nodes;
     let has_workers =
         script.name == super::WORKERS || (script.name == super::OBJECTS && script.seed % 2 == 1);
     let (with_disks, workers) = match has_workers {
         true => (random.below(3), random.between(3, 6)),
+        false if script.name == super::CODED => {
+            let Config { level, coding, coded_bytes_min, .. } = coding_config();
+            let code_after = Duration::from_millis(random.below(3_000));
+            let erase_within = Duration::from_secs(random.between(4, 30));
+            config = Config { level, coding, coded_bytes_min, code_after, erase_within, ..config };
+            (random.between(1, 3), random.between(5, 7))
+        }
         false => (members.min(5 + random.below(2)), 0),
     };
     let hosts = Vec::from_iter((0..members + workers).map(|index| {
@@ -85,7 +98,10 @@ fn draw_hosts(script: &Script) -> (Vec<Host>, Targets) {
 /// Draws the faults. Raft's membership changes are left to the `roster` scenario.
 pub(super) fn script(name: &str, seed: u64) -> Script {
     let profile = FaultProfile::of_seed(seed).without_ledger().with_workers_on_both_sides();
-    let script = Script::draw(name.into(), seed, profile).without(Action::changes_members);
+    let mut script = Script::draw(name.into(), seed, profile).without(Action::changes_members);
+    if name == super::CODED && seed.is_multiple_of(2) {
+        script = script.with_custom(CHANGE_CODING, 4_000);
+    }
     let (_, targets) = draw_hosts(&script);
     script.with(data_path::draw(&mut Random::new(seed).derive("data faults"), &targets, STORM))
 }
@@ -103,6 +119,9 @@ pub(super) fn simulation(script: Script, keep: Keep) -> Simulation<FileSystem> {
     let state = move |node, seed| disks.start(node, seed);
     let (mut cluster, mut site) = Deployment::alone(script.seed, options, hosts, state);
     script.prepare(keep, &mut cluster);
+    if script.name == super::CODED {
+        cluster.require_counts([ENCODED, DECODED]);
+    }
     site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
     let mut gateways = cluster.ids();
     if !workers.is_empty() {
@@ -211,6 +230,7 @@ impl Workload for FileSystem {
         self.poll(cluster)?;
         self.ticks += 1;
         self.check_masters(cluster)?;
+        self.site.count_coding(cluster);
         if self.ticks.is_multiple_of(8) {
             audit::check_durability(cluster, &self.site, &self.losses)?;
         }
@@ -232,6 +252,11 @@ impl Workload for FileSystem {
             Action::DataPath { node, fault, pick } => {
                 self.site.inject(cluster, &mut self.losses, node, fault, &mut Random::new(pick))?;
             }
+            Action::Custom { name: CHANGE_CODING, pick, .. } => {
+                let coding = CODINGS[pick as usize % CODINGS.len()];
+                cluster.annotate(None, || format!("files.coding is {coding}"));
+                self.site.tune(cluster, |config| config.coding = coding.parse().ok());
+            }
             _ => {}
         }
         Ok(())
@@ -248,7 +273,14 @@ impl Workload for FileSystem {
             let seen = cluster.ids().into_iter().try_for_each(|node| self.sees_all(cluster, node));
             let tidy =
                 seen.and_then(|()| audit::check_no_leftovers(cluster, &mut self.site, OBSERVER));
-            Some(Failure::liveness("repair and cleanup finish", tidy.err()?))
+            if let Err(what) = tidy {
+                return Some(Failure::liveness("repair and cleanup finish", what));
+            }
+            self.site.hosts[&OBSERVER].config.coding?;
+            Some(Failure::liveness(
+                "deleted bytes are erased",
+                audit::check_erased(cluster, &self.site).err()?,
+            ))
         }))
     }
 

@@ -8,7 +8,7 @@ use quorate_files::{HEADER_BYTES, Space, Volume, file_name};
 use quorate_namespace::ChunkId;
 
 /// The position of the chunk id in a chunk file.
-const ID: std::ops::Range<usize> = 12..20;
+pub(super) const ID: std::ops::Range<usize> = 12..20;
 
 pub(super) struct Stock {
     pub(super) chunks: BTreeSet<ChunkId>,
@@ -18,7 +18,7 @@ pub(super) struct Stock {
     staged: BTreeMap<String, Vec<u8>>,
 }
 
-fn chunk_of(name: &str) -> Option<ChunkId> {
+pub(super) fn chunk_of(name: &str) -> Option<ChunkId> {
     u64::from_str_radix(name.strip_suffix(".chunk")?, 16).ok().map(ChunkId)
 }
 
@@ -57,6 +57,10 @@ impl Volume for Stock {
         file[ID].copy_from_slice(&chunk.0.to_be_bytes());
         let [start, end] = [offset as usize, offset as usize + length].map(|at| at.min(file.len()));
         Ok(Bytes::from(file).slice(start..end))
+    }
+
+    fn truncate(&mut self, name: &str, _: u64) -> io::Result<()> {
+        unreachable!("no append to {name} is torn")
     }
 
     fn sync(&mut self, _: &str) -> io::Result<()> {

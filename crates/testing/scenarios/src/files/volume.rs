@@ -20,6 +20,8 @@ pub(super) enum Hang {
 pub(super) struct SimVolume {
     directory: Directory<String>,
     pub(super) is_full: bool,
+    /// The size of a disk on which files take space.
+    pub(super) capacity: Option<u64>,
     pub(super) is_unmounted: bool,
     /// The jobs that do not end while this is set.
     pub(super) hang: Option<Hang>,
@@ -46,6 +48,12 @@ impl SimVolume {
 
     pub(super) fn lose_power(&mut self, random: &mut Random) {
         self.directory.crash(random, CrashFaults::torn(0));
+    }
+
+    /// The bytes of a file, if it exists.
+    pub(super) fn content(&mut self, name: &str) -> Option<Bytes> {
+        let file = self.directory.file_mut(name).ok()?;
+        Some(file.read(0, file.bytes() as usize).into())
     }
 
     /// Flips a bit. Positions past the end wrap around.
@@ -86,7 +94,10 @@ impl Volume for SimVolume {
 
     fn space(&mut self) -> io::Result<Space> {
         self.check_mounted()?;
-        Ok(Space { capacity: CAPACITY, free: if self.is_full { 0 } else { CAPACITY } })
+        let capacity = self.capacity.unwrap_or(CAPACITY);
+        let used =
+            self.capacity.map_or(0, |_| self.directory.files().map(|(_, it)| it.bytes()).sum());
+        Ok(Space { capacity, free: if self.is_full { 0 } else { capacity.saturating_sub(used) } })
     }
 
     fn create(&mut self, name: &str) -> io::Result<()> {
@@ -111,6 +122,11 @@ impl Volume for SimVolume {
     fn read(&mut self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
         self.open()?;
         Ok(self.directory.file_mut(name)?.read(offset, length).into())
+    }
+
+    fn truncate(&mut self, name: &str, size: u64) -> io::Result<()> {
+        self.change()?;
+        self.directory.file_mut(name).map(|file| file.trim(size))
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {

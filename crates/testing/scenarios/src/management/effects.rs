@@ -222,6 +222,7 @@ impl Site {
                 let losses = Vec::from_iter(self.services.loss_by(cluster, node, &departure));
                 self.finish(cluster, node, AT_ONCE, done, losses);
             }
+            Query::LackOfRoom(_, done) => self.finish(cluster, node, AT_ONCE, done, None),
             Query::FreeDisk(done) => self.finish(cluster, node, AT_ONCE, done, Some(u64::MAX)),
             Query::MemoryDemands(_, done) => {
                 let leads = cluster.raft(GroupId::SYSTEM, node).is_some_and(|it| it.is_leader());

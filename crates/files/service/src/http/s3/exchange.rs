@@ -35,11 +35,11 @@ pub(super) fn unavailable(refusal: Response) -> Error {
 }
 
 fn settled(result: std::result::Result<Outcome, quorate_files::Error>) -> Result<Done> {
-    use quorate_files::Error::{Busy, NoSpace, Shortage, TooLarge, Unknown};
+    use quorate_files::Error::{Busy, FreeingSpace, NoSpace, Shortage, TooLarge, Unknown};
     let convert = |error: quorate_files::Error| {
         let code = match error {
             Unknown => Code::InternalError,
-            Busy | Shortage => Code::SlowDown,
+            Busy | Shortage | FreeingSpace => Code::SlowDown,
             NoSpace => Code::InsufficientStorage,
             TooLarge => Code::EntityTooLarge,
             _ => Code::ServiceUnavailable,
