@@ -31,6 +31,22 @@ def wait_for_replicas(cluster: Nodes, seconds: float = PATIENCE_S) -> None:
         eventually(check, seconds=seconds)
 
 
+def space(cluster: Nodes) -> Any:
+    with cluster.admin.webhdfs() as files:
+        return eventually(lambda: files.ask("GETHEALTH"))["space"]
+
+
+def wait_for_layout(cluster: Nodes, layout: str | None, ratio_max: float) -> None:
+    """Waits until the chunks have this layout, or are copies, and their old forms have left the disks."""
+
+    def check() -> None:
+        found = space(cluster)
+        assert (found["layout"], bool(found["stripes"]), found["coding_bytes"]) == (layout, bool(layout), 0), found
+        assert found["used_bytes"] <= ratio_max * found["stored_bytes"], found
+
+    eventually(check)
+
+
 def store_only_on_workers(node: Node) -> None:
     node.configure({"files.chunkserver": node.is_worker})
 

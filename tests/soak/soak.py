@@ -5,6 +5,7 @@ import contextlib
 import functools
 import heapq
 import itertools
+import random
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -13,6 +14,7 @@ from pathlib import Path
 from botocore.exceptions import ClientError
 from kazoo.exceptions import KazooException
 
+from tests.files.chunks import wait_for_layout
 from tests.harness import PATIENCE_S, QUORATE, Cluster, Node, Refused, background, eventually, expect_error, faults, step
 from tests.workloads import EtcdLoad, FilesLoad, JobsLoad, Loads, RedisLoad, S3Load, ZooKeeperLoad
 from tests.workloads.guests import GuestLoad
@@ -42,7 +44,8 @@ HOST_FAULTS: dict[str, faults.Fault] = {
     "hanging-disk": faults.hanging_disk,
 }
 # With small segments, a few minutes include snapshots and the end of a full disk's reserve.
-CONFIG = {"segment_bytes": 4 << 20, "log_reserve_bytes": 1 << 20, "digest_interval_ms": 3000, "jobs.slots": 1}
+CONFIG = {"segment_bytes": 4 << 20, "log_reserve_bytes": 1 << 20, "digest_interval_ms": 3000, "jobs.slots": 1, "files.code_after_ms": 3000}
+COLD = random.Random(1).randbytes(2 << 20)
 
 
 def soak(schedule: str, binary: Path = QUORATE, patience_s: float = PATIENCE_S) -> None:
@@ -51,6 +54,7 @@ def soak(schedule: str, binary: Path = QUORATE, patience_s: float = PATIENCE_S) 
     expect_error("rejected by a member.*this node was removed")
     with Cluster(3, 2, binary=binary, clocks=True, disks=True, config=CONFIG) as cluster:
         cluster.quorate("redis create queue --maxmemory 32M --shards 2")
+        store_stripes(cluster)
         loads = Loads(cluster, WORKLOADS, nodes=cluster.voters[:2], roaming=True, pause_s=1.5, timeout_s=5)
         for load in loads:
             # A full disk or a rotation makes a node refuse. The client must still make progress.
@@ -60,10 +64,22 @@ def soak(schedule: str, binary: Path = QUORATE, patience_s: float = PATIENCE_S) 
         with loads, run.observed():
             run.play(events)
             run.settle()
+        assert cluster.admin.webhdfs().get("/cold") == COLD
         with step("no job is left"):
             eventually(lambda: assert_no_jobs(cluster))
         with step("the last backup is restored"):
             run.restore()
+
+
+def store_stripes(cluster: Cluster) -> None:
+    """The schedule's faults, drains and removals then also meet coded data."""
+    with step("a file is coded, and read with a host away"):
+        cluster.admin.webhdfs().put("/cold", COLD)
+        wait_for_layout(cluster, "2+2", 2.1)
+        [block] = cluster.admin.json("fs stat /cold")[0]["blocks"]
+        with faults.killed(cluster[max(block["nodes"])]):
+            assert cluster.admin.webhdfs().get("/cold") == COLD
+        cluster.wait_until_healthy()
 
 
 def assert_no_jobs(cluster: Cluster) -> None:
@@ -200,5 +216,6 @@ class Run:
         with Cluster(binary=self.cluster.binary, init=f"--from {source}", healthy=False, config=CONFIG) as restored:
             restored.quorate(f"restore --repository {source} --finish")
             restored.wait_until_healthy()
+            assert restored.admin.webhdfs().get("/cold") == COLD
             for load in self.loads:
                 load.read_back(restored.admin, before=began)
