@@ -36,6 +36,11 @@ class Server:
     def connect(self) -> Any:
         return User().redis(self.address, protocol=2)
 
+    def flush_all(self) -> None:
+        """FLUSHALL kills the child that has sent a snapshot, and Redis then drops the replica that it was for."""
+        wait_until("the end of the transfer", lambda: not self.client.info()["rdb_bgsave_in_progress"])
+        self.client.flushall()
+
 
 class Servers(contextlib.ExitStack):
     """Starts real servers, each in its own directory."""
@@ -156,7 +161,7 @@ def test_what_one_primary_of_a_cluster_does_alone_is_refused(servers, tmp_path):
     second.client.set("{c}", 1)
     assert "redis     2 keys" in user.shell(f"{QUORATE} import redis --live {first.address}")
     process = follow(user, first)
-    second.client.flushall()
+    second.flush_all()
     assert "only one primary" in cut_over(process, 65)
     process = follow(user, first)
     first.client.execute_command("CLUSTER", "SETSLOT", 9, "MIGRATING", second.client.execute_command("CLUSTER", "MYID"))
@@ -241,7 +246,7 @@ def test_one_server_is_followed_into_shards(shared, servers):
     source = servers.start()
     process = follow(shared.admin, source, "--instance wide --shards 2 --maxmemory 32M")
     source.client.set("gone", 1)
-    source.client.flushall()
+    source.flush_all()
     source.client.mset({"a": 1, "b": 2, "c": 3, "d": 4, "large": "x" * 3_000_000})
     source.client.delete("c", "d")
     source.client.set("larger", "y" * 4_000_000, pxat=32_503_680_000_000)
