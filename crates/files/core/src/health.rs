@@ -82,7 +82,7 @@ pub struct CodingCensus {
     pub savings_bytes: u64,
     /// The total size of the chunks that are too short to be coded.
     pub tiny_bytes: u64,
-    /// The chunks whose move would even out the disks.
+    /// The number of chunks that rebalancing can move.
     pub movable: u64,
 }
 

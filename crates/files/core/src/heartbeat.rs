@@ -73,14 +73,14 @@ pub(crate) struct Orders {
     pub(crate) session: u64,
     pub(crate) fence: Fence,
     pub(crate) delete: Vec<ChunkId>,
-    pub(crate) copy: Vec<Order>,
+    pub(crate) copy: Vec<WorkOrder>,
     /// The live nodes that take forwarded records, sorted by id. If empty, the last list applies.
     pub(crate) live: Vec<NodeId>,
 }
 
 /// Work that takes one of a chunkserver's slots for copies.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
+pub(crate) enum WorkOrder {
     Copy(CopyOrder),
     Restore(RestoreOrder),
     Encode(EncodeOrder),
@@ -106,7 +106,7 @@ pub(crate) struct EncodeOrder {
     pub(crate) hosts: Vec<NodeId>,
 }
 
-impl Order {
+impl WorkOrder {
     /// The chunk or the fragment that the node reports until it has finished.
     pub(crate) fn subject(&self) -> ChunkId {
         match self {
@@ -147,7 +147,7 @@ const TAGGED: u64 = 0;
 const RESTORE: u8 = 1;
 const ENCODE: u8 = 2;
 
-impl WireFormat for Order {
+impl WireFormat for WorkOrder {
     fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Copy(order) => out.put(order),
@@ -222,17 +222,17 @@ mod tests {
         let source = StripeMap { stripe, holders };
         for (order, expected) in [
             (
-                Order::Encode(EncodeOrder { chunk, length: 5, layout, hosts: vec![NodeId(2)] }),
+                WorkOrder::Encode(EncodeOrder { chunk, length: 5, layout, hosts: vec![NodeId(2)] }),
                 "0000000000000000020000000000000007000000050201000000010000000000000002",
             ),
             (
-                Order::Restore(RestoreOrder { chunk, source, hashes: Vec::new() }),
+                WorkOrder::Restore(RestoreOrder { chunk, source, hashes: Vec::new() }),
                 "0000000000000000010000000000000007000000000000000700000000000000080201000000050200\
                  000000000000060000000300000100000000000000020100000000",
             ),
         ] {
             assert_eq!(quorate_contracts::hex(&order.to_bytes()), expected);
-            assert_eq!(Order::from_bytes(&order.to_bytes()), Ok(order));
+            assert_eq!(WorkOrder::from_bytes(&order.to_bytes()), Ok(order));
         }
     }
 

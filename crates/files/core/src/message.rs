@@ -157,7 +157,7 @@ mod tests {
     use quorate_contracts::Random;
 
     use super::*;
-    use crate::heartbeat::{CopyOrder, Holding, Order};
+    use crate::heartbeat::{CopyOrder, Holding, WorkOrder};
 
     #[test]
     fn a_mutated_header_is_refused_or_re_encodes_to_the_same_bytes() {
@@ -191,7 +191,7 @@ mod tests {
         let changes = vec![(chunk, Some(Holding { length: 5, growing: true }))];
         let heartbeat =
             Heartbeat { boot: 1, sequence: 2, rack: "r".into(), changes, ..Heartbeat::default() };
-        let copy = vec![Order::Copy(CopyOrder { chunk, length: 5, sources: nodes() })];
+        let copy = vec![WorkOrder::Copy(CopyOrder { chunk, length: 5, sources: nodes() })];
         let encoded = [
             Head::Append { route, offset: 3, sums: vec![4], tail: Tail { length: 5, sum: 6 } },
             Head::Synced { chunk, length: 5 },

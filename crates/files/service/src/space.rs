@@ -42,7 +42,7 @@ pub struct Space {
     pub rebalance_seconds_left: Option<u64>,
     /// The age of the oldest deleted bytes that share a chunk with live ones.
     pub unerased_seconds: Option<u64>,
-    /// The first of the chunks whose deleted bytes are past `erase_within_ms`.
+    /// Up to 20 chunks that still hold deleted bytes after `erase_within_ms`.
     pub overdue_chunks: Vec<u64>,
     /// The chunkservers that have been away for so long that they may hold such bytes.
     pub absent_nodes: Vec<NodeId>,

@@ -88,7 +88,7 @@ pub(crate) enum Done {
         listing: Listing,
     },
     Read(Verified),
-    /// The replicas whose file is missing or has another size.
+    /// The replica files that are missing, or do not have the expected size.
     Resized(Vec<Resized>),
 }
 

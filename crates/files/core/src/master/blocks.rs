@@ -2,7 +2,7 @@
 //! into *blocks*. A pass examines
 //!
 //! - the blocks in which a chunk or a replica has changed, or that still need work,
-//! - some blocks in turn whose chunks wait for a conversion,
+//! - a few of the blocks with pending conversions, in rotation,
 //! - one further block in turn, which notices uneven disks and would correct a missed change,
 //! - and all blocks after a server's status has changed.
 

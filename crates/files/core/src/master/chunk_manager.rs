@@ -23,7 +23,7 @@ use super::sweep::Sweep;
 use crate::config::{Config, Tuning};
 use crate::error::Error;
 use crate::health::Replicas;
-use crate::heartbeat::{Fence, Heartbeat, Order, Orders};
+use crate::heartbeat::{Fence, Heartbeat, Orders, WorkOrder};
 use crate::link::Notice;
 use crate::places::Places;
 use crate::state::{Item, State};
@@ -260,7 +260,7 @@ impl ChunkManager {
         state: &State,
         node: NodeId,
         fence: Fence,
-    ) -> Option<Order> {
+    ) -> Option<WorkOrder> {
         let servers = &self.servers;
         let config = &self.config;
         let cluster = ClusterState { now, names: state.namespace(), servers, config };
@@ -269,9 +269,9 @@ impl ChunkManager {
             repair::next_order(&cluster, &mut self.sweep.work, server, &mut self.random)?;
         let mut source = None;
         match &order {
-            Order::Copy(copy) => source = copy.sources.first().copied(),
-            Order::Restore(_) => {}
-            Order::Encode(encode) => self.servers.count_placement(&encode.hosts),
+            WorkOrder::Copy(copy) => source = copy.sources.first().copied(),
+            WorkOrder::Restore(_) => {}
+            WorkOrder::Encode(encode) => self.servers.count_placement(&encode.hosts),
         }
         self.servers.summary.copies.add(order.subject(), node, source);
         let server = self.servers.by_id.get_mut(&node)?;

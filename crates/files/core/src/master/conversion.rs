@@ -164,7 +164,10 @@ impl Conversion {
     }
 
     fn target(&self, chunk: Chunk, config: &Config) -> Option<Layout> {
-        for_chunk(self.targets, chunk).filter(|_| chunk.length >= config.coded_bytes_min)
+        if chunk.length < config.coded_bytes_min {
+            return None;
+        }
+        for_chunk(self.targets, chunk)
     }
 
     /// Whether a chunk would be coded if it were longer.
@@ -211,8 +214,8 @@ impl Conversion {
             let savings = savings(forms, target);
             census.growing += u64::from(savings.is_none());
             census.savings_bytes += savings.unwrap_or(0);
-        } else if let Some(offer) =
-            for_chunk(self.offers, chunk).filter(|_| chunk.length >= config.coded_bytes_min)
+        } else if chunk.length >= config.coded_bytes_min
+            && let Some(offer) = for_chunk(self.offers, chunk)
         {
             census.savings_bytes += savings(forms, Some(offer)).unwrap_or(0);
         }
@@ -232,7 +235,7 @@ impl Conversion {
         let retire = current.map(|it| Step::Retire(it.stripe.first));
         // A stripe can be beyond repair while an old form is left, or after a recovery from a voter that lagged.
         if current.is_some_and(|it| it.spare_hosts(|_| true) < 0) {
-            return retire.filter(|_| forms.is_readable());
+            return if forms.is_readable() { retire } else { None };
         }
         if current.map(|it| it.stripe.layout) == target || !forms.is_readable() {
             return None;

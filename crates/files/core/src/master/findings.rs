@@ -29,7 +29,7 @@ pub(super) struct Findings {
     pub(super) to_seal: Vec<ChunkId>,
     /// Sealed chunks that are mostly garbage, or too short to be coded.
     pub(super) sparse: Vec<ChunkId>,
-    /// The chunks whose stripe should give way to copies.
+    /// The chunks to convert from a stripe back to copies.
     pub(super) to_retire: Vec<ChunkId>,
     /// The stripes that have no files left.
     pub(super) to_drop: Vec<ChunkId>,

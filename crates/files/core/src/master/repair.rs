@@ -17,7 +17,7 @@ use super::forms::Forms;
 use super::placement::Placement;
 use super::server::Server;
 use super::work::WorkList;
-use crate::heartbeat::{CopyOrder, EncodeOrder, Order, RestoreOrder};
+use crate::heartbeat::{CopyOrder, EncodeOrder, RestoreOrder, WorkOrder};
 
 /// The maximum number of work list entries examined per heartbeat.
 pub(super) const EXAMINED_MAX: usize = 512;
@@ -82,7 +82,7 @@ pub(super) fn next_order(
     work: &mut WorkList,
     server: &Server,
     random: &mut Random,
-) -> Option<(Order, Option<u32>)> {
+) -> Option<(WorkOrder, Option<u32>)> {
     let summary = &cluster.servers.summary;
     let config = cluster.config;
     let has_room = server.copies().count() < config.copies_per_server
@@ -100,7 +100,7 @@ pub(super) fn next_order(
         && work.repairs.is_empty()
         && let Some(order) = take_conversion(cluster, &mut work.conversions, server, random)
     {
-        return Some((Order::Encode(order), None));
+        return Some((WorkOrder::Encode(order), None));
     }
     if taken.is_none() && may_move {
         taken = take_fitting(cluster, &mut work.moves, MOVES_EXAMINED_MAX, server);
@@ -117,12 +117,12 @@ fn copy_order(
     file: ChunkId,
     forms: &Forms<'_>,
     random: &mut Random,
-) -> Order {
+) -> WorkOrder {
     let copies = &forms.copies;
     let has_copy = copies.intact().next().is_some();
     if let Some(stripe) = forms.current().or_else(|| forms.best_stripe().filter(|_| !has_copy)) {
         let hashes = cluster.names.fragment_hashes(&stripe.stripe);
-        return Order::Restore(RestoreOrder { chunk: file, source: stripe.map(), hashes });
+        return WorkOrder::Restore(RestoreOrder { chunk: file, source: stripe.map(), hashes });
     }
     let mut sources: Vec<&Server> = copies.holders().collect();
     let is_short = |source: &Server| copies.short.iter().any(|short| short.node == source.node);
@@ -131,7 +131,7 @@ fn copy_order(
         (it.liveness, is_short(it), it.has_hanging_disk(), load, random.next_u64())
     });
     let sources = sources.iter().map(|source| source.node).collect();
-    Order::Copy(CopyOrder { chunk: file, length: copies.chunk.length, sources })
+    WorkOrder::Copy(CopyOrder { chunk: file, length: copies.chunk.length, sources })
 }
 
 /// Takes the first entry of a list of which the server can copy a file. Entries that need no copy are dropped.

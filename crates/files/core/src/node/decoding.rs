@@ -44,7 +44,7 @@ pub(super) struct Decodings {
     running: BTreeMap<u64, Decoding>,
     /// The memory of all shards.
     pub(super) bytes: usize,
-    /// The id of each fetch whose decoding has ended, with a prefix of its range.
+    /// The finished decodings, by fetch id. A result may cover only the start of the range.
     pub(super) ended: Vec<(u64, Result<Bytes, Shortfall>)>,
 }
 

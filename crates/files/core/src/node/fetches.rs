@@ -180,7 +180,7 @@ impl Fetches {
         }
     }
 
-    /// Continues the fetches whose decodings have ended. Returns false if there were none.
+    /// Passes each finished decoding to its fetch. Returns false if none has finished.
     pub(super) fn collect_decodings(&mut self, cx: &mut Context) -> bool {
         let ended = std::mem::take(&mut self.decodings.ended);
         let has_any = !ended.is_empty();

@@ -39,7 +39,7 @@ use crate::disk::{DiskDone, Done, Purpose, Work};
 use crate::error::Error;
 use crate::health::{Counters, DiskHealth};
 use crate::heartbeat::Heartbeat;
-use crate::heartbeat::{Order, Orders};
+use crate::heartbeat::{Orders, WorkOrder};
 use crate::link::{Call, FromMaster, Job, Notice};
 use crate::message::{Head, Message};
 use crate::piece::Piece;
@@ -322,9 +322,11 @@ impl DataNode {
         for order in orders.copy {
             appends.close(store, order.subject());
             match order {
-                Order::Copy(order) => self.copies.copy(cx, store, &mut self.downloads, order),
-                Order::Restore(order) => self.copies.restore(cx, store, &mut self.downloads, order),
-                Order::Encode(order) => self.conversions.start(cx, order),
+                WorkOrder::Copy(order) => self.copies.copy(cx, store, &mut self.downloads, order),
+                WorkOrder::Restore(order) => {
+                    self.copies.restore(cx, store, &mut self.downloads, order)
+                }
+                WorkOrder::Encode(order) => self.conversions.start(cx, order),
             }
         }
     }

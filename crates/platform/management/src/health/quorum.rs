@@ -107,7 +107,8 @@ fn spare_voters<S: ServiceStatuses>(cluster: &Cluster<'_, S>, voters: &[NodeId])
     well.len().saturating_sub(voters.len() / 2 + 1)
 }
 
-/// Names a rack whose loss would stop the cluster, if other hosts could vote instead.
+/// Reports a rack that holds too many voters for the cluster to survive its loss.
+/// There is no finding if the other racks have too few hosts to spread the voters.
 fn examine_racks<S>(cluster: &Cluster<'_, S>, voters: &[NodeId], found: &mut Findings) {
     let mut racks = BTreeMap::<&str, Vec<NodeId>>::new();
     for node in cluster.answers().filter(|it| !it.rack.is_empty() && !it.draining) {

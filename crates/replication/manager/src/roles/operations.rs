@@ -217,7 +217,7 @@ impl Node {
             self.propose(change).await?;
             return Ok(json!(Completed { done: format!("node {} is removed", node.0) }));
         }
-        // An operator who repeats the command must not learn "no such node" while a group needs its vote.
+        // The command may be a retry. Do not answer "no such node" while a group still needs the node's vote.
         let Placement { roster, table } = self.placement();
         if table.has_removed(node) && !self.wait_for_groups(roster.version, Goal::Listed).await {
             let cause = format!("some groups may still need node {}; keep it running", node.0);

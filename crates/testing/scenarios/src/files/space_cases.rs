@@ -20,7 +20,7 @@ impl Case {
         self.health().servers.iter().map(|it| it.used()).collect()
     }
 
-    /// Creates seven workers whose disks have this size each.
+    /// Creates seven workers, each with a disk of `capacity` bytes.
     fn with_disks_of(capacity: u64, config: &Config) -> Self {
         let mut hosts = hosts(7, &Config { reserve_bytes: 1, ..config.clone() });
         hosts.iter_mut().flat_map(|it| &mut it.volumes).for_each(|it| it.capacity = Some(capacity));
