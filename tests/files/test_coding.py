@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import random
+import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -122,6 +123,40 @@ def test_coded_files_take_appends_snapshots_damage_and_a_backup(tmp_path):
     with Cluster(1, init=f"--from {tmp_path}", healthy=False) as restored:
         restored.quorate(f"restore --repository {tmp_path} --finish")
         assert restored.admin.webhdfs().get("/data/log") == data + more
+
+
+@pytest.mark.long
+def test_coded_objects_take_copies_versions_quotas_a_job_and_a_recovery():
+    words = b"to be or not to be\n" * 200_000
+    with Cluster(3, 4, config=CONFIG | {"files.code_after_ms": 1000}) as cluster:
+        photos = Photos(cluster)
+        s3, large = photos.user.s3(), photos.objects["large"]
+        s3.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
+        s3.put_object(Bucket="photos", Key="words", Body=words)
+        quota = cluster.quorate("fs quota /photos")
+        wait_for_layout(cluster, "4+2", 1.7)
+        assert cluster.quorate("fs quota /photos") == quota
+        with faults.killed(*cluster.workers[:2]):
+            s3 = photos.user.s3(cluster[1])
+            s3.copy_object(Bucket="photos", Key="copy", CopySource="photos/large")
+            s3.put_object(Bucket="photos", Key="large", Body=b"newer")
+            assert s3.get_object(Bucket="photos", Key="large", VersionId="null")["Body"].read() == large
+            s3.delete_object(Bucket="photos", Key="large", VersionId="null")
+            s3.copy_object(Bucket="photos", Key="large", CopySource="photos/copy")
+            cluster.quorate("mr run wordcount --input /photos/words --output /counts --reduces 1")
+            assert cluster.quorate("fs cat /counts/part-00000").split() == "be 400000 not 200000 or 200000 to 400000".split()
+        wait_for_replicas(cluster)
+        with step("two of three voters are lost"):
+            cluster.kill()
+            for node in cluster.voters[1:]:
+                cluster.forget(node)
+            [id, *_] = re.findall(r"--join (\w{16})", cluster.quorate(f"recover --config {cluster[1].config_file} --give-up 2,3 2>&1"))
+            for node in cluster.workers:
+                cluster.quorate(f"recover --config {node.config_file} --join {id}")
+            cluster.start()
+            eventually(photos.check)
+            wait_for_layout(cluster, "2+2", 2.2)
+            photos.check()
 
 
 @contextlib.contextmanager

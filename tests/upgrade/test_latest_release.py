@@ -2,13 +2,15 @@
 
 import functools
 import os
+import random
 import shutil
 
 import pytest
 
+from tests.files.chunks import live_servers, space, wait_for_layout
 from tests.guests.replicas import MODULES, expose_guests
-from tests.harness import QUORATE, Cluster, eventually, step, tools, wait_until
-from tests.workloads import STORES, JobsLoad, Loads, RedisLoad
+from tests.harness import MIB, QUORATE, Cluster, eventually, faults, step, tools, wait_until
+from tests.workloads import STORES, FilesLoad, JobsLoad, Loads, RedisLoad, S3Load
 
 from .builds import LATEST
 
@@ -102,6 +104,53 @@ def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
             cluster.quorate("upgrade --finish")
             wait_until("the new level", lambda: levels(cluster, "cluster") == levels(cluster, "build") != {old_level})
         cluster.wait_until_healthy()
+
+
+def test_an_upgraded_cluster_codes_on_request_and_its_backup_fits_into_less_than_two_copies(tmp_path):
+    config = {"files.chunk_bytes": MIB, "files.reserve_bytes": 0}
+    objects = {str(number): random.randbytes(random.randrange(8 * MIB)) for number in range(60)}
+    stored = sum(map(len, objects.values()))
+    repository = tmp_path / "repository"
+
+    def back_up():
+        cluster.quorate(f"backup --repository {repository} --unencrypted-secrets")
+        return sum(it.stat().st_size for it in repository.rglob("*") if it.is_file())
+
+    def check(user):
+        s3 = user.s3()
+        assert all(s3.get_object(Bucket="photos", Key=key)["Body"].read() == data for key, data in objects.items())
+
+    with Cluster(3, 4, binary=install(LATEST.path, tmp_path), config=config) as cluster:
+        user = cluster.add_user("ann", "s3:photos")
+        user.s3().create_bucket(Bucket="photos")
+        for key, data in objects.items():
+            user.s3().put_object(Bucket="photos", Key=key, Body=data)
+        first = back_up()
+        with Loads(cluster, [FilesLoad, S3Load], roaming=True, pause_s=0.5) as loads:
+            install(QUORATE, tmp_path)
+            cluster.quorate("upgrade")
+            with step("the copies stay until the operator agrees"):
+                cluster.quorate("config set files.code_after_ms 1s")
+                wait_until("an offer", lambda: "`quorate config set files.coding auto` would free" in cluster.quorate("status"))
+                loads.wait_for_progress(rounds=5)
+                assert not space(cluster)["stripes"]
+            cluster.quorate("config set files.coding auto")
+            wait_for_layout(cluster, "4+2", 1.6)
+        check(user)
+        assert back_up() < first + stored / 50
+        cluster.quorate("config unset files.code_after_ms")
+        back_up()
+
+    def use_small_disk(node):
+        faults.mount_disk(node.cluster, node.dir / "disk", str(int(1.8 * stored / 7)))
+        node.configure({"files.directories": [str(node.dir / "disk")]})
+
+    with Cluster(3, 4, init=f"--from {repository}", prepare=use_small_disk, config=config, healthy=False) as restored:
+        wait_until("seven chunkservers", lambda: len(live_servers(restored)) == 7)
+        restored.quorate(f"restore --repository {repository} --finish", timeout=600)
+        print(restored.quorate("fs health"))
+        check(restored.admin)
+        eventually(lambda: restored.quorate("fs fsck --read"))
 
 
 @pytest.mark.parametrize(("nodes", "commands", "refusals"), [

@@ -18,7 +18,8 @@ pub enum Error {
     Busy,
     /// The servers that have the bytes do not answer in time, are out of descriptors or memory, or their disks hang.
     #[error(
-        "the chunkservers are overloaded or short of descriptors or memory, or their disks hang; try again later"
+        "the chunkservers that have the data are down, overloaded or short of descriptors or memory, or their disks hang; \
+         see `quorate fs health` and try again later"
     )]
     Shortage,
     /// A record or a command exceeds its limit.

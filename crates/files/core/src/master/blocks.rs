@@ -153,7 +153,7 @@ mod tests {
             let found: Vec<u64> = chunks.range(ids.start.0..ids.end.0).copied().collect();
             let census = Census { chunks: found.len() as u64, ..Census::default() };
             let counts = Counts { census, ..Counts::default() };
-            blocks.record(Some(counts).filter(|_| !found.is_empty()), !found.contains(&55));
+            blocks.record((!found.is_empty()).then_some(counts), !found.contains(&55));
             examined.push(ids.start.0);
         }
         assert_eq!(blocks.total().census.chunks, chunks.len() as u64);

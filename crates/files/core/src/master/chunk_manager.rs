@@ -10,7 +10,7 @@ use quorate_namespace::{Chunk, ChunkId, Command, Layout};
 use super::blocks::Counts;
 use super::cluster_state::ClusterState;
 use super::compaction::Compaction;
-use super::conversion::{Step, VoterProgress};
+use super::conversion::{CROWDED_FULLNESS, Step, VoterProgress};
 use super::erasure;
 use super::forms::Forms;
 use super::io::Reply;
@@ -153,8 +153,11 @@ impl ChunkManager {
         let mut avoided = Vec::from_iter(crowded.iter().copied().filter(|it| !avoid.contains(it)));
         avoided.extend(avoid);
         let chain = placement.chain(replication.max(1).into(), &avoided, &mut self.random);
+        let is_crowded = |it: &Server| it.fullness_with(self.config.chunk_bytes) > CROWDED_FULLNESS;
         let is_tight = match &chain {
-            Ok(chain) => chain.iter().any(|node| crowded.contains(node)),
+            Ok(chain) => {
+                conversion.has_stripes_as_target() && self.servers.able(chain).any(is_crowded)
+            }
             Err(error) => *error == Error::NoSpace,
         };
         let is_freeing_space = || {

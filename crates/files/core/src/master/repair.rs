@@ -120,7 +120,8 @@ fn copy_order(
 ) -> WorkOrder {
     let copies = &forms.copies;
     let has_copy = copies.intact().next().is_some();
-    if let Some(stripe) = forms.current().or_else(|| forms.best_stripe().filter(|_| !has_copy)) {
+    let source = if has_copy { forms.current() } else { forms.current().or(forms.best_stripe()) };
+    if let Some(stripe) = source {
         let hashes = cluster.names.fragment_hashes(&stripe.stripe);
         return WorkOrder::Restore(RestoreOrder { chunk: file, source: stripe.map(), hashes });
     }

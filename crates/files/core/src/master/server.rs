@@ -151,7 +151,13 @@ impl Server {
 
     /// The used fraction of the room for chunks. Unlike [`Self::usage`], it allows for other files on the disks.
     pub(super) fn fullness(&self) -> f64 {
-        self.used as f64 / self.used.saturating_add(self.free()).max(1) as f64
+        self.fullness_with(0)
+    }
+
+    /// The fullness once the chunks that no heartbeat has reported yet have reached this size.
+    pub(super) fn fullness_with(&self, chunk_bytes: u32) -> f64 {
+        let unreported = self.placed as f64 * f64::from(chunk_bytes);
+        (self.used as f64 + unreported) / self.used.saturating_add(self.free()).max(1) as f64
     }
 
     /// The number of chunks that the server is receiving.

@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::{Config, Health, Reply, Request, Volume, file_name};
-use quorate_namespace::{Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent};
+use quorate_namespace::{
+    Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent, FragmentHash, Layout,
+};
 use quorate_sim::{Cluster, WorldOptions};
 
 use super::case::Case;
@@ -22,6 +24,7 @@ use crate::{Failure, guarded};
 
 const VOTERS: u64 = 3;
 const CHUNK_BYTES: u32 = 64;
+const LAYOUT: Layout = Layout { data: 4, parity: 2 };
 const CHUNKS_PER_FILE: u64 = 500;
 const IDLE: Duration = Duration::from_secs(16);
 const STEP_MAX: Duration = Duration::from_secs(3_600);
@@ -48,15 +51,24 @@ pub struct Rate {
     pub bytes: f64,
 }
 
+/// The bytes that a master needs for each chunk.
+#[derive(Clone, Copy, Debug)]
+pub struct Cost {
+    /// The namespace's pages, which are on disk.
+    pub namespace_bytes: u64,
+    /// The locations, which are in memory.
+    pub location_bytes: u64,
+}
+
 /// What a run has measured. Times are simulated.
 #[derive(Clone, Copy, Debug)]
 pub struct Figures {
     /// The cluster.
     pub size: Size,
-    /// The namespace's memory per chunk, as the master estimates it.
-    pub namespace_bytes: u64,
-    /// The memory for the locations of a chunk's replicas.
-    pub location_bytes: u64,
+    /// What a chunk with three replicas costs a master.
+    pub copied: Cost,
+    /// The same for a chunk in a stripe of 4+2.
+    pub coded: Cost,
     /// The time from the start until the leader has all reports and has counted all chunks.
     pub loading: Duration,
     /// The traffic while nothing happens.
@@ -75,12 +87,16 @@ pub struct Figures {
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { size, namespace_bytes, location_bytes, lost, copies, connections, .. } = self;
+        let Self { size, lost, copies, connections, .. } = self;
         writeln!(f, "{} workers in {} racks, {} chunks", size.workers, size.racks, size.chunks)?;
-        writeln!(
-            f,
-            "  a master's memory per chunk: {namespace_bytes} bytes of namespace, {location_bytes} of locations"
-        )?;
+        for (form, Cost { namespace_bytes, location_bytes }) in
+            [("copied", self.copied), ("coded", self.coded)]
+        {
+            writeln!(
+                f,
+                "  on a master, per {form} chunk: {namespace_bytes} bytes of namespace, {location_bytes} of locations"
+            )?;
+        }
         writeln!(f, "  all chunks reported and counted after {:.0} s", self.loading.as_secs_f64())?;
         for (when, Rate { messages, bytes }) in [("idle", self.idle), ("repairing", self.repairing)]
         {
@@ -136,19 +152,25 @@ fn model_file() -> Bytes {
     volume.read(&file_name(ChunkId(1)), 0, 1 << 20).expect("the upload has made a chunk")
 }
 
-/// Worker `i` is in rack `i % racks`. A chunk has one replica in one rack, and two in another.
-fn hosts(size: Size, random: &mut Random) -> Vec<Host> {
-    let model = model_file();
-    let mut stocks: Vec<Stock> = (0..size.workers).map(|_| Stock::new(model.clone())).collect();
-    for chunk in 1..=size.chunks {
+/// The workers of each replica. A chunk has one in one rack, and two in another.
+fn replicas(size: Size, mut random: Random) -> impl Iterator<Item = (ChunkId, u64)> {
+    (1..=size.chunks).flat_map(move |chunk| {
         let first = chunk % size.workers;
         let rack = (first + 1 + random.below(size.racks - 1)) % size.racks;
         let count = (size.workers - rack).div_ceil(size.racks);
         let second = random.below(count);
         let third = (second + 1 + random.below(count - 1)) % count;
-        for worker in [first, rack + second * size.racks, rack + third * size.racks] {
-            stocks[worker as usize].chunks.insert(ChunkId(chunk));
-        }
+        [first, rack + second * size.racks, rack + third * size.racks]
+            .map(|it| (ChunkId(chunk), it))
+    })
+}
+
+/// Worker `i` is in rack `i % racks`.
+fn hosts(size: Size, files: impl Iterator<Item = (ChunkId, u64)>) -> Vec<Host> {
+    let model = model_file();
+    let mut stocks: Vec<Stock> = (0..size.workers).map(|_| Stock::new(model.clone())).collect();
+    for (id, worker) in files {
+        stocks[worker as usize].chunks.insert(id);
     }
     let voters = (0..VOTERS).map(|_| Host::new(config(String::new()), 0));
     let workers = (0..).zip(stocks).map(|(at, stock)| {
@@ -202,6 +224,30 @@ struct Run {
 }
 
 impl Run {
+    /// Creates the files, whose chunks the hosts already have.
+    fn new(seed: u64, hosts: Vec<Host>, chunks: u64) -> Result<Self, Failure> {
+        let Case { cluster, site, .. } = Case::create(seed, hosts, WorldOptions::production());
+        let mut run = Self { cluster, site, connections: 0 };
+        create_files(&mut run, chunks)?;
+        Ok(run)
+    }
+
+    /// Whether the leader has counted this many chunks, and none lacks a replica or a fragment.
+    fn has_counted(&self, chunks: u64) -> bool {
+        self.health()
+            .is_some_and(|it| (it.census.chunks, it.census.under_replicated) == (chunks, 0))
+    }
+
+    fn cost(&self, chunks: u64) -> Cost {
+        let leader =
+            self.cluster.leader().and_then(|it| self.cluster.replica(&self.site.masters, it));
+        let leader = leader.expect("it has counted");
+        Cost {
+            namespace_bytes: leader.machine().namespace().memory_bytes() / chunks,
+            location_bytes: leader.service().location_bytes() / chunks,
+        }
+    }
+
     fn health(&self) -> Option<Health> {
         self.site.health(&self.cluster, self.cluster.leader()?).filter(|health| !health.loading)
     }
@@ -259,21 +305,33 @@ impl Run {
     }
 }
 
+/// Starts a cluster whose chunks are all coded. The fragments are not real, so it cannot be repaired.
+fn measure_stripes(seed: u64, size: Size) -> Result<Cost, Failure> {
+    let width = LAYOUT.width() as u64;
+    let fragment = |number: u64| ChunkId(size.chunks + 1 + number);
+    let fragments = (0..size.chunks * width).map(|it| (fragment(it), it % size.workers));
+    let mut run = Run::new(seed, hosts(size, fragments), size.chunks)?;
+    let hashes = vec![FragmentHash([7; 32]); LAYOUT.width()];
+    for first in (0..size.chunks).step_by(CHUNKS_PER_FILE as usize) {
+        let numbers = (first..size.chunks).take(CHUNKS_PER_FILE as usize);
+        let begin = |it| Command::BeginStripe { chunk: ChunkId(it + 1), layout: LAYOUT };
+        apply(&mut run, numbers.clone().map(begin).collect())?;
+        let commit =
+            |it| Command::CommitStripe { first: fragment(it * width), hashes: hashes.clone() };
+        apply(&mut run, numbers.map(commit).collect())?;
+    }
+    run.wait_for("all fragments are reported", |run| run.has_counted(size.chunks))?;
+    Ok(run.cost(size.chunks))
+}
+
 fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
-    let hosts = hosts(size, &mut Random::new(seed).derive("stock"));
-    let Case { cluster, site, .. } = Case::create(seed, hosts, WorldOptions::production());
-    let mut run = Run { cluster, site, connections: 0 };
-    create_files(&mut run, size.chunks)?;
+    let coded = measure_stripes(seed, size)?;
+    let hosts = hosts(size, replicas(size, Random::new(seed).derive("stock")));
+    let mut run = Run::new(seed, hosts, size.chunks)?;
 
     let started = run.cluster.now();
-    let is_counted =
-        |health: Health| (health.census.chunks, health.census.under_replicated) == (size.chunks, 0);
-    let loaded =
-        run.wait_for("all chunks are reported", |run| run.health().is_some_and(is_counted))?;
-    let leader = run.cluster.leader().and_then(|it| run.cluster.replica(&run.site.masters, it));
-    let leader = leader.expect("it has counted");
-    let namespace_bytes = leader.machine().namespace().memory_bytes() / size.chunks;
-    let location_bytes = leader.service().location_bytes() / size.chunks;
+    let loaded = run.wait_for("all chunks are reported", |run| run.has_counted(size.chunks))?;
+    let copied = run.cost(size.chunks);
     let before =
         (run.wait_for("time passes", |run| run.cluster.now() >= loaded + IDLE)?, run.site.control);
     run.wait_for("time passes", |run| run.cluster.now() >= before.0 + IDLE)?;
@@ -301,7 +359,7 @@ fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
     let is_repaired = |run: &Run| is_nearly_done(run) && run.unsafe_chunks(size.chunks) == 0;
     let repair = run.wait_for("repair completes", is_repaired)?.since(before.0);
     let repairing = run.rate(before);
-    run.wait_for("the leader sees the repair", |run| run.health().is_some_and(is_counted))?;
+    run.wait_for("the leader sees the repair", |run| run.has_counted(size.chunks))?;
 
     let copies = (run.copies().min().unwrap_or(0), run.copies().max().unwrap_or(0));
     let share = lost / run.workers().count() as u64;
@@ -310,18 +368,7 @@ fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
     })?;
     let loading = loaded.since(started);
     let connections = run.connections;
-    Ok(Figures {
-        size,
-        namespace_bytes,
-        location_bytes,
-        loading,
-        idle,
-        repairing,
-        lost,
-        repair,
-        copies,
-        connections,
-    })
+    Ok(Figures { size, copied, coded, loading, idle, repairing, lost, repair, copies, connections })
 }
 
 #[cfg(test)]

@@ -147,6 +147,17 @@ fn full_disks_are_coded_without_the_delay_and_an_upload_waits_for_the_space() {
 }
 
 #[test]
+fn uploads_that_outrun_the_heartbeats_leave_room_for_coding() {
+    let mut case = Case::with_disks_of(3_000_000, &Config { code_after: HOUR, ..coding_config() });
+    for number in 0..50 {
+        let path = format!("/{number}");
+        let mut endings = (0..100).map(|_| case.write(4, &path, create(true), 200_000));
+        let ending = endings.find(|it| *it != Ending::Failed(Error::FreeingSpace));
+        assert_eq!(ending, Some(DONE), "{path}: {:?}", case.health());
+    }
+}
+
+#[test]
 fn conversions_that_need_more_space_stop_before_the_disks_are_full() {
     let mut case = Case::with_disks_of(3_000_000, &coding_config());
     for number in 0..40 {
