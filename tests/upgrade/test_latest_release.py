@@ -135,9 +135,12 @@ def test_an_upgraded_cluster_codes_on_request_and_its_backup_fits_into_less_than
                 loads.wait_for_progress(rounds=5)
                 assert not space(cluster)["stripes"]
             cluster.quorate("config set files.coding auto")
-            wait_for_layout(cluster, "4+2", 1.6)
+            wait_until("the stripes", lambda: space(cluster)["stripes"] >= stored // MIB)
+        # The loads replace files all the time, and those stay on the disks for half a minute.
+        wait_for_layout(cluster, "4+2", 1.6)
         check(user)
-        assert back_up() < first + stored / 50
+        from_loads = space(cluster)["stored_bytes"] - stored
+        assert back_up() < first + from_loads + stored / 100
         cluster.quorate("config unset files.code_after_ms")
         back_up()
 

@@ -50,6 +50,8 @@ pub(super) struct ChunkManager {
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
     compaction: Compaction,
+    /// Since when new chunks have found only servers that are nearly full.
+    tight_since: Option<Time>,
 }
 
 impl ChunkManager {
@@ -66,6 +68,7 @@ impl ChunkManager {
             inherited_serial: 0,
             deadline: None,
             compaction: Compaction::new(node),
+            tight_since: None,
         }
     }
 
@@ -160,11 +163,15 @@ impl ChunkManager {
             }
             Err(error) => *error == Error::NoSpace,
         };
+        self.tight_since = is_tight.then(|| self.tight_since.unwrap_or(now));
         let is_freeing_space = || {
             let narrowest = conversion.usual_target().map(|it| Layout { data: 2, ..it });
             let Counts { census, coding } = self.sweep.found.counts;
             let has_old_forms = census.surplus > 0 && coding.stripes > 0;
-            (coding.savings_bytes > 0 || has_old_forms)
+            // The sweep needs a few heartbeats to count the uploads that have filled the servers.
+            let is_counting =
+                self.tight_since.is_some_and(|since| now.since(since) < self.config.stale_after);
+            (coding.savings_bytes > 0 || has_old_forms || is_counting)
                 && !conversion.is_paused(now, summary, &self.config)
                 && narrowest.is_some_and(|it| has_old_forms || placement.can_place(it))
         };
