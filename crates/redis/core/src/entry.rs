@@ -9,6 +9,8 @@
 //! expire (3)
 //! batch (4)  node 8 | session 8 | number 8 | touches any key 1 | key hashes, 4 each | operations
 //! upgrade (5 for the dialect of Redis 7.4, 7 for that of Valkey)
+//! policy (6) version 4 | name
+//! transition (8) a change of the shard's phase
 //! operation  kind 1 | count 4 | strings
 //! ```
 //!
@@ -18,6 +20,8 @@
 
 use quorate_contracts::{Malformed, NodeId, Object, WireReader, WireWriter};
 use quorate_keyspace::{Args, Bounds, Dialect, Protocol, Subscription};
+
+use crate::store::Transition;
 
 const PROPOSED: u8 = 1;
 const EXECUTED: u8 = 2;
@@ -72,6 +76,7 @@ pub(crate) enum Entry<'a> {
         version: u32,
         policy: &'a str,
     },
+    Transition(Transition),
 }
 
 /// The operations that a node collected from its clients in one round.
@@ -119,6 +124,8 @@ pub(crate) enum Operation {
     Stage,
     /// A command whose long arguments are in the pieces: their places, then the other arguments.
     Staged,
+    /// Keys for a new shard: a `Fill`, in one string.
+    Fill,
 }
 
 /// The kinds of subscription, indexed by the number that represents them in the log.
@@ -132,6 +139,12 @@ pub(crate) struct Origin<'a> {
     pub(crate) db: usize,
     pub(crate) protocol: Protocol,
     pub(crate) user: &'a str,
+}
+
+/// Whether an entry must be on every replica's disk before it commits, whatever the durability. After a total outage,
+/// an old shard must still be frozen, and a new one must have all that it was sent.
+pub fn must_sync(entry: &[u8]) -> bool {
+    matches!(Entry::decode(entry), Ok((_, Entry::Transition(_))))
 }
 
 /// Hashes a key for conflict detection. A read waits only for writes to keys with the same hash.
@@ -203,6 +216,10 @@ impl<'a> Entry<'a> {
                 out.u32(*version);
                 out.bytes(policy.as_bytes());
             }
+            Self::Transition(transition) => {
+                begin(8, &[]);
+                out.put(transition);
+            }
             Self::Batch(batch) => {
                 begin(4, &[batch.node.0, batch.session.0, batch.number]);
                 out.bool(batch.touches_any);
@@ -235,6 +252,7 @@ impl<'a> Entry<'a> {
             5 => Self::Upgrade(Dialect::Redis74),
             6 => Self::SetPolicy { version: input.u32()?, policy: input.str()? },
             7 => Self::Upgrade(Dialect::Valkey),
+            8 => Self::Transition(input.get()?),
             _ => return Err(Malformed("unknown kind of entry")),
         };
         Ok((stamp, entry))
@@ -249,7 +267,7 @@ impl Batch<'_> {
 }
 
 impl Operation {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Origin,
         Self::Command,
         Self::Multi,
@@ -265,6 +283,7 @@ impl Operation {
         Self::Relay,
         Self::Stage,
         Self::Staged,
+        Self::Fill,
     ];
 
     pub(crate) fn encode(self, strings: Args<'_>, out: &mut Vec<u8>) {

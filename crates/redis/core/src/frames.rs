@@ -171,7 +171,7 @@ wire_format!(struct State {
     ticket, user, is_provisional, db, is_resp3, labels, staleness_ms, transaction, is_watching,
     is_blocked, is_monitor, master,
 });
-wire_format!(enum Port { 1 => Data, 2 => Sentinel });
+wire_format!(enum Port { 1 => Data, 2 => Sentinel, 3 => Mover });
 
 impl WireFormat for Peer {
     fn encode(&self, out: &mut WireWriter) {

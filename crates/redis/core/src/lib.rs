@@ -17,6 +17,8 @@
 //! | `greeting` | finds the login that chooses a connection's instance |
 //! | `gateway` | relays a node's clients to a replica |
 //! | `router` | Redis Cluster's protocol: spreads a client's commands over the gateways of several shards |
+//! | `mover` | moves an instance's keys to new shards |
+//! | `moved` | the reply with which an old shard hands a request back |
 //! | `allowance` | how much a relayed client may send at once |
 //! | `frames` | the protocol between a gateway and a replica |
 //! | `server` | the service of one node: connections, ordering, retries |
@@ -31,6 +33,8 @@ mod entry;
 mod frames;
 mod gateway;
 mod greeting;
+mod moved;
+mod mover;
 mod request;
 mod router;
 mod server;
@@ -38,11 +42,14 @@ mod skipping;
 mod store;
 mod tags;
 
-pub use entry::Addresses;
+pub use entry::{Addresses, must_sync};
 pub use frames::Guards;
-pub use gateway::{Gateway, GatewayAction, GatewayConfig};
+pub use gateway::{CLOSE_WITHIN, Gateway, GatewayAction, GatewayConfig};
 pub use greeting::{FirstRequest, Greeting};
-pub use quorate_keyspace::{Defragmentation, Dialect, Granted, POLICIES, Slots, slot_of};
+pub use mover::{MoveStep, Mover, MoverConfig};
+pub use quorate_keyspace::{
+    Defragmentation, Dialect, Granted, MoveFailure, POLICIES, Slots, slot_of,
+};
 pub use router::{ClientKind, Program, ProgramRecord, Router, ShardNodes, SlotMap};
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,
@@ -50,4 +57,4 @@ pub use server::{
     Response, SentinelAccess, SentinelConfig, Server, split_login,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
-pub use store::{Applied, Store};
+pub use store::{Applied, FillPosition, Phase, Store, Transition};

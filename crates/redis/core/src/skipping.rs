@@ -48,6 +48,7 @@ pub fn describe_entry(entry: &[u8]) -> Result<EntryText, Malformed> {
         Entry::Close { node, .. } => format!("closes a session of {node}"),
         Entry::Upgrade(dialect) => format!("enables the dialect {dialect:?}"),
         Entry::SetPolicy { policy, .. } => format!("sets the policy {}", policy.escape_debug()),
+        Entry::Transition(transition) => format!("changes the shard's phase: {transition:?}"),
         Entry::Expire => "expires keys".into(),
         Entry::Batch(batch) => format!("batch {} of {}", batch.number, batch.node),
     };

@@ -54,6 +54,15 @@ impl Tags {
         self.clients.insert(client.to_vec(), LastReply { sequence, at_ms, reply });
     }
 
+    /// Adds the table of another shard. Each client keeps its highest sequence number.
+    pub(crate) fn merge(&mut self, other: Self) {
+        for (client, LastReply { sequence, at_ms, reply }) in other.clients {
+            if self.clients.get(&client).is_none_or(|own| own.sequence < sequence) {
+                self.remember(&client, sequence, at_ms, &reply);
+            }
+        }
+    }
+
     pub(crate) fn expire(&mut self, now_ms: i64) {
         while let Some((_, client)) = self.by_age.first().filter(|it| it.0 + RETENTION_MS < now_ms)
         {

@@ -72,7 +72,7 @@ impl Bounds {
         }
     }
 
-    fn hard_stop(self) -> usize {
+    pub(crate) fn hard_stop(self) -> usize {
         self.memory_bytes.saturating_add(self.memory_bytes / 4)
     }
 }

@@ -242,6 +242,7 @@ impl<'a> Context<'a> {
     pub(crate) fn delete_if_expired(&mut self, key: &[u8]) {
         if self.view().database().holds_expired(key, self.caller.now_ms) {
             self.remove(key);
+            self.keyspace.feed.get_mut().iter_mut().for_each(|feed| feed.add_deletion(key));
             self.keyspace.counters.expired_keys.update(|count| count + 1);
             self.keyspace.watches.expire(self.caller.db, key);
             self.report_change(key, None);
@@ -261,6 +262,9 @@ impl<'a> Context<'a> {
             return 0;
         };
         let deleted = hash.remove_expired(now_ms, fields_max);
+        if let Some(feed) = self.keyspace.feed.get_mut() {
+            feed.add_expired_fields(key, now_ms, deleted);
+        }
         self.keyspace.counters.expired_fields.update(|count| count + deleted as u64);
         self.changed(Class::Hash, "hexpired", key);
         deleted

@@ -194,6 +194,7 @@ impl Context<'_> {
     fn evict(&mut self, position: usize) {
         let key = self.database().at(position).key().to_vec();
         self.remove(&key);
+        self.keyspace.feed.get_mut().iter_mut().for_each(|feed| feed.add_deletion(&key));
         self.changed(Class::Evicted, "evicted", &key);
         self.keyspace.counters.evicted_keys.update(|count| count + 1);
     }

@@ -9,6 +9,7 @@ use crate::acl::Users;
 use crate::command::Handler;
 use crate::context::Context;
 use crate::error::{Error, OUT_OF_MEMORY, Result};
+use crate::feed::Feed;
 use crate::notify::Class;
 use crate::scripts::Scripts;
 use crate::settings::Settings;
@@ -168,6 +169,7 @@ pub struct Keyspace {
     /// The bytes of the commands that have run while a digest shared this counter.
     pub(crate) command_bytes: Rc<Cell<usize>>,
     pub(crate) snapshot: Option<Snapshot>,
+    pub(crate) feed: RefCell<Option<Box<Feed>>>,
     pub(crate) is_restoring: bool,
     pub(crate) undo: Option<Undo>,
     pub(crate) reports_changes: Cell<bool>,
@@ -192,6 +194,7 @@ impl Default for Keyspace {
             garbage: Garbage::default(),
             command_bytes: Rc::default(),
             snapshot: None,
+            feed: RefCell::default(),
             is_restoring: false,
             undo: None,
             dialect: Dialect::default(),
@@ -281,9 +284,15 @@ impl Keyspace {
             self.command_bytes.update(|sum| args.iter().fold(sum, |sum, arg| sum + arg.len()));
         }
         let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
+        let changes = self.counters.changes.get();
         let mut context = Context::new(self, *caller, events);
         let result = context.dispatch(command, args, reply);
         caller.db = context.caller.db;
+        if self.feed.get_mut().is_some()
+            && (!matches!(result, Err(Error::Message(_))) || self.counters.changes.get() != changes)
+        {
+            self.feed_command(caller, command, args, reply.bytes.get(start..).unwrap_or_default());
+        }
         self.conclude(command, result, reply, start)
     }
 

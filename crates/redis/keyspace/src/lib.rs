@@ -16,6 +16,7 @@
 //! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
 //! and `types/` the values. `undo.rs` takes back changes, `bounds.rs` limits replies and memory, and
 //! `reply_size.rs` predicts a write's reply. `upkeep.rs` frees and moves values in the background, through `heap.rs`.
+//! `feed/` moves the keys to new shards.
 //!
 //! Out of scope: connections, `MULTI` queues, the log.
 
@@ -29,6 +30,7 @@ mod context;
 mod dialect;
 mod error;
 mod eviction;
+mod feed;
 mod glob;
 mod heap;
 mod keyspace;
@@ -59,6 +61,7 @@ pub use bounds::Bounds;
 pub use command::{Command, Route};
 pub use commands::Replayed;
 pub use dialect::Dialect;
+pub use feed::{KeyDigest, MoveFailure, Piece, Pulled};
 pub use glob::glob_matches;
 pub use keyspace::{Block, Caller, DATABASES, Event, Keyspace, Outcome, Stats};
 pub use reply::{Protocol, Reply};

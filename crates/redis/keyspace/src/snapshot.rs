@@ -262,7 +262,7 @@ pub(crate) fn decode_db(input: &mut WireReader) -> Result<usize, Malformed> {
     Some(input.u8()?.into()).filter(|db| *db < DATABASES).ok_or(Malformed("no such database"))
 }
 
-fn restore_entry(database: &mut Database, entry: Entry) -> Result<(), Malformed> {
+pub(crate) fn restore_entry(database: &mut Database, entry: Entry) -> Result<(), Malformed> {
     check_last_entry(database)?;
     if database.find(entry.key()).is_some() {
         return Err(Malformed("a key is repeated"));
@@ -271,7 +271,10 @@ fn restore_entry(database: &mut Database, entry: Entry) -> Result<(), Malformed>
     Ok(())
 }
 
-fn restore_part(database: &mut Database, input: &mut WireReader) -> Result<(), Malformed> {
+pub(crate) fn restore_part(
+    database: &mut Database,
+    input: &mut WireReader,
+) -> Result<(), Malformed> {
     let last = database.len().checked_sub(1).ok_or(Malformed("a part has no key"))?;
     let memory_before = database.at(last).memory();
     database.value_mut(last).decode_part(input)?;

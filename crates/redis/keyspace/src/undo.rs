@@ -74,6 +74,7 @@ impl Keyspace {
     pub fn begin_undo(&mut self) {
         self.keep_changes();
         self.watches.record();
+        self.feed.get_mut().iter_mut().for_each(|feed| feed.begin_undo());
         self.undo = Some(Undo {
             flushed: Vec::new(),
             replacements: 0,
@@ -111,6 +112,7 @@ impl Keyspace {
         }
         returned.into_iter().for_each(|value| value.put_back(&mut self.databases));
         self.watches.undo();
+        self.feed.get_mut().iter_mut().for_each(|feed| feed.undo());
         self.random = random.into();
         self.counters.changes.set(changes);
         self.counters.expired_keys.set(expired_keys);

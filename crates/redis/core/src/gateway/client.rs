@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_contracts::Time;
 
 use super::uplinks::Uplinks;
-use super::{Actions, GatewayAction};
+use super::{Actions, GatewayAction, Inheritance};
 use crate::allowance::ALLOWANCE_MIN;
 use crate::frames::{Checkpoint, Guards, Open, Output, Received, State, ToReplica};
 use crate::{ConnectionId, Peer, Response};
@@ -79,6 +79,20 @@ impl Client {
         }
     }
 
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(super) fn inherit(&mut self, Inheritance { state, subscriptions }: Inheritance) {
+        self.state = State { ticket: None, transaction: None, is_watching: false, ..state };
+        subscriptions.into_iter().for_each(|name| self.subscribe(name, true));
+    }
+
+    /// Whether closing the connection now would leave no request half done.
+    pub(super) fn is_between_requests(&self) -> bool {
+        self.state.transaction.is_none() && (self.state.is_blocked || !self.has_unanswered())
+    }
+
     fn end(&self) -> u64 {
         self.checkpoint.needed_from + self.input.len() as u64
     }
@@ -127,6 +141,9 @@ impl Client {
     }
 
     pub(super) fn push(&mut self, now: Time, bytes: &[u8]) {
+        if self.has_ended {
+            return;
+        }
         if !self.has_unanswered() {
             self.asked_at = now;
         }

@@ -18,13 +18,15 @@ use bytes::Bytes;
 use quorate_contracts::{NodeId, Time, WireFormat};
 
 use crate::allowance::allowance;
-use crate::frames::{Guards, ToGateway, ToReplica};
+use crate::frames::{Guards, State, ToGateway, ToReplica};
 use crate::{ConnectionId, Request, Response};
 use client::Client;
 use uplinks::Uplinks;
 
 /// How long a request or a subscriber waits while no replica serves.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client that must leave has this long to reach the end of its requests.
+pub const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
 
 const NO_REPLICA: &str =
@@ -66,6 +68,16 @@ pub struct Gateway {
     room: Option<usize>,
     tick_at: Time,
     resumed: u64,
+    /// The state of connections that are about to open.
+    inherited: BTreeMap<ConnectionId, Inheritance>,
+    /// Since when the clients must leave.
+    closing_since: Option<Time>,
+}
+
+/// What a subscriber's connection to a new shard takes over from that to an old one.
+pub(crate) struct Inheritance {
+    pub(crate) state: State,
+    pub(crate) subscriptions: Vec<(u8, Bytes)>,
 }
 
 impl Gateway {
@@ -86,6 +98,8 @@ impl Gateway {
             room: None,
             tick_at: Time::ZERO,
             resumed: 0,
+            inherited: BTreeMap::new(),
+            closing_since: None,
         }
     }
 
@@ -102,6 +116,21 @@ impl Gateway {
     /// Makes the gateway keep a link even while it has no client.
     pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
         self.is_wanted = is_wanted;
+    }
+
+    /// Makes each client reconnect once it is between requests, because the instance needs a router now.
+    pub fn set_closing(&mut self, now: Time, is_closing: bool) {
+        self.closing_since = is_closing.then(|| self.closing_since.unwrap_or(now));
+    }
+
+    /// The last known state of a connection.
+    pub(crate) fn state_of(&self, id: ConnectionId) -> Option<State> {
+        self.clients.get(&id).map(|client| client.state().clone())
+    }
+
+    /// Gives the next connection with this id a state. It gets all messages since its shard opened.
+    pub(crate) fn bequeath(&mut self, id: ConnectionId, inheritance: Inheritance) {
+        self.inherited.insert(id, inheritance);
     }
 
     fn needs_link(&self) -> bool {
@@ -175,7 +204,9 @@ impl Gateway {
                 self.uplinks.close(self.now, id, out);
             }
             Request::Connected(id, peer) => {
-                self.clients.insert(id, Client::new(id, *peer, self.now));
+                let mut client = Client::new(id, *peer, self.now);
+                self.inherited.remove(&id).into_iter().for_each(|it| client.inherit(it));
+                self.clients.insert(id, client);
                 self.open(id, out);
             }
             Request::Received(id, bytes) => {
@@ -209,6 +240,11 @@ impl Gateway {
         let allowance = self.allowance();
         let Some(client) = self.clients.get_mut(&id) else { return };
         change(client, &mut self.uplinks, out);
+        if let Some(since) = self.closing_since {
+            // The replica answers what it has been sent, and then closes the connection.
+            client.has_ended |=
+                client.is_between_requests() || self.now.since(since) >= CLOSE_WITHIN;
+        }
         client.forward(allowance, &mut self.uplinks, out);
         let bytes = client.memory_bytes();
         self.input_bytes += bytes;
@@ -272,6 +308,11 @@ impl Gateway {
     fn tick(&mut self, out: &mut Actions) {
         self.tick_at = self.now + TICK;
         self.uplinks.tick(self.now, self.needs_link(), out);
+        if self.closing_since.is_some() {
+            for id in Vec::from_iter(self.clients.keys().copied()) {
+                self.update(id, out, |_, _, _| {});
+            }
+        }
         let Some(since) = self.uplinks.unserved_since() else { return };
         let is_late = |at: Time| self.now.since(at.max(since)) >= REPLICA_TIMEOUT;
         let late = self.clients.iter().filter(|(_, it)| it.waits_since().is_some_and(is_late));

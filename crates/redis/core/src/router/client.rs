@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use quorate_contracts::Time;
 use quorate_keyspace::Reply;
 
 use super::Actions;
 use super::dispatch::{Stop, Transaction};
 use super::kinds::Evidence;
+use super::migration::Redo;
 use super::replies::{self, Merge};
 use super::setup::{Setup, SetupVersion};
 use super::shards::{SessionOf, ShardSet, Shards};
@@ -35,6 +37,19 @@ pub(super) struct Client {
     pub(super) transaction: Option<Transaction>,
     /// The shard of the watched keys.
     pub(super) watched: Option<usize>,
+    pub(super) has_lost_watch: bool,
+    /// When its last blocking command was sent.
+    pub(super) blocked_at: Time,
+    /// The [`SlotMap::switches`](super::SlotMap::switches) of its sessions' shards, and whether it is leaving those.
+    pub(super) switches: u32,
+    pub(super) is_leaving: bool,
+    /// What those shards have handed back, and since when that has waited for the new map.
+    pub(super) returned: VecDeque<Redo>,
+    pub(super) returned_at: Option<Time>,
+    /// What must run at the present shards before the next request, and the transaction that was begun after it.
+    pub(super) redo: VecDeque<Redo>,
+    pub(super) is_redoing: bool,
+    pub(super) later_transaction: Option<Transaction>,
     /// The shards for which the client has sent keys while this node was their primary.
     pub(super) mapped: ShardSet,
     /// Whether the client sends keys that no map has placed here. It is then never redirected.
@@ -54,7 +69,7 @@ pub(super) struct Client {
 
 /// The client's connection to one shard.
 pub(super) struct Session {
-    id: ConnectionId,
+    pub(super) id: ConnectionId,
     /// The input for the gateway's next round.
     input: Reply,
     /// Whole replies and pushed messages.
@@ -75,7 +90,7 @@ pub(super) struct Pending {
 }
 
 impl Client {
-    pub(super) fn new(id: ConnectionId, peer: Peer) -> Self {
+    pub(super) fn new(id: ConnectionId, peer: Peer, switches: u32) -> Self {
         Self {
             id,
             peer,
@@ -88,6 +103,15 @@ impl Client {
             subscriptions: Subscriptions::default(),
             transaction: None,
             watched: None,
+            has_lost_watch: false,
+            blocked_at: Time::ZERO,
+            switches,
+            is_leaving: false,
+            returned: VecDeque::new(),
+            returned_at: None,
+            redo: VecDeque::new(),
+            is_redoing: false,
+            later_transaction: None,
             mapped: ShardSet::default(),
             ignores_map: false,
             evidence: Evidence::default(),
@@ -103,7 +127,17 @@ impl Client {
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        !self.pending.is_empty() || self.requests.has_input()
+        let has_redo = !self.returned.is_empty() || !self.redo.is_empty();
+        !self.pending.is_empty() || self.requests.has_input() || has_redo
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.pending.front().is_some_and(|it| matches!(it.merge, Merge::Blocking))
+    }
+
+    /// Whether closing the connection now would leave no request half done.
+    pub(super) fn is_between_requests(&self) -> bool {
+        self.transaction.is_none() && (self.is_blocked() || !self.is_busy())
     }
 
     /// The memory for queued commands and subscriptions.
@@ -149,8 +183,8 @@ impl Client {
     ) -> bool {
         self.answer();
         self.drop_closed_sessions(shards);
-        let stop = self.read_requests(shards, request_bytes);
-        let lacks_shard = self.restore_subscriptions(shards);
+        let stop = self.send_again(shards).or_else(|| self.read_requests(shards, request_bytes));
+        let lacks_shard = !self.is_leaving && self.restore_subscriptions(shards);
         self.flush(shards, stop.is_none(), out);
         lacks_shard || stop == Some(Stop::Link)
     }
@@ -228,17 +262,8 @@ impl Client {
     /// Opens a session if there is none, and gives it the connection's state.
     pub(super) fn prepare_session(&mut self, shard: usize, shards: &mut Shards) {
         let is_new = !self.sessions.contains_key(&shard);
-        let session = self.sessions.entry(shard).or_insert_with(|| Session {
-            id: shards.open_session(SessionOf { client: self.id, shard }, self.peer),
-            input: Reply::default(),
-            replies: VecDeque::new(),
-            setup: SetupVersion::default(),
-            is_subscribed: false,
-            is_throttled: false,
-            awaits_writable: false,
-            has_sent_end: false,
-            is_closed: false,
-        });
+        self.open_session(shard, shards);
+        let Some(session) = self.sessions.get_mut(&shard) else { return };
         for args in self.setup.catch_up(&mut session.setup) {
             session.input.bulks(args);
             self.pending.push_back(Pending { shards: ShardSet::of(shard), merge: Merge::Replayed });
@@ -248,6 +273,20 @@ impl Client {
         }
     }
 
+    pub(super) fn open_session(&mut self, shard: usize, shards: &mut Shards) -> &mut Session {
+        self.sessions.entry(shard).or_insert_with(|| Session {
+            id: shards.open_session(SessionOf { client: self.id, shard }, self.peer),
+            input: Reply::default(),
+            replies: VecDeque::new(),
+            setup: SetupVersion::default(),
+            is_subscribed: false,
+            is_throttled: false,
+            awaits_writable: false,
+            has_sent_end: false,
+            is_closed: false,
+        })
+    }
+
     pub(super) fn close_sessions(&mut self, set: ShardSet, shards: &mut Shards) {
         for (shard, session) in self.sessions.extract_if(.., |shard, _| set.contains(*shard)) {
             shards.close_session(shard, session.id);
@@ -255,7 +294,7 @@ impl Client {
     }
 
     /// Passes on the messages and the replies that are next in order.
-    fn answer(&mut self) {
+    pub(super) fn answer(&mut self) {
         let mut parts = Vec::new();
         self.pass_messages(self.open_shards());
         while let Some(from) = self.pending.front().map(|it| it.shards)
@@ -266,7 +305,9 @@ impl Client {
             let next = |shard| self.sessions.get_mut(&shard)?.replies.pop_front();
             parts.clear();
             parts.extend(from.iter().filter_map(next));
-            self.merge(merge, from, &parts);
+            if let Some(merge) = self.hold_back(merge, from, &parts) {
+                self.merge(merge, from, &parts);
+            }
             self.pass_messages(from);
         }
     }
@@ -315,8 +356,7 @@ impl Client {
     fn flush(&mut self, shards: &mut Shards, has_read_all: bool, out: &mut Actions) {
         let mut respond = |response| out.push(GatewayAction::Respond(response));
         // A blocked command must learn that its client has gone, or it would take an element.
-        let is_blocked = self.pending.front().is_some_and(|it| matches!(it.merge, Merge::Blocking));
-        let ends = self.has_ended && (has_read_all || is_blocked);
+        let ends = self.has_ended && (has_read_all || self.is_blocked());
         for (shard, session) in &mut self.sessions {
             if !session.input.bytes.is_empty() {
                 let bytes = std::mem::take(&mut session.input.bytes);

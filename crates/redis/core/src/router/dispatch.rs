@@ -56,7 +56,13 @@ pub(super) struct Transaction {
     held: Vec<Vec<Vec<u8>>>,
     pub(super) bytes: usize,
     /// The router has refused a command.
-    is_aborted: bool,
+    pub(super) is_aborted: bool,
+}
+
+impl Transaction {
+    pub(super) fn without_shard(self) -> Self {
+        Self { shard: None, ..self }
+    }
 }
 
 pub(super) fn is(arg: &[u8], word: &str) -> bool {
@@ -188,7 +194,9 @@ impl Client {
         if let Some(shard) = key_slot.and(to.first()) {
             self.evidence.count_key(shard, shards);
         }
-        self.is_fenced = matches!(merge, Merge::Blocking);
+        // A request to several shards runs again if only one of them hands it back, so none may follow it meanwhile.
+        self.is_fenced = matches!(merge, Merge::Blocking) || to.iter().nth(1).is_some();
+        self.blocked_at = shards.now;
         self.send(to, request, merge, shards);
         Ok(())
     }
@@ -254,11 +262,11 @@ impl Client {
 
     fn route_scan(&mut self, args: Args<'_>, shards: &mut Shards) -> Sent {
         let own = self.own_shards(shards)?;
-        let ScanCursor { shard, position } = ScanCursor::parse(args[1], own, shards.count())?;
+        let ScanCursor { shard, position, own, marks } = ScanCursor::parse(args[1], own, shards)?;
         let to = shards.require_all(ShardSet::of(shard)).map_err(Unlinked::reason)?;
         let position = position.to_string();
         let request = [&[args[0], position.as_bytes()], &args[2..]].concat();
-        self.send(to, &request, Merge::Scan { own }, shards);
+        self.send(to, &request, Merge::Scan { own, marks }, shards);
         Ok(())
     }
 
@@ -270,6 +278,7 @@ impl Client {
             None => self.resolve(target, shards)?,
         };
         self.watched = to.first().filter(|_| command.name == "watch");
+        self.has_lost_watch &= command.name == "watch";
         self.send(to, args, merge, shards);
         Ok(())
     }
@@ -331,15 +340,20 @@ impl Client {
     fn end_transaction(&mut self, command: &Command, shards: &mut Shards) -> Sent {
         let is_aborted = self.transaction.as_ref().is_some_and(|it| it.is_aborted);
         let begun = self.begin_transaction(Target::Any, shards);
+        let has_lost_watch = self.has_lost_watch;
         if !matches!(begun, Err(NotSent::Wait(_))) {
             self.transaction = None;
             self.watched = None;
+            self.has_lost_watch = false;
         }
         if is_aborted && command.name == "exec" {
             self.send(begun?, &[b"DISCARD"], Merge::Drop, shards);
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
-        self.send(begun?, &[command.name.as_bytes()], Merge::Agree, shards);
+        match has_lost_watch && command.name == "exec" {
+            true => self.refuse_exec(begun?, shards),
+            false => self.send(begun?, &[command.name.as_bytes()], Merge::Agree, shards),
+        }
         Ok(())
     }
 
@@ -351,6 +365,7 @@ impl Client {
         self.subscriptions = Subscriptions::default();
         self.transaction = None;
         self.watched = None;
+        self.has_lost_watch = false;
         self.reply(|reply| reply.status("RESET"));
         Ok(())
     }

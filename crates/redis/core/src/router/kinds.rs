@@ -202,6 +202,12 @@ impl Client {
         Ok(())
     }
 
+    /// Whether the client is known to follow a redirection.
+    pub(super) fn is_cluster_client(&self, shards: &Shards) -> bool {
+        let recorded = || kind_of(self.program(self.setup.library()), shards);
+        self.evidence.declared.unwrap_or_else(recorded) == ClientKind::Cluster
+    }
+
     /// The shards that the client's commands on all keys cover.
     pub(super) fn own_shards(&self, shards: &Shards) -> Result<ShardSet, &'static str> {
         if shards.own() == shards.all() || self.setup.is_loader() {

@@ -12,8 +12,8 @@ use super::shards::ShardSet;
 use super::{ClientKind, Program};
 use crate::server::host_and_port;
 
-const FIXED: &str = "Quorate places and moves whole shards itself, and slots never move. To change \
-    the number of shards, use `quorate export redis` and `quorate import redis`";
+const FIXED: &str = "Quorate places and moves whole shards itself, and divides the slots evenly. To change \
+    the number of shards, use `quorate redis set NAME --shards N`";
 const FIXED_VERBS: &str = "addslots addslotsrange delslots delslotsrange flushslots setslot migrateslots \
     meet forget replicate failover reset bumpepoch set-config-epoch";
 
@@ -26,6 +26,10 @@ pub struct SlotMap {
     pub instance: u32,
     /// A number that rises when the map changes.
     pub epoch: u64,
+    /// How often new shards have replaced the instance's old ones.
+    pub switches: u32,
+    /// A number that changes whenever the cursors of `SCAN` get another meaning. It is 0 only at first.
+    pub cursor_version: u8,
     /// The shards, in the order of their slots. There are 1 to 64.
     pub shards: Vec<ShardNodes>,
     /// The nodes' addresses for clients.
@@ -44,6 +48,11 @@ pub struct ShardNodes {
 }
 
 impl SlotMap {
+    /// The [`ConnectionId::shard`](crate::ConnectionId::shard) of the links to a shard. Old shards keep theirs.
+    pub fn link_number(&self, shard: usize) -> usize {
+        self.switches as usize % 128 * 64 + shard
+    }
+
     /// The node itself if it is a primary, or the primary that it appears as a replica of.
     fn primary_of(&self, node: NodeId) -> Option<NodeId> {
         let led = self.shards.iter().find(|shard| shard.primary == node);

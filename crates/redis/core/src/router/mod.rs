@@ -25,6 +25,7 @@
 //! | `kinds` | tells cluster clients from plain ones |
 //! | `setup` | the login and the other state that each new session must get |
 //! | `subscriptions` | Pub/Sub across shards |
+//! | `migration` | takes a client to the new shards, after a change of their number |
 //! | `replies` | splits and merges replies |
 //! | `info` | adds up the shards' figures in `INFO` |
 //! | `map` | the slot map, and the `CLUSTER` commands that show it |
@@ -34,6 +35,7 @@ mod dispatch;
 mod info;
 mod kinds;
 mod map;
+mod migration;
 mod replies;
 mod setup;
 mod shards;
@@ -51,6 +53,7 @@ use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Request, Respon
 use client::Client;
 pub use kinds::{ClientKind, Program, ProgramRecord};
 pub use map::{ShardNodes, SlotMap};
+pub(crate) use replies::{bulk_string, split as split_replies};
 use shards::Shards;
 use turns::Turns;
 
@@ -63,6 +66,10 @@ type Actions = Vec<GatewayAction>;
 pub struct Router {
     config: GatewayConfig,
     shards: Shards,
+    /// The shards that those have replaced, until their last client and their last link are gone.
+    old: Option<Shards>,
+    /// Whether the clients must leave, because the instance needs no router any more.
+    is_closing: bool,
     clients: BTreeMap<ConnectionId, Client>,
     runnable: BTreeSet<ConnectionId>,
     /// The clients that wait for a link to a shard.
@@ -74,11 +81,13 @@ pub struct Router {
 }
 
 impl Router {
-    /// Creates a router. The number of shards in the map never changes.
+    /// Creates a router.
     pub fn new(config: GatewayConfig, map: SlotMap) -> Self {
         Self {
             config,
             shards: Shards::new(config, map),
+            old: None,
+            is_closing: false,
             clients: BTreeMap::new(),
             runnable: BTreeSet::new(),
             waiting: BTreeSet::new(),
@@ -88,9 +97,35 @@ impl Router {
         }
     }
 
-    /// Replaces the map.
+    /// Replaces the map. The number of shards may change only with [`SlotMap::switches`]. Call [`Self::step`] next.
     pub fn set_map(&mut self, now: Time, map: SlotMap) {
-        self.shards.set_map(now, map);
+        if map.switches == self.shards.map.switches {
+            return self.shards.set_map(now, map);
+        }
+        let new = self.shards.successor(now, self.config, map);
+        self.old = Some(std::mem::replace(&mut self.shards, new));
+        self.runnable.extend(self.clients.keys());
+    }
+
+    /// Makes each client reconnect once it is between requests.
+    pub fn set_closing(&mut self, is_closing: bool) {
+        if is_closing && !self.is_closing {
+            self.runnable.extend(self.clients.keys());
+        }
+        self.is_closing = is_closing;
+    }
+
+    fn gateways(&self) -> impl Iterator<Item = &Gateway> {
+        self.old.iter().chain([&self.shards]).flat_map(Shards::gateways)
+    }
+
+    /// The shards that a client has its sessions with. It has none if they were replaced twice before it could leave.
+    fn shards_of<'a>(
+        switches: u32,
+        shards: &'a mut Shards,
+        old: &'a mut Option<Shards>,
+    ) -> Option<&'a mut Shards> {
+        old.iter_mut().chain([shards]).find(|it| it.map.switches == switches)
     }
 
     /// The records that must be added to [`SlotMap::client_kinds`] on all nodes. Each is returned
@@ -117,7 +152,7 @@ impl Router {
 
     /// The memory that counts against [`GatewayConfig::input_bytes`].
     pub fn input_bytes(&self) -> usize {
-        self.input_bytes + self.shards.gateways().map(Gateway::input_bytes).sum::<usize>()
+        self.input_bytes + self.gateways().map(Gateway::input_bytes).sum::<usize>()
     }
 
     /// Like [`Gateway::allowance`].
@@ -127,7 +162,7 @@ impl Router {
 
     /// How many sessions have been moved to another replica.
     pub fn resumed(&self) -> u64 {
-        self.shards.gateways().map(Gateway::resumed).sum()
+        self.gateways().map(Gateway::resumed).sum()
     }
 
     /// Whether any client has sent a request that is not answered.
@@ -139,12 +174,12 @@ impl Router {
     pub fn deadline(&self) -> Option<Time> {
         let is_anyone_waiting = !self.waiting.is_empty() || self.turns.is_anyone_waiting();
         let retry_at = is_anyone_waiting.then_some(self.retry_at);
-        self.shards.gateways().filter_map(Gateway::deadline).chain(retry_at).min()
+        self.gateways().filter_map(Gateway::deadline).chain(retry_at).min()
     }
 
     /// Like [`Gateway::step`]. [`ConnectionId::shard`] tells where a link must lead.
     pub fn step(&mut self, now: Time, requests: Vec<Request>, out: &mut Actions) {
-        self.shards.now = now;
+        self.old.iter_mut().chain([&mut self.shards]).for_each(|shards| shards.now = now);
         requests.into_iter().for_each(|request| self.handle(request, out));
         if self.retry_at <= now {
             self.retry_at = now + RETRY_EVERY;
@@ -155,7 +190,8 @@ impl Router {
                 self.run(id, out);
             }
             let linked = self.shards.linked();
-            for (session, response) in self.shards.step(out) {
+            let all = self.old.iter_mut().chain([&mut self.shards]);
+            for (session, response) in all.flat_map(|shards| shards.step(out)) {
                 if let Some(client) = self.clients.get_mut(&session.client) {
                     client.receive(session.shard, response);
                     self.runnable.insert(session.client);
@@ -168,9 +204,13 @@ impl Router {
                 self.admit_senders();
             }
             if self.runnable.is_empty() {
-                return;
+                break;
             }
         }
+        self.old.take_if(|old| {
+            old.gateways().all(|gateway| gateway.deadline().is_none())
+                && self.clients.values().all(|client| client.switches != old.map.switches)
+        });
     }
 
     fn admit_senders(&mut self) {
@@ -181,23 +221,37 @@ impl Router {
 
     fn handle(&mut self, request: Request, out: &mut Actions) {
         let id = match request {
-            Request::OutputWindow(bytes) => return self.shards.share_room(bytes),
+            Request::OutputWindow(bytes) => {
+                return self
+                    .old
+                    .iter_mut()
+                    .chain([&mut self.shards])
+                    .for_each(|it| it.share_room(bytes));
+            }
             Request::Connected(id, peer) => {
-                self.clients.insert(id, Client::new(id, *peer));
+                self.clients.insert(id, Client::new(id, *peer, self.shards.map.switches));
                 return;
             }
             Request::Received(id, _) | Request::Ended(id) => id,
             Request::Closed(id) | Request::Writable(id) => id,
             _ => return,
         };
-        if let Some(shard) = id.shard() {
-            return self.shards.push(shard, request);
+        if let Some(number) = id.shard() {
+            let mut all = self.old.iter_mut().chain([&mut self.shards]);
+            return match all.find_map(|shards| Some((shards.shard_of_link(number)?, shards))) {
+                Some((shard, shards)) => shards.push(shard, request),
+                None => out.push(GatewayAction::Respond(Response::Close(id))),
+            };
         }
         let Some(client) = self.clients.get_mut(&id) else { return };
         match request {
+            Request::Received(..) if client.has_ended => {}
             Request::Received(_, bytes) => client.requests.push(&bytes),
             Request::Ended(_) => client.has_ended = true,
-            Request::Writable(_) => client.writable(&mut self.shards),
+            Request::Writable(_) => {
+                let shards = Self::shards_of(client.switches, &mut self.shards, &mut self.old);
+                shards.into_iter().for_each(|shards| client.writable(shards));
+            }
             _ => return self.close(id, out),
         }
         self.runnable.insert(id);
@@ -208,8 +262,20 @@ impl Router {
         let Some(client) = self.clients.get_mut(&id) else { return };
         // Half of the input's limit is for the requests that the gateways keep.
         let request_bytes = self.config.input_bytes / 2;
-        if client.run(&mut self.shards, request_bytes, out) {
+        if let Some(old) = self.old.as_mut().filter(|old| old.map.switches == client.switches)
+            && client.leave(old)
+        {
+            client.migrate(old, &mut self.shards);
+        }
+        let Some(shards) = Self::shards_of(client.switches, &mut self.shards, &mut self.old) else {
+            return self.close(id, out);
+        };
+        if client.run(shards, request_bytes, out) {
             self.waiting.insert(id);
+        }
+        if self.is_closing && !client.has_ended && client.is_between_requests() {
+            client.has_ended = true;
+            self.runnable.insert(id);
         }
         let awaits_turn = self.turns.must_wait(self.shards.now, id, &client.requests, allowance);
         client.control_flow(allowance, awaits_turn, out);
@@ -230,7 +296,10 @@ impl Router {
         if let Some(mut client) = self.clients.remove(&id) {
             self.input_bytes -= client.counted_bytes;
             self.turns.remove(id);
-            client.close_sessions(self.shards.all(), &mut self.shards);
+            if let Some(shards) = Self::shards_of(client.switches, &mut self.shards, &mut self.old)
+            {
+                client.close_sessions(shards.all(), shards);
+            }
             out.push(GatewayAction::Respond(Response::Close(id)));
         }
     }

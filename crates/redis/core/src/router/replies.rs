@@ -7,12 +7,14 @@ use quorate_keyspace::Reply;
 
 use super::client::Client;
 use super::info;
-use super::shards::ShardSet;
+use super::shards::{ShardSet, Shards};
 use super::subscriptions::Change;
 use crate::request::integer;
 
-/// A cursor of `SCAN` is a position times this, plus the shard.
+/// From its highest bits, a cursor of `SCAN` has the map's version, a flag, a position and the shard.
 const CURSOR_SHARDS: u64 = 64;
+const CURSOR_COVERS_ALL: u64 = 1 << 43;
+const CURSOR_VERSIONS_FROM: u32 = 44;
 
 /// How the shards' replies become the client's. If a shard has sent an error, the client gets that.
 pub(super) enum Merge {
@@ -31,6 +33,7 @@ pub(super) enum Merge {
     /// A page of one shard. The scan continues with the next one of `own`.
     Scan {
         own: ShardSet,
+        marks: u64,
     },
     /// `INFO` of one shard, with the sums of others.
     Info {
@@ -44,6 +47,8 @@ pub(super) enum Merge {
     Replayed,
     /// The client has had its reply, and the replica remembers an error.
     Drop,
+    /// The router has ended an open transaction at an old shard, to get its commands back.
+    Reopen,
     /// No shard is asked. This is the reply.
     Own(Vec<u8>),
     /// No shard is asked. The connection ends.
@@ -54,19 +59,37 @@ pub(super) enum Merge {
 pub(super) struct ScanCursor {
     pub(super) shard: usize,
     pub(super) position: u64,
+    /// The shards that the scan covers.
+    pub(super) own: ShardSet,
+    /// The bits that the next cursor keeps.
+    pub(super) marks: u64,
 }
 
 impl ScanCursor {
-    /// A scan begins with the first of `own`. Later shards have a number above 0.
-    pub(super) fn parse(text: &[u8], own: ShardSet, count: usize) -> Result<Self, &'static str> {
-        let cursor = integer(text).and_then(|number| u64::try_from(number).ok());
-        let cursor = cursor.map(|cursor| match cursor {
-            0 => Self { shard: own.first().unwrap_or_default(), position: 0 },
-            _ => {
-                Self { shard: (cursor % CURSOR_SHARDS) as usize, position: cursor / CURSOR_SHARDS }
-            }
-        });
-        cursor.filter(|cursor| cursor.shard < count).ok_or("ERR invalid cursor")
+    /// A scan begins with the first of `own`. Later shards have a number above 0. With a cursor from before a change
+    /// of the shards, it starts again and covers them all, because a key may be repeated, but none may be left out.
+    pub(super) fn parse(text: &[u8], own: ShardSet, shards: &Shards) -> Result<Self, &'static str> {
+        const INVALID: &str = "ERR invalid cursor";
+        let cursor = integer(text).and_then(|number| u64::try_from(number).ok()).ok_or(INVALID)?;
+        let version = u64::from(shards.map.cursor_version) << CURSOR_VERSIONS_FROM;
+        if cursor == 0 {
+            return Ok(Self {
+                shard: own.first().unwrap_or_default(),
+                position: 0,
+                own,
+                marks: version,
+            });
+        }
+        if cursor >> CURSOR_VERSIONS_FROM != shards.map.cursor_version.into() {
+            let marks = version | CURSOR_COVERS_ALL;
+            return Ok(Self { shard: 0, position: 0, own: shards.all(), marks });
+        }
+        let place = cursor % CURSOR_COVERS_ALL;
+        let own = if cursor & CURSOR_COVERS_ALL != 0 { shards.all() } else { own };
+        let shard = Some((place % CURSOR_SHARDS) as usize)
+            .filter(|it| *it < shards.count())
+            .ok_or(INVALID)?;
+        Ok(Self { shard, position: place / CURSOR_SHARDS, own, marks: cursor - place })
     }
 }
 
@@ -97,19 +120,22 @@ fn skip_value(mut rest: &[u8]) -> Option<&[u8]> {
 }
 
 /// Appends the replies in a session's output. Returns false if it does not end with a whole one.
-pub(super) fn split(mut output: Bytes, replies: &mut VecDeque<Bytes>) -> bool {
+pub(crate) fn split(mut output: Bytes, replies: &mut VecDeque<Bytes>) -> bool {
     while let Some(rest) = skip_value(&output).map(<[u8]>::len) {
         replies.push_back(output.split_to(output.len() - rest));
     }
     output.is_empty()
 }
 
+/// The contents of a reply that is a bulk string.
+pub(crate) fn bulk_string(reply: &[u8]) -> Option<&[u8]> {
+    let (_, length, rest) = header(reply).filter(|(kind, ..)| *kind == b'$')?;
+    rest.get(..usize::try_from(length?).ok()?)
+}
+
 /// Whether a value was pushed, and answers no request. In RESP2, only a subscriber gets such values.
 pub(super) fn is_message(value: &[u8], is_subscribed: bool) -> bool {
-    let first_word = || {
-        let (_, length, rest) = header(header(value)?.2).filter(|(kind, ..)| *kind == b'$')?;
-        rest.get(..usize::try_from(length?).ok()?)
-    };
+    let first_word = || bulk_string(header(value)?.2);
     match value[0] {
         b'>' => !first_word().is_some_and(|word| word.ends_with(b"subscribe")),
         b'*' => is_subscribed && first_word().is_some_and(|word| word.ends_with(b"message")),
@@ -130,7 +156,7 @@ impl Client {
         match (merge, error) {
             (Merge::Own(bytes), _) => merged.bytes = bytes,
             (Merge::Close, _) | (Merge::Replayed, Some(_)) => self.is_closing = true,
-            (Merge::Replayed | Merge::Drop, _) => {}
+            (Merge::Replayed | Merge::Drop | Merge::Reopen, _) => {}
             (Merge::AnyValue, _) => {
                 let has_value =
                     |it: &&Bytes| !is_error(it) && !matches!(&it[..], b"$-1\r\n" | b"_\r\n");
@@ -150,7 +176,9 @@ impl Client {
                 let least = |at| parts.iter().filter_map(|part| part.get(at).copied()).min();
                 merged.bytes.extend((0..parts[0].len()).filter_map(least));
             }
-            (Merge::Scan { own }, None) => _ = write_page(&parts[0], from, own, &mut merged),
+            (Merge::Scan { own, marks }, None) => {
+                _ = write_page(&parts[0], from, own, marks, &mut merged)
+            }
             (Merge::Info { base, covered }, None) => {
                 merged.protocol = self.setup.protocol();
                 merged.verbatim(&info::merge(parts, base, covered));
@@ -192,14 +220,20 @@ fn write_sums(parts: &[Bytes], reply: &mut Reply) -> Option<()> {
 }
 
 /// Writes a shard's page of `SCAN` with the instance's cursor.
-fn write_page(page: &[u8], from: ShardSet, own: ShardSet, reply: &mut Reply) -> Option<()> {
+fn write_page(
+    page: &[u8],
+    from: ShardSet,
+    own: ShardSet,
+    marks: u64,
+    reply: &mut Reply,
+) -> Option<()> {
     let shard = from.first()?;
     let cursor = header(page)?.2;
     let keys = skip_value(cursor)?;
     let digits = header(cursor)?.2.split(|byte| *byte == b'\r').next()?;
     let next = match integer(digits)?.cast_unsigned() {
-        0 => own.iter().find(|next| *next > shard).unwrap_or(0) as u64,
-        position => position * CURSOR_SHARDS + shard as u64,
+        0 => own.iter().find(|next| *next > shard).map_or(0, |next| marks + next as u64),
+        position => marks + position * CURSOR_SHARDS + shard as u64,
     };
     reply.array(2);
     reply.bulk(next.to_string().as_bytes());

@@ -96,6 +96,15 @@ impl Setup {
         self.home
     }
 
+    /// Chooses another shard for the commands without a key, if the client has logged in.
+    pub(super) fn set_home(&mut self, shard: usize) {
+        self.home = self.home.map(|_| shard);
+    }
+
+    pub(super) fn version(&self) -> SetupVersion {
+        self.version
+    }
+
     pub(super) fn login_name(&self) -> &[u8] {
         self.word(Part::Login, 1).unwrap_or_default()
     }

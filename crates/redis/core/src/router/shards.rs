@@ -110,6 +110,8 @@ pub(super) struct Shards {
     /// The clients of the sessions, by the ids that the gateways know.
     sessions: FxHashMap<ConnectionId, ConnectionId>,
     last_session: u64,
+    /// The last room for output that the driver has reported.
+    room: Option<usize>,
 }
 
 struct Shard {
@@ -125,7 +127,7 @@ struct Shard {
 impl Shards {
     pub(super) fn new(config: GatewayConfig, map: SlotMap) -> Self {
         let shard = |number| Shard {
-            gateway: Gateway::of_shard(config, map.node.0 + number as u64, number),
+            gateway: Gateway::of_shard(config, map.node.0 + number as u64, map.link_number(number)),
             inbox: Vec::new(),
             wanted_until: Time::ZERO,
             unlinked_since: None,
@@ -141,7 +143,24 @@ impl Shards {
             new_programs: NewPrograms::default(),
             sessions: FxHashMap::default(),
             last_session: 0,
+            room: None,
         }
+    }
+
+    /// Returns the shards that replace these.
+    pub(super) fn successor(&mut self, now: Time, config: GatewayConfig, map: SlotMap) -> Self {
+        let mut new = Self::new(config, map);
+        new.shards.iter_mut().for_each(|shard| shard.settled_at = now + SETTLED_AFTER);
+        self.shards.iter_mut().for_each(|shard| shard.wanted_until = Time::ZERO);
+        (self.now, new.now, new.changed_at) = (now, now, Some(now));
+        new.new_programs = std::mem::take(&mut self.new_programs);
+        self.room.into_iter().for_each(|bytes| new.share_room(bytes));
+        new
+    }
+
+    /// The shard that a link with this number leads to, if it is one of these.
+    pub(super) fn shard_of_link(&self, number: usize) -> Option<usize> {
+        number.checked_sub(self.map.link_number(0)).filter(|shard| *shard < self.count())
     }
 
     pub(super) fn set_map(&mut self, now: Time, map: SlotMap) {
@@ -253,6 +272,7 @@ impl Shards {
 
     /// Offers each link all the room for output, because one large reply may need that much.
     pub(super) fn share_room(&mut self, bytes: usize) {
+        self.room = Some(bytes);
         (0..self.count()).for_each(|shard| self.push(shard, Request::OutputWindow(bytes)));
     }
 

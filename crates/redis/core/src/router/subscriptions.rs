@@ -4,13 +4,17 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use quorate_keyspace::{Args, Command, Reply, Slots, Subscription, slot_of};
 
 use super::client::Client;
 use super::dispatch::Sent;
 use super::replies::Merge;
+use super::setup::SetupVersion;
 use super::shards::{ShardSet, Shards, Unlinked};
 use crate::entry::SUBSCRIPTIONS;
+use crate::frames::State;
+use crate::gateway::Inheritance;
 
 const NOTIFICATIONS: &[u8] = b"__key";
 /// The memory for a subscription, apart from its name.
@@ -165,6 +169,32 @@ impl Client {
                 self.owe(ShardSet::of(shard), Merge::Replayed);
                 self.sessions.entry(shard).and_modify(|session| session.is_subscribed = true);
             }
+        }
+    }
+
+    /// Opens the client's subscriptions at the new shards, as if they had been there from the start. `state` is that
+    /// of a session at an old shard.
+    pub(super) fn move_subscriptions(&mut self, state: Option<State>, shards: &mut Shards) {
+        let mut by_shard = BTreeMap::<usize, Vec<(u8, Bytes)>>::new();
+        let old = std::mem::take(&mut self.subscriptions);
+        for (kind, names) in SUBSCRIPTIONS.into_iter().zip(old.names) {
+            for name in names.into_keys() {
+                let to = self.shards_of(kind, &name, shards).unwrap_or(shards.all());
+                self.subscriptions.set(kind, &name, Some(to));
+                let name = (kind as u8, Bytes::from(name));
+                to.iter().for_each(|shard| by_shard.entry(shard).or_default().push(name.clone()));
+            }
+        }
+        // A subscriber can send any command only in RESP3. In RESP2, the state must be enough.
+        let state = state.filter(|it| it.is_resp3 || !it.is_provisional);
+        for (shard, subscriptions) in by_shard {
+            let Some(state) = state.clone() else { return self.is_closing = true };
+            let setup = if state.is_resp3 { SetupVersion::default() } else { self.setup.version() };
+            let session = self.open_session(shard, shards);
+            (session.setup, session.is_subscribed) = (setup, true);
+            let state = State { is_provisional: false, ..state };
+            shards.gateway(shard).bequeath(session.id, Inheritance { state, subscriptions });
+            self.prepare_session(shard, shards);
         }
     }
 

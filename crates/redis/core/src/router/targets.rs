@@ -56,6 +56,7 @@ pub(super) fn of(command: &Command, args: Args<'_>) -> (Target, Merge) {
 pub(super) fn refusal(command: &Command, args: Args<'_>) -> Option<&'static str> {
     let has = |word: &str| args.iter().skip(2).any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
     Some(match command.name {
+        "select" if args[1] != b"0" => "ERR SELECT is not allowed in cluster mode",
         "monitor" => "ERR a sharded instance does not support MONITOR",
         "sync" | "psync" | "replconf" => {
             "ERR a sharded instance does not support SYNC; use `quorate export redis --instance`"

@@ -190,6 +190,14 @@ impl Server {
         has_retried
     }
 
+    /// Proposes the command of every blocked client again.
+    pub(super) fn retry_all_waiters(&mut self) {
+        let parked = self.waiters.all.iter().filter(|(_, waiter)| !waiter.is_trying);
+        let mut parked = Vec::from_iter(parked.map(|(id, waiter)| (waiter.ticket, *id)));
+        parked.sort();
+        parked.into_iter().for_each(|(_, id)| self.retry(id, None));
+    }
+
     fn retry(&mut self, id: ConnectionId, next: Option<Box<RetryRound>>) {
         if let Some((waiter, connection)) =
             self.waiters.all.get_mut(&id).zip(self.connections.get_mut(&id))

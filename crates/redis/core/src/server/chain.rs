@@ -7,8 +7,8 @@ use quorate_contracts::{NodeId, Time};
 use quorate_keyspace::Dialect;
 
 use super::{Outputs, Port, Server};
-use crate::Store;
 use crate::entry::{Entry, SessionId};
+use crate::{Phase, Store};
 
 /// How long to wait before resending a session or expiry proposal that has not been applied.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
@@ -31,7 +31,7 @@ pub(super) struct Chain {
     opening: Option<(SessionId, Time)>,
     /// The newest dialect that every member knows.
     pub(super) known_dialect: Dialect,
-    /// When to propose that dialect or an operator's policy, while the keyspace lacks it.
+    /// When to propose that dialect, an operator's policy or the next phase, while the store lacks it.
     upgrade_at: Option<Time>,
     expire_at: Option<Time>,
     expire_not_before: Time,
@@ -67,7 +67,7 @@ impl Server {
         self.is_serving() && has_replicas && self.pipeline.has_room() && !self.is_upgrading()
     }
 
-    /// Whether the dialect or the policy is about to change. Writes wait for that, so that the first
+    /// Whether the dialect, the policy or the phase is about to change. Writes wait for that, so that the first
     /// clients of a new chain get the newest.
     fn is_upgrading(&self) -> bool {
         self.chain.upgrade_at.is_some()
@@ -78,7 +78,9 @@ impl Server {
     }
 
     pub(super) fn schedule_upgrade(&mut self, store: &Store) {
-        let is_behind = self.lacks_dialect(store) || self.missing_policy(store).is_some();
+        let is_behind = self.lacks_dialect(store)
+            || self.missing_policy(store).is_some()
+            || self.missing_transition(store).is_some();
         let is_due = is_behind && self.is_serving();
         self.chain.upgrade_at = is_due.then(|| self.chain.upgrade_at.unwrap_or(self.now));
     }
@@ -132,7 +134,7 @@ impl Server {
     /// longer knows the state of its clients' writes, watches and subscriptions.
     pub(super) fn end_session(&mut self, out: &mut Outputs) {
         self.close_links(out);
-        self.close_where(|it| it.peer.port == Port::Data && it.depends_on_session());
+        self.close_where(|it| it.peer.port != Port::Sentinel && it.depends_on_session());
         self.pipeline.restart(None);
         self.free_stage();
         let next = SessionId(self.random.next_u64() | 1);
@@ -154,7 +156,9 @@ impl Server {
     pub(super) fn schedule_expiry(&mut self, store: &Store) {
         const HORIZON_MS: i64 = 3_600_000;
         let is_head = self.chain.head == Some(self.config.node);
-        let next_ms = is_head.then(|| store.keyspace().next_expiry_ms()).flatten();
+        let next_ms = (is_head && store.phase() != Phase::Filling)
+            .then(|| store.keyspace().next_expiry_ms())
+            .flatten();
         self.chain.expire_at = next_ms.map(|at_ms| {
             let delay_ms = at_ms.saturating_sub(self.unix_ms(self.now)).clamp(0, HORIZON_MS) + 1;
             let at = self.now + Duration::from_millis(delay_ms.cast_unsigned());
@@ -180,6 +184,9 @@ impl Server {
                 self.pipeline.propose_entry(&Entry::Upgrade(self.chain.known_dialect), out);
             }
             self.propose_policy(store, out);
+            if let Some(transition) = self.missing_transition(store) {
+                self.pipeline.propose_entry(&Entry::Transition(transition), out);
+            }
         }
         if self.chain.expire_at.take_if(|at| *at <= now).is_some() {
             self.pipeline.propose_entry(&Entry::Expire, out);

@@ -13,7 +13,7 @@ use super::remote_waiters::BatchCount;
 use super::saving::Download;
 use super::tracking::Tracking;
 use super::transaction::Transaction;
-use super::{ConnectionId, Peer};
+use super::{ConnectionId, Peer, Port};
 use crate::entry::Origin;
 use crate::request::Requests;
 
@@ -179,7 +179,8 @@ impl Connection {
             writes_refused_until: 0,
             reads_after_batch: None,
             sent_bytes: 0,
-            access: Access::Unknown,
+            // Only nodes can open a mover's connection.
+            access: if peer.port == Port::Mover { Access::Authenticated } else { Access::Unknown },
             user: DEFAULT_USER.into(),
             db: 0,
             staleness_max: Duration::ZERO,

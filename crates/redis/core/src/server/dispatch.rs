@@ -31,6 +31,7 @@ impl Turn<'_> {
         let command = found.as_ref().ok().copied();
         let result = match found {
             _ if args.is_empty() => Err(self.too_large()),
+            _ if self.connection.peer.port == Port::Mover => self.run_order(args),
             _ if self.connection.peer.port == Port::Sentinel => self.run_sentinel(command, args),
             Ok(command) => self.route(command, args),
             Err(_) if is(args[0], "quorate") => self.run_extension(args),
@@ -182,6 +183,9 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| only_key(command, args))?;
+        if self.store.is_fenced() {
+            return self.propose(command, args);
+        }
         let timer =
             self.read_ends_us.0.map_or_else(|| self.start_timer(), |us| self.timer_from(us));
         let now_ms = self.server.unix_ms(self.server.now);
@@ -214,7 +218,11 @@ impl Turn<'_> {
         });
     }
 
-    fn propose(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
+    pub(super) fn propose(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Result<(), Stop> {
         self.require_writable()?;
         if self.exceeds_entry(args) {
             return self.propose_staged(command, args);
@@ -243,6 +251,7 @@ impl Turn<'_> {
                 Err("ERR Command not allowed inside a transaction".into())
             }
             [_, verb, _, _, _, ..] if is(verb, "once") => self.propose_tagged(&args[2..]),
+            [_, verb] if is(verb, "handover") => self.confirm_handover(),
             [_, verb, bound] if is(verb, "staleness") => {
                 self.require_answered()?;
                 self.connection.staleness_max = if is(bound, "any") {

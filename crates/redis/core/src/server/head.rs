@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use quorate_contracts::{
     Execution as Progress, ExecutionTurn, Malformed, Proposal, StateMachine, WireReader, WireWriter,
@@ -23,6 +24,8 @@ use crate::{Applied, Store};
 const OPERATIONS_BYTES_MAX: usize = 60 << 20;
 /// How many fatal operations are remembered. Their nodes propose them again within seconds.
 const FATAL_MAX: usize = 64;
+/// How long a batch waits before it looks again whether the feed has caught up.
+const FEED_PAUSE: Duration = Duration::from_millis(1);
 
 const FATAL: &str = "ERR the Redis process of the chain's head ended while it ran this command; \
     the command has had no effect, and is not retried";
@@ -55,6 +58,10 @@ impl Head {
             let has_written = work.script.as_ref().is_none_or(|(script, _)| script.has_written());
             has_written || work.stamp.evicts || !work.execution.is_at_start()
         })
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused.is_some()
     }
 
     pub(super) fn remember_fatal(&mut self, position: Position) {
@@ -136,6 +143,9 @@ impl Server {
         };
         let mut work = match self.head.paused.take() {
             Some(work) => *work,
+            None if !is_last && self.must_wait_for_feed(store) => {
+                return Ok(Progress::Paused(self.now + FEED_PAUSE));
+            }
             None if store.admit(&batch) => {
                 let stamp = self.stamp(proposal, store);
                 store.prepare(stamp);

@@ -97,7 +97,7 @@ impl Turn<'_> {
         match self.connection.peer.port {
             Port::Sentinel => "sentinel",
             Port::Data if self.server.config.instance.slots.is_some() => "cluster",
-            Port::Data => "standalone",
+            Port::Data | Port::Mover => "standalone",
         }
     }
 

@@ -29,6 +29,10 @@ pub struct InstanceConfig {
     pub other_masters: Vec<Master>,
     /// Whether the cluster has, or has had, named instances. Only the default instance is told.
     pub has_neighbours: bool,
+    /// The attempts to replace this shard are cancelled up to this number.
+    pub cancelled_attempts: u32,
+    /// Whether new shards have replaced this one.
+    pub is_retired: bool,
 }
 
 impl Default for InstanceConfig {
@@ -39,6 +43,8 @@ impl Default for InstanceConfig {
             policy: None,
             other_masters: Vec::new(),
             has_neighbours: false,
+            cancelled_attempts: 0,
+            is_retired: false,
         }
     }
 }
@@ -101,6 +107,7 @@ impl Server {
     }
 
     pub(super) fn set_instance(&mut self, instance: InstanceConfig, store: &Store) {
+        self.scripts.engine.slots = instance.slots;
         let old = std::mem::replace(&mut self.config.instance, instance);
         self.announce_other_masters(&old.other_masters, store);
     }
@@ -117,8 +124,18 @@ impl Turn<'_> {
 
     /// Refuses a command that does not belong to this shard. As in Redis, the keys of a transaction
     /// are checked together, by `EXEC`.
-    pub(super) fn check_slots(&self, command: &Command, args: Args<'_>) -> Result<(), Stop> {
-        let Some(slots) = self.server.config.instance.slots else { return Ok(()) };
+    pub(super) fn check_slots(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Result<(), Stop> {
+        let Some(slots) = self.server.config.instance.slots else {
+            // A command needs three words for two keys.
+            if args.len() > 2 {
+                self.server.note_crossing(command.name, [(command, args)]);
+            }
+            return Ok(());
+        };
         command.check_in_cluster(args)?;
         if !self.queues(command) {
             slots.check_keys([(command, args)])?;
@@ -126,11 +143,15 @@ impl Turn<'_> {
         Ok(())
     }
 
-    pub(super) fn check_transaction_slots(&self, transaction: &Transaction) -> Handled {
-        let Some(slots) = self.server.config.instance.slots else { return Ok(()) };
+    pub(super) fn check_transaction_slots(&mut self, transaction: &Transaction) -> Handled {
         let commands = transaction.commands.iter().map(|(command, args)| (*command, borrow(args)));
         let commands = Vec::from_iter(commands);
-        Ok(slots.check_keys(commands.iter().map(|(command, args)| (*command, &args[..])))?)
+        let commands = commands.iter().map(|(command, args)| (*command, &args[..]));
+        match self.server.config.instance.slots {
+            Some(slots) => slots.check_keys(commands)?,
+            None => self.server.note_crossing("exec", commands),
+        }
+        Ok(())
     }
 
     /// Answers `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`. The router answers the other subcommands.
@@ -152,6 +173,9 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| None)?;
+        if self.store.is_fenced() {
+            return Err("TRYAGAIN the instance's shards are being replaced".into());
+        }
         let keyspace = self.store.keyspace();
         let exists = lookup(&[b"exists", b""])?;
         let user = &self.connection.user;

@@ -183,6 +183,8 @@ pub enum Port {
     Data,
     /// The port that serves Sentinel commands.
     Sentinel,
+    /// No port: the connection is a [`Mover`](crate::Mover)'s.
+    Mover,
 }
 
 /// The two ends of a connection.

@@ -175,6 +175,7 @@ impl Turn<'_> {
         self.end_transaction();
         self.drop_subscriptions();
         self.stop_tracking();
+        self.end_orders();
         self.connection.replies = Replies::On;
         self.connection.leaves_keys_untouched = false;
         self.server.waiters.remove(self.connection.id);

@@ -29,6 +29,7 @@
 //! | `remote_waiters` | lets the blocked clients of other nodes go first |
 //! | `accounts` | logins of the cluster's users |
 //! | `instance` | the logins, the policy and the slots of a named instance |
+//! | `moving`, `crossings` | its part in a change of the shards; the commands that such a change would break |
 //! | `tracking` | client-side caching |
 //! | `modes`, `saving` | `CLIENT REPLY` and `PAUSE`; `SYNC` and `SAVE` |
 //! | `local`, `clients`, `info`, `statistics`, `latency`, `denials`, `sentinel` | commands that are not replicated |
@@ -41,6 +42,7 @@ mod buffers;
 mod chain;
 mod clients;
 mod connection;
+mod crossings;
 mod denials;
 mod dispatch;
 mod executor;
@@ -51,6 +53,7 @@ mod interface;
 mod latency;
 mod local;
 mod modes;
+mod moving;
 mod pipeline;
 mod pressure;
 mod pubsub;
@@ -120,6 +123,8 @@ pub struct Server {
     pipeline: pipeline::Pipeline,
     chain: chain::Chain,
     head: head::Head,
+    moving: moving::Moving,
+    crossings: crossings::Crossings,
     pressure: pressure::Pressure,
     uncommitted: uncommitted::Uncommitted,
     scripts: scripts::Scripts,
@@ -169,6 +174,8 @@ impl Server {
             config,
             random,
             head: Default::default(),
+            moving: Default::default(),
+            crossings: Default::default(),
             pressure: Default::default(),
             uncommitted: Default::default(),
             buffers: Default::default(),
@@ -400,6 +407,7 @@ impl Server {
                 self.waiters.start_all_waves();
             }
             Applied::Expiry => self.chain.allow_expiry(self.now),
+            Applied::Transition(transition) => self.finish_transition(transition),
             Applied::Skipped => {}
         }
     }
@@ -470,7 +478,7 @@ impl Service for Server {
                     self.close_where(|it| !store.keyspace().users().exists(&it.user));
                 }
                 self.close_where(|it| it.tracking.is_some());
-                self.gateways.backlog.clear();
+                self.gateways.backlog.forget();
                 self.end_session(out);
             }
         }

@@ -117,6 +117,10 @@ impl OpenBatch {
         command.for_each_key(args, |key| self.touch_key(key));
     }
 
+    pub(super) fn touch_all(&mut self) {
+        self.touches_any = true;
+    }
+
     pub(super) fn touch_key(&mut self, key: &[u8]) {
         self.key_hashes.extend_from_slice(&key_hash(key).to_be_bytes());
     }

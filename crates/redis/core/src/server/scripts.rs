@@ -405,6 +405,9 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| None)?;
+        if self.store.is_fenced() {
+            return self.propose(command, args);
+        }
         let timer = self.start_timer();
         let server = &mut *self.server;
         let connection = &mut *self.connection;

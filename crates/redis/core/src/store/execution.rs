@@ -4,6 +4,7 @@
 //! A batch of version 2 stops at each script, and continues when it is given the script's reply. The
 //! head gets that reply by running the script, and the other replicas find it in the entry.
 
+mod retired;
 mod undoing;
 
 use std::ops::Range;
@@ -13,9 +14,10 @@ use quorate_keyspace::{
     Args, Block, Caller, ClientId, Command, Event, Keyspace, Outcome, Reply, Route, lookup,
 };
 
-use super::{Claim, RelayStep, Store, stages};
+use super::{Claim, Fill, Phase, RelayStep, Store, stages};
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
 use crate::frames::Ticket;
+use crate::mover::Answer;
 use crate::request::integer;
 use undoing::{Refusal, Savepoint};
 
@@ -221,6 +223,11 @@ impl Execution {
             }
             hooks.begin(start, self);
             self.begin_operation(store, events);
+            if store.phase() == Phase::Retired
+                && self.hand_back(store, operation, &strings, &mut input)?
+            {
+                continue;
+            }
             let mut args = &strings[..];
             let mut staged_at = None;
             match (operation, args) {
@@ -371,7 +378,7 @@ impl Execution {
     }
 
     fn evict(&self, store: &mut Store, events: &mut Vec<Event>) {
-        if self.stamp.evicts {
+        if self.stamp.evicts && store.phase() == Phase::Serving {
             store.keyspace.evict(self.stamp.now_ms, events);
         }
     }
@@ -492,6 +499,12 @@ impl Execution {
             (Operation::Stage, [range, piece]) => {
                 let mut range = WireReader::from_slice(range);
                 store.stages.add(self.node, range.u64()?, range.u64()?, piece);
+            }
+            (Operation::Fill, [fill]) => {
+                let answer = store
+                    .fill(&Fill::from_slice(fill)?)
+                    .map_or_else(Answer::Failed, |()| Answer::Done);
+                self.reply.bulk(&answer.to_bytes());
             }
             (Operation::CacheScript, [text]) => keyspace.cache_script(text),
             (Operation::Touch, args) => _ = self.execute(store, events, find(args)?, args),

@@ -9,9 +9,11 @@
 //! ```
 //!
 //! Version 2 has the receipts after the tags. It is written only while there are any. Version 3 has
-//! the stages after the receipts, and is likewise written only while there are any.
+//! the stages after the receipts, and is likewise written only while there are any. Version 4 has the
+//! [`Handover`] after the stages, if the shard has taken part in one.
 
 mod execution;
+mod handover;
 mod receipts;
 mod stages;
 
@@ -28,12 +30,16 @@ use quorate_keyspace::{Event, Keyspace};
 use crate::entry::{Addresses, Batch, Entry, SessionId, Stamp};
 use crate::tags::Tags;
 pub(crate) use execution::{Ending, Execution, ExecutionHooks, Gap, Intercepted, Results};
+pub(crate) use handover::Fill;
+use handover::Handover;
+pub use handover::{FillPosition, Phase, Transition};
 use receipts::Receipts;
 pub(crate) use receipts::{Claim, RelayStep};
 pub(crate) use stages::Place;
 use stages::Stages;
 
-const SNAPSHOT_VERSION: u32 = 3;
+const SNAPSHOT_VERSION: u32 = 4;
+const WITHOUT_HANDOVER: u32 = 3;
 const WITHOUT_STAGES: u32 = 2;
 const WITHOUT_RECEIPTS: u32 = 1;
 /// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from
@@ -48,6 +54,7 @@ pub struct Store {
     tags: Tags,
     receipts: Receipts,
     stages: Stages,
+    handover: Handover,
     /// The version and the encoded tables of the snapshot in progress. They are kept until the
     /// snapshot's first slice is written.
     unwritten_tables: Option<(u32, Bytes)>,
@@ -78,6 +85,8 @@ pub enum Applied {
     Session,
     /// Keys may have expired.
     Expiry,
+    /// The shard's phase has changed.
+    Transition(Transition),
 }
 
 impl Store {
@@ -109,8 +118,11 @@ impl Store {
     }
 
     /// Counts a batch as applied. Returns false, and changes nothing, unless it is the next one of
-    /// an open session.
+    /// an open session. A frozen shard admits none, so their nodes keep proposing them.
     pub(crate) fn admit(&mut self, batch: &Batch<'_>) -> bool {
+        if self.phase() == Phase::Frozen {
+            return false;
+        }
         let session = self.open_session_mut(batch.node, batch.session);
         let next = session.filter(|session| session.next_batch == batch.number);
         next.map(|session| session.next_batch += 1).is_some()
@@ -146,6 +158,11 @@ impl Store {
                 }
                 Applied::Session
             }
+            Entry::Transition(transition) if self.change_phase(transition) => {
+                Applied::Transition(transition)
+            }
+            Entry::Transition(_) => Applied::Skipped,
+            Entry::Expire if self.phase() == Phase::Filling => Applied::Expiry,
             Entry::Expire => {
                 self.keyspace.expire(stamp.now_ms, EXPIRED_KEYS_MAX, events);
                 Applied::Expiry
@@ -168,7 +185,8 @@ impl Store {
 
     fn snapshot_version(&self) -> u32 {
         match (self.stages.is_empty(), self.has_relayed_clients()) {
-            (false, _) => SNAPSHOT_VERSION,
+            _ if self.handover != Handover::default() => SNAPSHOT_VERSION,
+            (false, _) => WITHOUT_HANDOVER,
             (true, true) => WITHOUT_STAGES,
             (true, false) => WITHOUT_RECEIPTS,
         }
@@ -186,8 +204,11 @@ impl Store {
         if self.snapshot_version() >= WITHOUT_STAGES {
             out.put(&self.receipts);
         }
-        if !self.stages.is_empty() {
+        if self.snapshot_version() >= WITHOUT_HANDOVER {
             out.put(&self.stages);
+        }
+        if self.snapshot_version() == SNAPSHOT_VERSION {
+            out.put(&self.handover);
         }
         out.finish()
     }
@@ -207,6 +228,9 @@ impl Store {
         }
         if !input.is_empty() {
             self.stages = input.get()?;
+        }
+        if !input.is_empty() {
+            self.handover = input.get()?;
         }
         Ok(())
     }

@@ -33,6 +33,8 @@ fn map(primaries: impl Iterator<Item = u64>) -> SlotMap {
         node: GATEWAY,
         instance: 1,
         epoch: 1,
+        switches: 0,
+        cursor_version: 0,
         shards: primaries.map(shard).collect(),
         addresses,
         client_kinds: Some(Default::default()),

@@ -182,7 +182,7 @@ impl Keyspace {
     }
 }
 
-fn decode_command<'a>(
+pub(crate) fn decode_command<'a>(
     input: &mut WireReader<'a>,
 ) -> Result<(&'static Command, Vec<&'a [u8]>), Malformed> {
     let args = (0..input.count(4)?).map(|_| input.bytes()).collect::<Result<Vec<_>, _>>()?;

@@ -9,9 +9,10 @@ mod libraries;
 mod permissions;
 mod running;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+pub(crate) use effects::decode_command;
 pub use engine::{ScriptEngine, ScriptLimits};
 pub(crate) use header::Flags;
 pub(crate) use libraries::{Libraries, Library};
@@ -100,6 +101,19 @@ impl Scripts {
         }
         self.evictable.retain(|sha| *sha != script.sha);
         Ok(())
+    }
+
+    /// Adds the cached scripts of another shard. Returns false if its libraries differ.
+    pub(crate) fn merge(&mut self, other: &Self, bounds: Bounds) -> bool {
+        let evictable = BTreeSet::from_iter(&other.evictable);
+        for script in other.cache.values() {
+            self.insert(script.clone(), bounds);
+            if !evictable.contains(&script.sha) {
+                self.evictable.retain(|sha| *sha != script.sha);
+            }
+        }
+        let [own, theirs] = [&*self, other].map(|it| it.libraries.iter().map(|it| &it.script.sha));
+        own.eq(theirs)
     }
 
     pub(crate) fn flush(&mut self) {

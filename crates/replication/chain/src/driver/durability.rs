@@ -4,7 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use quorate_contracts::{
-    GroupId, Incarnation, LogIndex, Record, Recovered, SnapshotOutput, Time, WriteMark, wire_format,
+    Entry, GroupId, Incarnation, LogIndex, Proposal, Record, Recovered, SnapshotOutput, Time,
+    WriteMark, wire_format,
 };
 use quorate_storage::{Completion, Disk, OpenError, Storage, StorageEvent, StorageOptions};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,8 @@ pub(super) struct LogStore<D> {
     writing: Option<WriteMark>,
     /// The newest record that has not yet been reported to the replica as durable.
     unreported: Option<WriteMark>,
+    /// A record that is not reported, nor any after it, until it is on the disk.
+    awaited: Option<WriteMark>,
     /// The lowest index in the buffered records, and in the batch that is being written.
     held_from: Option<LogIndex>,
     writing_from: Option<LogIndex>,
@@ -82,6 +85,7 @@ impl<D: Disk> LogStore<D> {
             write_at: None,
             writing: None,
             unreported: None,
+            awaited: None,
             held_from: None,
             writing_from: None,
             read: None,
@@ -95,7 +99,13 @@ impl<D: Disk> LogStore<D> {
         self.durability != Durability::Memory && self.storage.has_discarded_write()
     }
 
-    pub(super) fn persist(&mut self, mark: WriteMark, record: Record) {
+    /// `must_sync` says whether a command has to be on the disk before it commits, even in `everysec` mode.
+    pub(super) fn persist(
+        &mut self,
+        mark: WriteMark,
+        record: Record,
+        must_sync: fn(&[u8]) -> bool,
+    ) {
         match self.durability {
             Durability::Always => return self.storage.persist(self.group, mark, record),
             Durability::Everysec => {
@@ -103,6 +113,13 @@ impl<D: Disk> LogStore<D> {
                     record.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
                 let first = record.entries.first().map(|entry| entry.id.index);
                 self.held_from = self.held_from.into_iter().chain(first).min();
+                let is_urgent = |it: &Entry| {
+                    Proposal::from_data(it.data.clone()).is_some_and(|it| must_sync(it.command()))
+                };
+                if record.entries.iter().any(is_urgent) {
+                    self.awaited = Some(mark);
+                    self.write_at = Some(Time::ZERO);
+                }
                 self.held.push((mark, record));
             }
             Durability::Memory => {}
@@ -167,6 +184,7 @@ impl<D: Disk> LogStore<D> {
         self.events.retain(|event| {
             let StorageEvent::Persisted { mark, .. } = event else { return true };
             self.writing.take_if(|last| *last <= *mark);
+            self.awaited.take_if(|awaited| *awaited <= *mark);
             false
         });
         let is_due = !self.held.is_empty()
@@ -185,8 +203,10 @@ impl<D: Disk> LogStore<D> {
             self.writing_from = self.held_from.take();
         }
         let group = self.group;
-        self.events
-            .extend(self.unreported.take().map(|mark| StorageEvent::Persisted { group, mark }));
+        if self.awaited.is_none() {
+            self.events
+                .extend(self.unreported.take().map(|mark| StorageEvent::Persisted { group, mark }));
+        }
     }
 }
 

@@ -36,6 +36,11 @@ pub trait ChainEnvironment {
     /// Whether any request is still waiting for a reply.
     fn is_busy(service: &Self::Service) -> bool;
 
+    /// Whether a command must be on every replica's disk before it commits, even with [`Durability::Everysec`](crate::Durability).
+    fn must_sync(_command: &[u8]) -> bool {
+        false
+    }
+
     /// Takes the client requests that have arrived since the last call.
     fn take_requests(&mut self) -> Self::Requests;
 

@@ -406,7 +406,7 @@ impl<E: ChainEnvironment> Driver<E> {
 
 impl<S: ChainService, E: ChainEnvironment<Service = S>> OutputSink<LeasedReplica<S>> for Sink<E> {
     fn persist(&mut self, _: &LeasedReplica<S>, mark: WriteMark, record: Record) {
-        self.log.persist(mark, record);
+        self.log.persist(mark, record, E::must_sync);
     }
 
     fn send(&mut self, _: When, to: NodeId, message: Message<S::Message>) {

@@ -24,6 +24,8 @@ pub(in crate::server) struct Backlog {
     pub(in crate::server) applied: LogIndex,
     /// The messages of all entries after this one are kept.
     complete_after: Option<LogIndex>,
+    /// Whether these are all messages since the shard opened. The subscribers of the old shards need those.
+    is_whole: bool,
     messages: VecDeque<Published>,
     bytes: usize,
     /// The entry at which an eighth of the backlog had last been replaced, and what has been added since.
@@ -41,8 +43,8 @@ impl Backlog {
     /// Keeps the messages of an entry if anybody may need them.
     pub(in crate::server) fn record(&mut self, at: LogIndex, events: &[Event], is_needed: bool) {
         self.applied = at;
-        if !is_needed {
-            return self.clear();
+        if !is_needed && !self.is_whole {
+            return self.forget();
         }
         self.complete_after.get_or_insert(at);
         for event in events {
@@ -60,10 +62,16 @@ impl Backlog {
         while let Some(oldest) = self.messages.pop_front_if(|_| self.bytes > BYTES_MAX) {
             self.bytes -= oldest.bytes();
             self.complete_after = Some(oldest.at);
+            self.is_whole = false;
         }
     }
 
-    pub(in crate::server) fn clear(&mut self) {
+    /// Notes that a new shard has opened, so nothing has been published in it yet.
+    pub(in crate::server) fn begin(&mut self) {
+        self.is_whole = true;
+    }
+
+    pub(in crate::server) fn forget(&mut self) {
         if self.complete_after.is_some() {
             *self = Self { applied: self.applied, ..Self::default() };
         }
@@ -85,7 +93,9 @@ impl Backlog {
 
     /// The messages of the entries after `published`, unless some are missing.
     pub(super) fn after(&self, published: LogIndex) -> Option<impl Iterator<Item = &Published>> {
-        self.complete_after.filter(|after| *after <= published && published <= self.applied)?;
+        let is_from_start = self.is_whole && published == LogIndex::default();
+        self.complete_after
+            .filter(|after| is_from_start || (*after..=self.applied).contains(&published))?;
         Some(self.messages.range(self.messages.partition_point(|it| it.at <= published)..))
     }
 }

@@ -222,9 +222,11 @@ impl Turn<'_> {
         let labels = &connection.labels;
         let relay = connection.relay.as_deref();
         let is_sentinel = connection.peer.port == Port::Sentinel;
+        let has_user =
+            connection.access == Access::Authenticated && connection.peer.port != Port::Mover;
         State {
             ticket: relay.and_then(|relay| relay.ticket),
-            user: (connection.access == Access::Authenticated).then(|| connection.user.clone()),
+            user: has_user.then(|| connection.user.clone()),
             is_provisional: !connection.can_move(),
             db: connection.db as u8,
             is_resp3: connection.reply.protocol == Protocol::Resp3,

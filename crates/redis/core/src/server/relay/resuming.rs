@@ -186,7 +186,7 @@ impl Turn<'_> {
             kind.filter(|_| has_room).map(|kind| self.add_subscription(*kind, name)).is_some()
         }) && match self.connection.peer.port {
             _ if subscriptions.is_empty() => true,
-            Port::Data => self.send_missed_messages(published),
+            Port::Data | Port::Mover => self.send_missed_messages(published),
             Port::Sentinel => {
                 self.send_missed_failover(master);
                 true

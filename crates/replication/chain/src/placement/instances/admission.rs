@@ -7,7 +7,7 @@ use quorate_contracts::NodeId;
 use quorate_roster::Placement;
 use quorate_views::View;
 
-use super::{Instance, Instances, Shard};
+use super::{ChainsRole, Instance, Instances, Shard};
 use crate::placement::planner::Facts;
 use crate::placement::selection::{Fitness, select};
 use crate::{ChainKey, Planner};
@@ -123,7 +123,8 @@ impl Instances {
     ) -> Result<(), NoRoom> {
         let mut others = self.clone();
         let old = others.live.remove(name);
-        let no_room = || NoRoom { free: cluster.free(&others) };
+        let free = cluster.free(&others);
+        let no_room = || NoRoom { free: free.clone() };
         let mut next = others.clone();
         next.live.insert(name.into(), instance.clone());
         let mut memory = Memory::new(cluster, &next);
@@ -133,6 +134,8 @@ impl Instances {
             return Err(no_room());
         }
         if old.is_none_or(|old| old.replicas < instance.replicas) {
+            // The heads of the chains that these replace will go.
+            others.live.remove(ChainsRole::of(name).0);
             let mut primaries = others.primaries();
             add_replicas(name, &mut instance, cluster, &mut memory).ok_or_else(no_room)?;
             for shard in instance.shards.iter_mut().filter(|shard| shard.writes_min == 0) {

@@ -14,22 +14,25 @@
 //! | `admission` | places a new or changed instance, or says why it does not fit |
 //! | `planner` | keeps the rows: records the views, and replaces failed and draining nodes |
 //! | `balancing` | evens out the nodes' memory and heads |
+//! | `resharding` | replaces an instance's chains |
 
 mod admission;
 mod balancing;
 mod planner;
+mod resharding;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{NodeId, WireFormat, wire_format};
+use quorate_contracts::{NodeId, WireFormat, WireReader, WireWriter, wire_format};
 use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
 use quorate_views::Epoch;
 
 use crate::Durability;
 pub use admission::{Cluster, NoRoom};
 pub use planner::InstancePlanner;
+pub use resharding::{ChainsRole, Duty, Resharding};
 
 /// The most shards of one instance.
 pub const SHARDS_MAX: usize = 64;
@@ -41,6 +44,8 @@ const DELETED: &str = ".deleted";
 /// A node that is down while more instances are deleted keeps the files of the oldest.
 const DELETED_MAX: usize = 4_096;
 const VERSION: u8 = 1;
+/// A record of this version is followed by the instance's [`Resharding`].
+const RESHARDED: u8 = 2;
 
 /// A named instance.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -57,6 +62,8 @@ pub struct Instance {
     pub shards: Vec<Shard>,
     /// The service's own settings.
     pub settings: String,
+    /// The changes of its number of shards.
+    pub resharding: Resharding,
 }
 
 /// The row of one chain.
@@ -76,13 +83,12 @@ pub struct Shard {
     pub step_down: Option<Epoch>,
 }
 
-wire_format!(struct Instance { id, replicas, replica_bytes, durability, shards, settings });
 wire_format!(struct Shard { nodes, serving, primary, writes_min, leaving, step_down });
 
 /// All named instances.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Instances {
-    /// The instances, by name.
+    /// The records, by their keys. [`Self::current`] has those of the instances.
     pub live: BTreeMap<String, Instance>,
     /// The ids of deleted instances, oldest first.
     deleted: Vec<u32>,
@@ -91,9 +97,46 @@ pub struct Instances {
 }
 
 impl Instance {
-    /// The name of a shard's chain, which is also that of its view and of its directories.
-    pub fn chain(&self, name: &str, shard: usize) -> String {
-        format!("{name}-{shard}-{:08x}", self.id)
+    /// The name of a shard's chain, which is also that of its view and of its directories. `key` is the record's.
+    pub fn chain(&self, key: &str, shard: usize) -> String {
+        format!("{}-{shard}-{:08x}", ChainsRole::of(key).0, self.id)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let Self { id, replicas, replica_bytes, durability, shards, settings, resharding } = self;
+        let is_resharded = *resharding != Resharding::default();
+        let mut bytes = vec![if is_resharded { RESHARDED } else { VERSION }];
+        WireWriter::append(&mut bytes, |out| {
+            out.put(id);
+            out.put(replicas);
+            out.put(replica_bytes);
+            out.put(durability);
+            out.put(shards);
+            out.put(settings);
+            if is_resharded {
+                out.put(resharding);
+            }
+        });
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let input = &mut WireReader::from_slice(bytes);
+        let version = input.u8().ok().filter(|it| [VERSION, RESHARDED].contains(it))?;
+        let instance = Self {
+            id: input.get().ok()?,
+            replicas: input.get().ok()?,
+            replica_bytes: input.get().ok()?,
+            durability: input.get().ok()?,
+            shards: input.get().ok()?,
+            settings: input.get().ok()?,
+            resharding: if version == RESHARDED {
+                input.get().ok()?
+            } else {
+                Resharding::default()
+            },
+        };
+        input.is_empty().then_some(instance)
     }
 }
 
@@ -122,7 +165,8 @@ impl Instances {
         for (key, record) in records.list(Section::INSTANCES) {
             let decoded = match key {
                 DELETED => decode(&record.value).map(|ids| all.deleted = ids),
-                _ => decode(&record.value).map(|it| _ = all.live.insert(key.to_owned(), it)),
+                _ => Instance::decode(&record.value)
+                    .map(|it| _ = all.live.insert(key.to_owned(), it)),
             };
             if decoded.is_none() {
                 all.set_aside(key);
@@ -166,7 +210,8 @@ impl Instances {
     pub fn edits(&self, records: &Records) -> Vec<RecordEdit> {
         let old = Self::read(records);
         let changed = self.live.iter().filter(|(name, it)| old.live.get(*name) != Some(it));
-        let put = |(name, it): (&String, _)| records.put(Section::INSTANCES, name, encode(it));
+        let put =
+            |(name, it): (&String, &Instance)| records.put(Section::INSTANCES, name, it.encode());
         let gone = old.live.keys().filter(|name| self.get(name) == Ok(None));
         let mut edits = Vec::from_iter(changed.map(put));
         edits.extend(gone.map(|name| records.delete(Section::INSTANCES, name)));
@@ -183,9 +228,17 @@ impl Instances {
         edits
     }
 
-    /// Deletes an instance, and returns it.
+    /// Deletes an instance with all its chains, and returns it.
     pub fn delete(&mut self, name: &str) -> Option<Instance> {
-        let instance = self.live.remove(name)?;
+        let instance = self.delete_record(name)?;
+        for key in Vec::from_iter(self.records_of(name).map(|(key, _)| key.clone())) {
+            self.delete_record(&key);
+        }
+        Some(instance)
+    }
+
+    fn delete_record(&mut self, key: &str) -> Option<Instance> {
+        let instance = self.live.remove(key)?;
         self.deleted.drain(..self.deleted.len().saturating_sub(DELETED_MAX - 1));
         self.deleted.push(instance.id);
         Some(instance)
@@ -234,7 +287,7 @@ impl Instances {
     /// The number of shards of which each node is the primary.
     fn primaries(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = BTreeMap::new();
-        for shard in self.live.values().flat_map(|instance| &instance.shards) {
+        for shard in self.current().flat_map(|(_, instance)| &instance.shards) {
             *counts.entry(shard.primary).or_default() += 1;
         }
         counts

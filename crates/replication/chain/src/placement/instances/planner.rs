@@ -9,7 +9,7 @@ use quorate_roster::Role;
 use quorate_views::Epoch;
 
 use super::admission::Memory;
-use super::{Cluster, Instance, Instances, Shard, balancing};
+use super::{ChainsRole, Cluster, Instance, Instances, Shard, balancing};
 use crate::Planner;
 use crate::placement::planner::Facts;
 
@@ -17,6 +17,8 @@ use crate::placement::planner::Facts;
 const QUIET_FOR: Duration = Duration::from_secs(3);
 /// One transaction of records has room for this many instances.
 const CHANGES_MAX: usize = 60;
+/// Retired chains stay for longer than a gateway tries to resume a connection.
+const RETIRED_FOR: Duration = Duration::from_secs(30);
 
 /// One node's planner for all instances. It keeps only timers, which start again with the node.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub struct InstancePlanner {
     /// The chains' epochs, and since when they have had them.
     epochs: Vec<Option<Epoch>>,
     quiet_since: Time,
+    /// When this node first saw each record of retired chains.
+    retired_at: BTreeMap<String, Time>,
 }
 
 impl Cluster<'_> {
@@ -72,17 +76,31 @@ impl InstancePlanner {
         let changed = instances.live.iter().filter(|(name, old)| next.live[*name] != **old);
         let later: Vec<_> = changed.skip(CHANGES_MAX).collect();
         next.live.extend(later.into_iter().map(|(name, old)| (name.clone(), old.clone())));
+        self.delete_retired(now, &mut next);
         next
     }
 
-    /// Whether no view has changed lately, and no replica is moving.
+    /// Deletes one record of retired chains whose time is up.
+    fn delete_retired(&mut self, now: Time, instances: &mut Instances) {
+        let keys = instances.live.keys().filter(|key| ChainsRole::of(key).1 == ChainsRole::Retired);
+        let since = |key: &String| (key.clone(), self.retired_at.get(key).copied().unwrap_or(now));
+        self.retired_at = keys.map(since).collect();
+        if let Some((key, _)) =
+            self.retired_at.iter().find(|(_, at)| now.since(**at) >= RETIRED_FOR)
+        {
+            instances.delete_record(key);
+        }
+    }
+
+    /// Whether no view has changed lately, and no replica or instance is moving.
     fn is_quiet(&mut self, now: Time, instances: &Instances, cluster: &Cluster<'_>) -> bool {
         let epochs = self.chains.keys().map(|chain| cluster.views.get(chain).map(|it| it.epoch));
         let epochs = Vec::from_iter(epochs);
         let is_moving = |(_, instance, shard): (_, &Instance, &Shard)| {
             shard.leaving.is_some() || shard.nodes.len() > instance.replicas as usize
         };
-        if epochs != self.epochs || instances.chains().any(is_moving) {
+        let is_resharding = instances.current().count() < instances.live.len();
+        if epochs != self.epochs || is_resharding || instances.chains().any(is_moving) {
             self.epochs = epochs;
             self.quiet_since = now;
         }

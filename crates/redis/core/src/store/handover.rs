@@ -1,0 +1,173 @@
+//! A shard's replicated part in a change of the instance's shards. [`crate::Mover`] explains the steps.
+//!
+//! ```text
+//!  a new shard:   Serving ──first pieces──▶ Filling ──Open──▶ Serving
+//!  an old shard:  Serving ──Freeze──▶ Frozen ──Retire──▶ Retired
+//!                    ▲                  │
+//!                    └───────Thaw───────┘
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter, wire_format};
+use quorate_keyspace::{MoveFailure, Piece};
+
+use super::Store;
+use crate::tags::Tags;
+
+/// What a shard does with its clients' commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Phase {
+    /// It runs them.
+    #[default]
+    Serving,
+    /// It has no clients yet, and nothing expires or is evicted.
+    Filling,
+    /// They wait.
+    Frozen,
+    /// It hands them back, and its keys never change again.
+    Retired,
+}
+
+/// An entry that changes the phase. The numbers are those of attempts, which rise.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Transition {
+    /// Ends the filling, if the shard has taken exactly these batches.
+    Open(FillPosition),
+    /// Stops all reads and writes.
+    Freeze(u32),
+    /// The instance's record says that this attempt is cancelled.
+    Thaw(u32),
+    /// The record says that new shards have replaced this one.
+    Retire,
+}
+
+/// How many batches of pieces a new shard has taken, and from which mover.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FillPosition {
+    pub(crate) mover: u64,
+    pub(crate) batches: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Default)]
+pub(super) struct Handover {
+    phase: Phase,
+    /// The last attempt that has frozen the shard.
+    attempt: u32,
+    filled: FillPosition,
+    /// The start of each source's current record.
+    partial: BTreeMap<u32, Partial>,
+    has_ended_feed: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Default)]
+struct Partial(Vec<u8>);
+
+wire_format!(enum Phase { 1 => Serving, 2 => Filling, 3 => Frozen, 4 => Retired });
+wire_format!(enum Transition { 1 => Open(at), 2 => Freeze(attempt), 3 => Thaw(attempt), 4 => Retire });
+wire_format!(struct FillPosition { mover, batches });
+wire_format!(struct Handover { phase, attempt, filled, partial, has_ended_feed });
+
+impl WireFormat for Partial {
+    fn encode(&self, out: &mut WireWriter) {
+        out.bytes(&self.0);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self(input.bytes()?.to_vec()))
+    }
+}
+
+/// A batch of pieces from one source for one target.
+pub(crate) struct Fill {
+    pub(crate) at: FillPosition,
+    pub(crate) source: u32,
+    pub(crate) pieces: Bytes,
+}
+
+wire_format!(struct Fill { at, source, pieces });
+
+impl Store {
+    /// The shard's phase.
+    pub fn phase(&self) -> Phase {
+        self.handover.phase
+    }
+
+    /// Whether newer shards may have taken writes, so that this one must answer nothing from its keys.
+    pub(crate) fn is_fenced(&self) -> bool {
+        matches!(self.phase(), Phase::Frozen | Phase::Retired)
+    }
+
+    /// The attempt that has fenced the shard.
+    pub(crate) fn fenced_by(&self) -> Option<u32> {
+        self.is_fenced().then_some(self.handover.attempt)
+    }
+
+    pub(crate) fn has_opened(&self, at: FillPosition) -> bool {
+        self.phase() == Phase::Serving && self.handover.filled == at
+    }
+
+    /// The table of `QUORATE ONCE`, for the end of a feed.
+    pub(crate) fn encoded_tags(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        WireWriter::append(&mut bytes, |out| self.tags.encode(out));
+        bytes
+    }
+
+    /// Returns whether the transition applies. A late or repeated one does not.
+    pub(super) fn change_phase(&mut self, transition: Transition) -> bool {
+        let Handover { phase, attempt, filled, .. } = &mut self.handover;
+        *phase = match (transition, *phase) {
+            (Transition::Open(at), Phase::Filling) if at == *filled => Phase::Serving,
+            (Transition::Freeze(new), Phase::Serving | Phase::Frozen) if new > *attempt => {
+                *attempt = new;
+                Phase::Frozen
+            }
+            // The recovery of a cluster can bring back a record from before the switch.
+            (Transition::Thaw(ended), Phase::Frozen | Phase::Retired) if ended == *attempt => {
+                Phase::Serving
+            }
+            (Transition::Retire, Phase::Serving | Phase::Frozen) => Phase::Retired,
+            _ => return false,
+        };
+        true
+    }
+
+    /// Takes the next batch of pieces. After a failure, the shard takes no other, and never opens.
+    pub(super) fn fill(&mut self, Fill { at, source, pieces }: &Fill) -> Result<(), MoveFailure> {
+        if self.handover == Handover::default() && at.batches == 0 {
+            self.handover = Handover { phase: Phase::Filling, filled: *at, ..Handover::default() };
+        }
+        if self.phase() != Phase::Filling || self.handover.filled != *at {
+            return Err(MoveFailure::transient("a new shard has lost what it was sent"));
+        }
+        self.handover.filled.batches = u64::MAX;
+        let mut partial = self.handover.partial.remove(source).unwrap_or_default().0;
+        let input = &mut WireReader::from_slice(pieces);
+        while !input.is_empty() {
+            let Piece { is_last, bytes, .. } = Piece::decode(input)?;
+            if is_last && partial.is_empty() {
+                self.apply_fed(bytes)?;
+                continue;
+            }
+            partial.extend_from_slice(bytes);
+            if is_last {
+                self.apply_fed(&std::mem::take(&mut partial))?;
+            }
+        }
+        if !partial.is_empty() {
+            self.handover.partial.insert(*source, Partial(partial));
+        }
+        self.handover.filled.batches = at.batches + 1;
+        Ok(())
+    }
+
+    fn apply_fed(&mut self, record: &[u8]) -> Result<(), MoveFailure> {
+        if let Some(tags) = self.keyspace.apply_fed(record, self.handover.has_ended_feed)? {
+            self.handover.has_ended_feed = true;
+            self.tags.merge(Tags::decode(&mut WireReader::from_slice(tags))?);
+        }
+        Ok(())
+    }
+}
