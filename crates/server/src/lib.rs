@@ -41,7 +41,7 @@ pub use quorate_redis_service::{
     State as RedisState, Status as RedisStatus, api as redis_api, run_replica as run_redis_replica,
 };
 pub use quorate_runtime::budget::{Capacity, MeterStatus, Plan, Unit as MeterUnit};
-pub use quorate_runtime::chains::Directory as ChainDirectory;
+pub use quorate_runtime::chain_directory::Directory as ChainDirectory;
 pub use quorate_runtime::config::address::host_of;
 pub use quorate_runtime::config::{
     AdminAccess, BudgetConfig, ConfigError, DashboardEdits, MemberAddress, ShareConfig,

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use quorate_chain::Instances;
 use quorate_contracts::NodeId;
 use quorate_controller::lending::{Claims, Grant, LoanRequest, Pool, Terms};
 use quorate_manager::inputs::{MemoryDemand, MemoryDemands};
 use quorate_roster::{NodeRow, Placement, Replicas, Role};
 use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceCapacity, Plan};
-use quorate_runtime::chains::Instances;
 use quorate_runtime::cluster::records::{ClusterRecords, Records};
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::members::PlacementWatch;

@@ -7,7 +7,7 @@
 //!
 //! | modules | what they do |
 //! | --- | --- |
-//! | `chains` | hosts a chain replica in a child process |
+//! | `chain_directory` | a chain replica's files, which commands also read while its node is stopped |
 //! | `service` | the interface between a node and its services |
 //! | `cluster` | what all nodes agree on: members, the level, views, settings and users |
 //! | `groups` | hosts all Raft groups |
@@ -23,7 +23,7 @@
 
 pub mod budget;
 pub mod catalog;
-pub mod chains;
+pub mod chain_directory;
 pub mod cluster;
 pub mod config;
 pub mod disk;

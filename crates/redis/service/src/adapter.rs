@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::chains::{ChainAdapter, Operation};
 use quorate_chain::Replica;
 use quorate_contracts::{Feature, Time};
 use quorate_redis::{
     Accounts, Config, Defragmentation, Dialect, LOW_PERCENT, Request, Response, Server, Store,
 };
-use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::cluster::users::{Credential, Users};
 use quorate_runtime::net::Channel;
 use quorate_runtime::threads::tasks::spawn_local;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::chains::{ChainLimits, Durability, LENGTH_MAX};
+use crate::chains::{ChainLimits, Durability, LENGTH_MAX};
 use quorate_runtime::config::units::KIB;
 use quorate_runtime::config::{ConfigError, Setting};
 use quorate_runtime::tls::ClientTls;

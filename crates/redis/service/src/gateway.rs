@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::chains::{ChainRoute, GatewayDialler, InstanceState};
 use quorate_chain::Instance;
 use quorate_contracts::{Feature, NodeId, Time};
 use quorate_redis::{
@@ -14,7 +15,6 @@ use quorate_redis::{
     ShardNodes, SlotMap,
 };
 use quorate_runtime::budget::{Budgets, Meter, Unit};
-use quorate_runtime::chains::{ChainRoute, GatewayDialler, InstanceState};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::{Detached, Slot};

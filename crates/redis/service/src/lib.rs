@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `config` | `[redis]` in the configuration |
 //! | `service` | opens the ports and starts the chain |
+//! | `chains` | runs each replica in a child process, and follows its placement |
 //! | `limits` | divides the service's share of memory and descriptors |
 //! | `replica` | the entry point of the child process |
 //! | `sockets` | accepts clients and reads their bytes |
@@ -24,6 +25,7 @@
 
 mod acceptor;
 mod adapter;
+mod chains;
 mod config;
 mod connections;
 mod gateway;

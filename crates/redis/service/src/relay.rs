@@ -1,11 +1,11 @@
 //! The pure part of an instance's gateway: a `Gateway` for one chain, or a `Router` for Redis Cluster's
 //! protocol.
 
+use crate::chains::ChainRoute;
 use quorate_contracts::{NodeId, Time};
 use quorate_redis::{
     Gateway, GatewayAction, GatewayConfig, ProgramRecord, Request, Router, SlotMap,
 };
-use quorate_runtime::chains::ChainRoute;
 
 pub(super) enum Relay {
     Plain(Box<Gateway>),

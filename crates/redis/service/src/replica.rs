@@ -4,13 +4,13 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
+use crate::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_chain::Durability;
 use quorate_contracts::NodeId;
 use quorate_redis::{
     Addresses, Config as ServerConfig, DEFAULT_INSTANCE, Guards, InstanceConfig, Master,
     Port as PortKind, Position, SentinelAccess, SentinelConfig, Slots,
 };
-use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::threads::supervision::install_panic_hook;
 use serde::{Deserialize, Serialize};

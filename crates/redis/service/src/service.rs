@@ -9,6 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::chains::{Chain, ChainSetup, InstanceChains};
 use quorate_admin::{Page, Web};
 use quorate_chain::Instances;
 use quorate_contracts::{GroupId, NodeId};
@@ -18,7 +19,7 @@ use quorate_runtime::budget::{Budgets, DemandGauge, Weights};
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::chains::{Chain, ChainName, ChainSetup, InstanceChains};
+use quorate_runtime::chain_directory::ChainName;
 use quorate_runtime::cluster::users::GrantKind;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};

@@ -3,11 +3,11 @@
 
 use std::cell::{Cell, RefCell};
 
+use crate::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
 use quorate_chain::Replica;
 use quorate_contracts::{NodeId, Time};
 use quorate_redis::Server;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Unit};
-use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
 use quorate_runtime::cluster::users::Refusals;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_chain::Instances;
 use quorate_contracts::NodeId;
-use quorate_runtime::chains::Instances;
 use quorate_runtime::status::names;
 
 use crate::{NodeStatus, REDIS_CHAIN, RedisLastEntry, RedisState, ViewStatus};

@@ -16,7 +16,7 @@ use quorate_contracts::{
 use quorate_raft::Membership;
 use quorate_roster::Registry;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState};
-use quorate_runtime::chains::{ChainName, Directory};
+use quorate_runtime::chain_directory::{ChainName, Directory};
 use quorate_runtime::cluster::records::Records;
 use quorate_runtime::disk::{DataDir, DataDirError, StoredLevel};
 use quorate_runtime::members::Lane;

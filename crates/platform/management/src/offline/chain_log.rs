@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_contracts::{Entry, EntryId, GroupId, HardState, LogIndex, Record, Recovered, Term};
-use quorate_runtime::chains::{ChainName, Directory};
+use quorate_runtime::chain_directory::{ChainName, Directory};
 use quorate_runtime::disk::DataDir;
 use quorate_storage::{Identity, StorageOptions};
 

@@ -9,7 +9,7 @@ use std::io;
 use quorate_contracts::ClusterId;
 use quorate_roster::RosterVersion;
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::chains::Directory;
+use quorate_runtime::chain_directory::Directory;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::{DataDir, MemberState};
 use quorate_runtime::os::random_u64;

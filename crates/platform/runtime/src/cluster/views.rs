@@ -102,17 +102,17 @@ impl ViewService {
     }
 
     /// A view as this node knows it. On a member, that is at most a second behind its log.
-    pub(crate) fn latest(&self, name: &str) -> Option<View> {
+    pub fn latest(&self, name: &str) -> Option<View> {
         self.latest.borrow().views.get(name).cloned()
     }
 
     /// All views, as in [`Self::latest`].
-    pub(crate) fn all(&self) -> BTreeMap<String, View> {
+    pub fn all(&self) -> BTreeMap<String, View> {
         self.latest.borrow().views.clone()
     }
 
     /// Whether this node is a member that follows the group's leader.
-    pub(crate) fn is_current(&self) -> bool {
+    pub fn is_current(&self) -> bool {
         self.latest.borrow().is_current
     }
 
@@ -133,17 +133,17 @@ impl ViewService {
     }
 
     /// Passes every update to a listener.
-    pub(crate) fn listen(&self, listener: impl Fn(&ViewUpdate) + 'static) {
+    pub fn listen(&self, listener: impl Fn(&ViewUpdate) + 'static) {
         self.replicas.borrow_mut().push(Box::new(listener));
     }
 
     /// The part of an update that the replica of the view `name` must get.
-    pub(crate) fn part_for(&self, name: &str, update: &ViewUpdate) -> Option<ViewUpdate> {
+    pub fn part_for(&self, name: &str, update: &ViewUpdate) -> Option<ViewUpdate> {
         self.lease.borrow().part_for(name, update)
     }
 
     /// Asks the leader to remove the view of a deleted chain, for good if the cluster's level allows.
-    pub(crate) fn remove(&self, name: &str, level: u32) {
+    pub fn remove(&self, name: &str, level: u32) {
         self.push(match Feature::SixthRelease.is_on(level) {
             true => ViewServerRequest::Retire(name.into()),
             false => ViewServerRequest::Remove(name.into()),
@@ -151,22 +151,22 @@ impl ViewService {
     }
 
     /// Forgets the ended replica of a deleted chain.
-    pub(crate) fn forget(&self, name: &str) {
+    pub fn forget(&self, name: &str) {
         self.lease.borrow_mut().forget(name);
     }
 
     /// Takes a request from the replica of the view `name`.
-    pub(crate) fn forward(&self, name: &str, request: ViewServerRequest) {
+    pub fn forward(&self, name: &str, request: ViewServerRequest) {
         self.push(self.lease.borrow_mut().forward(boot_clock(), name, request));
     }
 
     /// Renews the node's lease for a replica that is too busy to ask.
-    pub(crate) fn busy(&self, name: &str) {
+    pub fn busy(&self, name: &str) {
         self.push(self.lease.borrow_mut().busy(boot_clock(), name));
     }
 
     /// Records that a replica's process has been reaped.
-    pub(crate) fn ended(&self, name: &str) {
+    pub fn ended(&self, name: &str) {
         self.lease.borrow_mut().ended(boot_clock(), name).into_iter().for_each(|it| self.push(it));
     }
 }

@@ -262,7 +262,7 @@ impl DataDir {
     }
 
     /// Returns a descriptor that keeps the directory locked while any process has it open.
-    pub(crate) fn share_lock(&self) -> io::Result<std::os::fd::OwnedFd> {
+    pub fn share_lock(&self) -> io::Result<std::os::fd::OwnedFd> {
         self.lock.try_clone().map(Into::into)
     }
 

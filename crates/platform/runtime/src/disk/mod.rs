@@ -177,7 +177,7 @@ impl RealDisk {
     }
 
     /// Says that clients wait for all appends.
-    pub(crate) fn make_all_urgent(&self) {
+    pub fn make_all_urgent(&self) {
         self.urgency.all.store(true, Ordering::Relaxed);
     }
 

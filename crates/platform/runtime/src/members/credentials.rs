@@ -10,9 +10,10 @@ use crate::tls::Reloadable;
 
 /// A node's identity and the members' secret.
 #[derive(Clone)]
-pub(crate) struct Credentials {
+pub struct Credentials {
     cluster: ClusterId,
-    pub(crate) node: NodeId,
+    /// The node.
+    pub node: NodeId,
     incarnation: Incarnation,
     joined: bool,
     migrated: bool,
@@ -22,7 +23,8 @@ pub(crate) struct Credentials {
 wire_format!(struct Credentials { cluster, node, incarnation, joined, migrated, secret });
 
 impl Credentials {
-    pub(crate) fn connector(
+    /// Returns a connector for a lane, in a process other than the node.
+    pub fn connector(
         &self,
         lane: Lane,
         tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
@@ -42,7 +44,8 @@ impl Credentials {
 }
 
 impl Connector {
-    pub(crate) fn credentials(&self) -> Credentials {
+    /// What another process needs to dial members as this node.
+    pub fn credentials(&self) -> Credentials {
         let LocalMember {
             identity: Identity { cluster, node, incarnation }, joined, migrated, ..
         } = self.own;
@@ -51,7 +54,7 @@ impl Connector {
     }
 
     /// The TLS configuration of the member port, if it has one.
-    pub(crate) fn tls(&self) -> Option<Reloadable<ServerConfig>> {
+    pub fn tls(&self) -> Option<Reloadable<ServerConfig>> {
         self.auth.tls.as_ref().map(|(server, _)| server.clone())
     }
 }

@@ -58,7 +58,8 @@ pub enum MemberEvent {
     Suspected(NodeId),
 }
 
-pub(crate) type MemberEvents = Queue<MemberEvent>;
+/// What the members' connections have for an event loop.
+pub type MemberEvents = Queue<MemberEvent>;
 
 /// The event loop's handle to an incoming connection.
 #[derive(Debug, Default)]
@@ -75,12 +76,13 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    pub(crate) fn new(member: NodeId) -> Self {
+    /// Stands for a new connection from this member.
+    pub fn new(member: NodeId) -> Self {
         Self { member, ..Self::default() }
     }
 
     /// Notes a sign of life, which keeps the connection open.
-    pub(crate) fn record_arrival(&self) {
+    pub fn record_arrival(&self) {
         self.heard.set(true);
         if let Some(detector) = &mut *self.detector.borrow_mut() {
             detector.record_arrival(boot_clock());
@@ -99,12 +101,12 @@ impl Inbound {
     }
 
     /// The member at the other end.
-    pub(crate) fn member(&self) -> NodeId {
+    pub fn member(&self) -> NodeId {
         self.member
     }
 
     /// Closes the connection after a malformed message. The rest of the node is unaffected (RPC-7).
-    pub(crate) fn refuse(&self, reason: Malformed) {
+    pub fn refuse(&self, reason: Malformed) {
         self.refused.set(Some(reason));
         self.over.notify_one();
     }

@@ -47,7 +47,7 @@ impl Lanes {
 }
 
 /// Reads from a connection after it has been handed over to its service.
-pub(crate) async fn listen_on_lane(
+pub async fn listen_on_lane(
     channel: Channel,
     inbound: Rc<Inbound>,
     events: MemberEvents,

@@ -47,7 +47,7 @@ mod links;
 mod moves;
 mod rejection;
 pub mod revocation;
-pub(crate) mod second_session;
+pub mod second_session;
 mod traffic;
 
 use std::cell::{Cell, RefCell};
@@ -77,13 +77,13 @@ use keepalive::Keepalive;
 use rejection::LastRejection;
 
 pub use certified::Certified;
-pub(crate) use credentials::Credentials;
+pub use credentials::Credentials;
 pub use handshake::Secret;
-pub(crate) use inbound::MemberEvents;
+pub use inbound::MemberEvents;
 pub use inbound::{Acceptor, Inbound, MemberEvent};
 pub(crate) use introduction::Introduction;
 pub use known::{KnownMembers, PlacementWatch};
-pub(crate) use lanes::listen_on_lane;
+pub use lanes::listen_on_lane;
 pub use lanes::{Lane, Lanes};
 pub use links::{Connection, Link, LinkEvent, Links};
 pub use moves::{Move, Moves};
@@ -215,7 +215,7 @@ impl Members {
 
     /// Sets the members that this node keeps connections to. The entry for this node itself is
     /// ignored.
-    pub(crate) fn dial(&self, mut addresses: BTreeMap<NodeId, String>) {
+    pub fn dial(&self, mut addresses: BTreeMap<NodeId, String>) {
         addresses.remove(&self.connector.identity().node);
         self.connections.borrow_mut().retain(|to, outbound| {
             let stays = addresses.get(to) == Some(&outbound.address);
@@ -263,7 +263,7 @@ impl Members {
     }
 
     /// The address of each member that this node connects to.
-    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+    pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.connections
             .borrow()
             .iter()
@@ -358,7 +358,7 @@ impl Members {
     }
 
     /// Sends all batches.
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         let flush = |outbox: &Outbox| {
             let has_batch = outbox.backlog() > 0;
             if has_batch {
@@ -563,12 +563,12 @@ impl Connector {
     }
 
     /// Returns a connector that sends these bytes first, for a lane with several uses.
-    pub(crate) fn with_preamble(&self, preamble: Vec<u8>) -> Self {
+    pub fn with_preamble(&self, preamble: Vec<u8>) -> Self {
         Self { preamble, ..self.clone() }
     }
 
     /// Returns a connector to a child process of the other node.
-    pub(crate) fn offering_second_session(self) -> Self {
+    pub fn offering_second_session(self) -> Self {
         Self { offers_second_session: true, ..self }
     }
 

@@ -98,7 +98,7 @@ pub(crate) fn wall_ms() -> u64 {
 
 /// The time since the machine booted. It includes time spent suspended, because a lease must expire
 /// even while its holder is suspended.
-pub(crate) fn since_boot() -> Duration {
+pub fn since_boot() -> Duration {
     let clock = rustix::time::ClockId::Boottime;
     rustix::time::clock_gettime(clock).try_into().unwrap_or_default()
 }

@@ -12,11 +12,12 @@ use std::path::Path;
 use std::time::SystemTime;
 
 pub use allocator::{fit_allocator_to_limits, release_free_memory};
+pub use clock::since_boot;
 pub use clock::{
     Uptime, boot_clock, cluster_time, file_date_ms, file_expiry_ms, plausible_unix_s, read_clocks,
     set_cluster_time, unix_ms, wait_for_voters,
 };
-pub(crate) use clock::{read_ms, since_1970, since_boot, wall_ms};
+pub(crate) use clock::{read_ms, since_1970, wall_ms};
 pub use open_files::raise_open_files;
 pub use service_manager::notify_service_manager;
 
@@ -39,7 +40,7 @@ pub(crate) fn cpu_ms() -> u64 {
 }
 
 /// Like [`cpu_ms`], for the process with this name in `/proc`.
-pub(crate) fn cpu_ms_of(process: impl Display) -> u64 {
+pub fn cpu_ms_of(process: impl Display) -> u64 {
     // Linux reports CPU time in ticks. There are 100 ticks per second on all common machines.
     const TICK_MS: u64 = 10;
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
@@ -56,17 +57,17 @@ pub(crate) fn resident_bytes() -> u64 {
 
 /// A process's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct MemoryUse {
+pub struct MemoryUse {
     pub(crate) resident: u64,
     /// The resident memory that no file backs. It leaves out the program, which processes share.
-    pub(crate) anonymous: u64,
+    pub anonymous: u64,
     /// The writable mappings, resident or not.
-    pub(crate) mapped: u64,
+    pub mapped: u64,
 }
 
 impl MemoryUse {
     /// Reads the memory of the process with this name in `/proc`. It is 0 if it is unavailable.
-    pub(crate) fn of(process: impl Display) -> Self {
+    pub fn of(process: impl Display) -> Self {
         let statm = std::fs::read_to_string(format!("/proc/{process}/statm")).unwrap_or_default();
         let field = |at| {
             let pages = statm.split_whitespace().nth(at).and_then(|it| it.parse::<u64>().ok());

@@ -58,7 +58,7 @@ pub(super) fn add_metrics(metrics: &mut Metrics, status: &NodeStatus<impl Servic
 }
 
 /// Logs that the alarm of a group or a chain has changed.
-pub(crate) fn log_alarm(group: &dyn std::fmt::Display, findings: &Findings) {
+pub fn log_alarm(group: &dyn std::fmt::Display, findings: &Findings) {
     let DigestStatus { differing, last_difference: index, .. } = findings.into();
     let differing = numbers(&differing);
     match findings.alarm() {

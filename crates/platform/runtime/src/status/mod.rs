@@ -33,7 +33,7 @@ use crate::traces::SpanCounts;
 pub use backups::BackupSchedule;
 pub use clock::{ClockStatus, TimeSource};
 pub use digests::DigestStatus;
-pub(crate) use digests::log_alarm;
+pub use digests::log_alarm;
 pub use expiry::{Expiry, Holder};
 pub use held_back::BulkWaits;
 pub(crate) use held_back::sample_waits;
@@ -43,7 +43,7 @@ pub use outage::{OutageKind, OutageStatus};
 pub use role::RaftRole;
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
-pub(crate) use text::numbers;
+pub use text::numbers;
 pub use text::{bytes, duration, names};
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
@@ -471,7 +471,8 @@ pub struct ViewStatus {
 }
 
 impl ViewStatus {
-    pub(crate) fn new(name: &str, view: &View) -> Self {
+    /// Describes the view with this name.
+    pub fn new(name: &str, view: &View) -> Self {
         let with_role =
             |role| view.members.iter().filter(|it| it.role == role).map(|it| it.node).collect();
         Self {

@@ -32,7 +32,7 @@ pub fn names(ids: &[NodeId]) -> String {
 }
 
 /// The ids as plain numbers, for the fields of log lines.
-pub(crate) fn numbers(ids: &[NodeId]) -> Vec<u64> {
+pub fn numbers(ids: &[NodeId]) -> Vec<u64> {
     ids.iter().map(|id| id.0).collect()
 }
 

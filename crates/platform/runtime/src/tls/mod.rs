@@ -181,7 +181,7 @@ impl MemberTls {
     }
 
     /// The settings of the members' port, on which every peer must present a certificate.
-    pub(crate) fn as_server(&self) -> ClientTls {
+    pub fn as_server(&self) -> ClientTls {
         let Self { certificate, key, ca } = self.clone();
         let client_certificate = ClientCertificate::Need;
         ClientTls { certificate, key, ca: Some(ca), crl: None, client_certificate }

@@ -45,11 +45,12 @@ impl<T> Reloadable<T> {
     }
 
     /// Waits for a reload that this has not returned for yet. Only one task may wait.
-    pub(crate) async fn reloaded(&self) {
+    pub async fn reloaded(&self) {
         self.1.notified().await;
     }
 
-    pub(crate) fn set(&self, value: Arc<T>) {
+    /// Replaces the value for all holders.
+    pub fn set(&self, value: Arc<T>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = value;
         self.1.notify_one();
     }

@@ -18,11 +18,11 @@ mod status;
 
 use std::collections::BTreeMap;
 
+use crate::chains::{ChainObserver, InstanceService, ReplicaSettings};
 use quorate_chain::{Instance, Instances};
 use quorate_contracts::NodeId;
 use quorate_redis::{ClientKind, Program, Slots};
 use quorate_roster::{MalformedRecord, Placement, Section};
-use quorate_runtime::chains::{ChainObserver, InstanceService, ReplicaSettings};
 use quorate_runtime::cluster::users::Refusals;
 use serde::{Deserialize, Serialize};
 

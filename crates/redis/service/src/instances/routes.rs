@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::chains::InstanceChains;
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
@@ -13,7 +14,6 @@ use quorate_chain::{Instance, Instances, Recovery};
 use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::hex;
 use quorate_redis::DEFAULT_INSTANCE;
-use quorate_runtime::chains::InstanceChains;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
 use quorate_views::Epoch;

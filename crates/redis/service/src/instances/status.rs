@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 
+use crate::chains::{ChainObserver, ProcessStatus, RowStatus};
 use quorate_chain::Instance;
-use quorate_runtime::chains::{ChainObserver, ProcessStatus, RowStatus};
 use quorate_runtime::cluster::users::Refusals;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus};
 use serde::{Deserialize, Serialize};

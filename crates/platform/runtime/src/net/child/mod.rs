@@ -20,7 +20,7 @@ use tokio::net::UnixDatagram;
 use tokio::sync::Notify;
 
 pub use relay::descriptor;
-pub(crate) use relay::into_channel;
+pub use relay::into_channel;
 
 const DESCRIPTORS_MAX: usize = 8;
 /// Linux's default send buffer takes no larger packet.
@@ -60,7 +60,7 @@ fn try_receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<O
 }
 
 /// One end of the socket. Sending never blocks, so a stopped process cannot stall the other.
-pub(crate) struct Link {
+pub struct Link {
     socket: UnixDatagram,
     queue: RefCell<VecDeque<Packet>>,
     queued: Notify,
@@ -73,7 +73,8 @@ struct Packet {
 }
 
 impl Link {
-    pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
+    /// Takes one end of a socket pair.
+    pub fn new(socket: OwnedFd) -> io::Result<Self> {
         let (queue, queued) = Default::default();
         let buffer = RefCell::new(vec![0; PACKET_BYTES_MAX]);
         let socket = std::os::unix::net::UnixDatagram::from(socket);
@@ -82,7 +83,7 @@ impl Link {
     }
 
     /// Sends a message, at once if the socket has room.
-    pub(crate) fn send(&self, message: &impl WireFormat, fds: Vec<Rc<OwnedFd>>) {
+    pub fn send(&self, message: &impl WireFormat, fds: Vec<Rc<OwnedFd>>) {
         let mut queue = self.queue.borrow_mut();
         queue.push_back(Packet { bytes: message.encoded(), fds });
         drop(queue);
@@ -92,7 +93,7 @@ impl Link {
     }
 
     /// Sends a message, unless the other process has stopped reading.
-    pub(crate) fn offer(&self, message: &impl WireFormat, fds: Vec<Rc<OwnedFd>>) {
+    pub fn offer(&self, message: &impl WireFormat, fds: Vec<Rc<OwnedFd>>) {
         if self.queue.borrow().len() < QUEUED_MAX {
             self.send(message, fds);
         }
@@ -117,7 +118,7 @@ impl Link {
 
     /// Receives a message with its descriptors, and meanwhile sends what is queued. Returns `None`
     /// once the other process has exited. Descriptors are missing if this process has too many.
-    pub(crate) async fn receive<M: WireFormat>(&self) -> Option<(M, Vec<OwnedFd>)> {
+    pub async fn receive<M: WireFormat>(&self) -> Option<(M, Vec<OwnedFd>)> {
         let read = || {
             let socket = &self.socket;
             let mut buffer = self.buffer.borrow_mut();

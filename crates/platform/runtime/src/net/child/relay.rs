@@ -34,7 +34,7 @@ pub fn descriptor(channel: Detached) -> io::Result<OwnedFd> {
 }
 
 /// Turns a descriptor into a connection. A Unix socket is used like a TCP socket.
-pub(crate) fn into_channel(socket: OwnedFd) -> io::Result<Channel> {
+pub fn into_channel(socket: OwnedFd) -> io::Result<Channel> {
     let socket = std::net::TcpStream::from(socket);
     socket.set_nonblocking(true)?;
     Ok(Channel::plain(tokio::net::TcpStream::from_std(socket)?))

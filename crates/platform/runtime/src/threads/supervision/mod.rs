@@ -26,5 +26,5 @@ pub use restarts::{
     HISTORY_VARIABLE, continue_after_restart, history_for_next_run, restart_node, restart_owner,
     restart_requested,
 };
-pub(crate) use threads::spawn_small_essential_thread;
+pub use threads::spawn_small_essential_thread;
 pub use threads::{keep_thread_running, spawn_essential_thread, spawn_temporary_thread};

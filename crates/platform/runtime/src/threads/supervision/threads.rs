@@ -25,7 +25,7 @@ pub fn spawn_essential_thread(
 }
 
 /// Like [`spawn_essential_thread`], with a stack of this size.
-pub(crate) fn spawn_small_essential_thread(
+pub fn spawn_small_essential_thread(
     name: &'static str,
     stack_bytes: usize,
     main: impl FnOnce() + Send + 'static,

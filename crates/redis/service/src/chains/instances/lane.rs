@@ -11,10 +11,10 @@ use quorate_contracts::NodeId;
 use tokio::time::timeout;
 
 use crate::chains::{Chain, backups, connections};
-use crate::members::{Connector, Lane};
-use crate::net::{Channel, Detached};
-use crate::service::StartContext;
-use crate::threads::tasks::spawn_local;
+use quorate_runtime::members::{Connector, Lane};
+use quorate_runtime::net::{Channel, Detached};
+use quorate_runtime::service::StartContext;
+use quorate_runtime::threads::tasks::spawn_local;
 
 const PREAMBLE_TIMEOUT: Duration = Duration::from_secs(5);
 

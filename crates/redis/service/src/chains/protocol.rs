@@ -14,7 +14,7 @@ use quorate_views::{Change, LeaseRequest, ViewServerRequest, ViewUpdate};
 use super::ChainLimits;
 use super::certificates::Peers;
 use super::marker::Operation;
-use crate::members::Credentials;
+use quorate_runtime::members::Credentials;
 
 /// A message from the node to its child.
 pub(super) enum NodeMessage {

@@ -20,12 +20,12 @@ use tokio::time::timeout;
 
 use super::Chain;
 use super::supervisor::Supervisor;
-use crate::members::{Connector, Lane};
-use crate::net::Channel;
-use crate::service::StartContext;
-use crate::status::NodeStatus;
-use crate::threads::bulk::spawn_bulk;
-use crate::threads::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::members::{Connector, Lane};
+use quorate_runtime::net::Channel;
+use quorate_runtime::service::StartContext;
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::bulk::spawn_bulk;
+use quorate_runtime::threads::tasks::{spawn_blocking, spawn_local};
 
 const PIECE_BYTES: u64 = 256 << 10;
 const ERROR_BYTES_MAX: u64 = 4 << 10;
@@ -50,7 +50,7 @@ pub(super) struct SnapshotRequest {
 impl Chain {
     /// Returns a snapshot that contains every acknowledged write, or `None` if the chain was never
     /// used.
-    pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Option<File>> {
+    pub(crate) async fn back_up(&self, status: &NodeStatus) -> io::Result<Option<File>> {
         let supervisor = &self.supervisor;
         let name = supervisor.name.name;
         if !supervisor.directory.exists() && status.views.iter().all(|view| view.name != name) {

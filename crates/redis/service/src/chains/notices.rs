@@ -7,8 +7,8 @@ use quorate_roster::Placement;
 
 use super::protocol::{MemberNotice, NodeMessage};
 use super::supervisor::{Supervisor, Task};
-use crate::groups::Shared;
-use crate::members::Link;
+use quorate_runtime::groups::Shared;
+use quorate_runtime::members::Link;
 
 /// A notice about the chain of a named instance.
 pub(super) struct InstanceNotice {

@@ -12,7 +12,7 @@ use quorate_contracts::wire_format;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::tls::{ClientCertificate, ClientTls, MemberTls, Reloadable};
+use quorate_runtime::tls::{ClientCertificate, ClientTls, MemberTls, Reloadable};
 
 /// The kind of TLS peer that a certificate is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

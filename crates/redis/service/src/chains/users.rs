@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::Chain;
-use crate::cluster::users::{User, UserWatch, Users};
+use quorate_runtime::cluster::users::{User, UserWatch, Users};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 

@@ -10,7 +10,7 @@ use quorate_chain::Status;
 use quorate_contracts::{self as contracts, LogIndex, Time};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::os::{MemoryUse, release_free_memory};
+use quorate_runtime::os::{MemoryUse, release_free_memory};
 
 /// What the process needs without any data, apart from its program.
 const EMPTY_BYTES: u64 = 16 << 20;

@@ -4,12 +4,12 @@ use quorate_chain::ViewKnowledge;
 use quorate_contracts::NodeId;
 
 use super::Chain;
-use crate::service::Departure;
+use quorate_runtime::service::Departure;
 
 impl Chain {
     /// The number of replicas that have yet to move off a node, including those of named instances, or
     /// `None` if that is not known at the moment. Call this on a member.
-    pub fn replicas_on(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn replicas_on(&self, node: NodeId) -> Option<u64> {
         let mut counts = Vec::new();
         self.for_each(|supervisor| {
             let view = supervisor.views.latest(&supervisor.chain);
@@ -21,7 +21,7 @@ impl Chain {
     }
 
     /// Names the chains that may lose their last replica.
-    pub fn loss_by(&self, departure: &Departure) -> Option<String> {
+    pub(crate) fn loss_by(&self, departure: &Departure) -> Option<String> {
         let mut views = Vec::new();
         self.for_each(|supervisor| {
             let view = supervisor.views.latest(&supervisor.chain).unwrap_or_default();

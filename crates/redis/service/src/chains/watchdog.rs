@@ -12,9 +12,9 @@ use std::time::Duration;
 use quorate_contracts::WireFormat;
 
 use super::protocol::Report;
-use crate::net::child::try_send;
-use crate::os::since_boot;
-use crate::threads::supervision::spawn_small_essential_thread;
+use quorate_runtime::net::child::try_send;
+use quorate_runtime::os::since_boot;
+use quorate_runtime::threads::supervision::spawn_small_essential_thread;
 
 /// The length of a long round, and the interval between reports about it.
 const TICK_MS: u64 = 100;
@@ -89,7 +89,7 @@ impl Activity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::child::{Link, socket_pair};
+    use quorate_runtime::net::child::{Link, socket_pair};
 
     #[test]
     fn a_threads_state_and_time_are_read() {

@@ -23,15 +23,15 @@ use quorate_contracts::NodeId;
 use tokio::sync::watch;
 
 use super::{Chain, ChainObserver};
-use crate::budget::{Budgets, InstanceCapacity};
-use crate::cluster::records::{ClusterRecords, MalformedRecord, RecordError, Records};
-use crate::members::{Connector, Lane};
-use crate::service::StartContext;
 use follower::Follower;
 pub(super) use lane::Purpose;
+use quorate_runtime::budget::{Budgets, InstanceCapacity};
+use quorate_runtime::cluster::records::{ClusterRecords, MalformedRecord, RecordError, Records};
+use quorate_runtime::members::{Connector, Lane};
+use quorate_runtime::service::StartContext;
 
 /// What a service decides for its instances' replicas.
-pub trait InstanceService {
+pub(crate) trait InstanceService {
     /// The settings of a shard's process. They are asked for again whenever the instance changes.
     fn settings(
         &self,
@@ -45,27 +45,27 @@ pub trait InstanceService {
 }
 
 /// The settings of a replica's process.
-pub struct ReplicaSettings {
+pub(crate) struct ReplicaSettings {
     /// See [`super::ChainLimits::memory_bytes`].
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// See [`super::ChainLimits::settings`].
-    pub service: Vec<u8>,
+    pub(crate) service: Vec<u8>,
 }
 
 /// The instances, as this node knows them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct InstanceState {
+pub(crate) struct InstanceState {
     /// Their records.
-    pub instances: Instances,
+    pub(crate) instances: Instances,
     /// A number that rises when they change.
-    pub version: u64,
+    pub(crate) version: u64,
     /// The replicas that can serve this node's clients, by the chain's name.
-    pub routes: BTreeMap<String, ChainRoute>,
+    pub(crate) routes: BTreeMap<String, ChainRoute>,
 }
 
 /// A handle to the chains of all instances.
 #[derive(Clone)]
-pub struct InstanceChains {
+pub(crate) struct InstanceChains {
     chain: Chain,
     connector: Connector,
     records: ClusterRecords,
@@ -77,7 +77,7 @@ pub struct InstanceChains {
 
 impl Chain {
     /// Hosts the replicas of the service's named instances. Their connections use `lane`.
-    pub fn host_instances(
+    pub(crate) fn host_instances(
         &self,
         node: &mut StartContext<'_>,
         lane: Lane,
@@ -101,22 +101,22 @@ impl Chain {
 
 impl InstanceChains {
     /// Follows the instances and their routes.
-    pub fn watch(&self) -> watch::Receiver<Arc<InstanceState>> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<InstanceState>> {
         self.state.subscribe()
     }
 
     /// The instances in the newest records that this node has.
-    pub fn current(&self) -> Instances {
+    pub(crate) fn current(&self) -> Instances {
         Instances::read(&self.records.current())
     }
 
     /// The nodes' memory for instances.
-    pub fn room(&self) -> InstanceCapacity {
+    pub(crate) fn room(&self) -> InstanceCapacity {
         self.room_in(&self.records.current())
     }
 
     /// Stores what `edit` makes of the instances, and edits again after a conflict.
-    pub async fn change<T>(
+    pub(crate) async fn change<T>(
         &self,
         edit: impl Fn(&mut Instances, &Cluster<'_>) -> Result<T, String>,
     ) -> Result<T, RecordError> {
@@ -129,7 +129,7 @@ impl InstanceChains {
     }
 
     /// Returns a snapshot of a chain that contains every acknowledged write.
-    pub async fn back_up(&self, chain: &str) -> io::Result<File> {
+    pub(crate) async fn back_up(&self, chain: &str) -> io::Result<File> {
         let supervisor = self.chain.named.borrow().get(chain).cloned();
         let supervisor = supervisor
             .ok_or_else(|| io::Error::other(format!("this node does not know {chain}")))?;
@@ -137,7 +137,7 @@ impl InstanceChains {
     }
 
     /// See [`Chain::recover`].
-    pub fn recover(&self, name: &str, recovery: &Recovery) -> bool {
+    pub(crate) fn recover(&self, name: &str, recovery: &Recovery) -> bool {
         self.chain.recover(name, recovery)
     }
 

@@ -13,7 +13,7 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 /// Identifies an operation of a service. The runtime does not interpret it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Operation(pub [u64; 4]);
+pub(crate) struct Operation(pub [u64; 4]);
 
 impl WireFormat for Operation {
     fn encode(&self, out: &mut WireWriter) {
@@ -30,7 +30,7 @@ const WORDS: usize = 5;
 
 /// The child's side of the memory.
 #[derive(Clone, Copy)]
-pub struct Marker(&'static [AtomicU64; WORDS]);
+pub(crate) struct Marker(&'static [AtomicU64; WORDS]);
 
 impl Marker {
     /// Maps the memory for the rest of the process's life.
@@ -40,7 +40,7 @@ impl Marker {
 
     /// Notes the operation that starts now, or that none is executing.
     #[inline]
-    pub fn set(self, operation: Option<Operation>) {
+    pub(crate) fn set(self, operation: Option<Operation>) {
         // The flag is clear while the words change, because the process can die between two stores.
         let [is_set, words @ ..] = self.0;
         is_set.store(0, Release);

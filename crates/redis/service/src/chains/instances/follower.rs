@@ -19,13 +19,13 @@ use crate::chains::protocol::Start;
 use crate::chains::proxy::pass_decisions;
 use crate::chains::supervisor::{Supervisor, Task};
 use crate::chains::{ChainLimits, Directory};
-use crate::cluster::records::{Records, Section};
-use crate::groups::{Administered, Inbox, Shared};
-use crate::members::{Lane, Link, LinkEvent};
-use crate::service::StartContext;
-use crate::status::NodeStatus;
-use crate::threads::event_loop::RequestQueue;
-use crate::threads::tasks::{spawn_blocking, spawn_essential};
+use quorate_runtime::cluster::records::{Records, Section};
+use quorate_runtime::groups::{Administered, Inbox, Shared};
+use quorate_runtime::members::{Lane, Link, LinkEvent};
+use quorate_runtime::service::StartContext;
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::{spawn_blocking, spawn_essential};
 
 /// The id in the notices about these chains. No Raft group has it.
 const GROUP: GroupId = GroupId(u64::MAX - 3);

@@ -28,16 +28,18 @@ use super::protocol::{NodeMessage, Report, Start};
 use super::upkeep::Upkeep;
 use super::watchdog::Watchdog;
 use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
-use crate::disk::SECTOR_BYTES;
-use crate::members::{Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
-use crate::net::child::{Link, into_channel};
-use crate::os::{
+use quorate_runtime::disk::SECTOR_BYTES;
+use quorate_runtime::members::{
+    Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane,
+};
+use quorate_runtime::net::child::{Link, into_channel};
+use quorate_runtime::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
 };
-use crate::threads::event_loop::{self, EventLoop, Mailbox, Next, local_runtime};
-use crate::threads::supervision::{flush_backtraces, restart_requested};
-use crate::threads::tasks::{spawn_essential, spawn_local};
-use crate::tls::Reloadable;
+use quorate_runtime::threads::event_loop::{self, EventLoop, Mailbox, Next, local_runtime};
+use quorate_runtime::threads::supervision::{flush_backtraces, restart_requested};
+use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::tls::Reloadable;
 
 /// A round is considered busy if it sends at least this many replies.
 const BUSY_REPLIES: usize = 4;
@@ -48,26 +50,26 @@ const SILENCE: Duration = Duration::from_secs(4);
 const OOM_SCORE_ADJUSTMENT: &str = "800";
 
 /// What a service gets in the process of its replica.
-pub struct ReplicaContext {
+pub(crate) struct ReplicaContext {
     /// The service's settings, as the node has passed them.
-    pub settings: Vec<u8>,
+    pub(crate) settings: Vec<u8>,
     /// The replicas that a write needs.
-    pub replicas_min: usize,
+    pub(crate) replicas_min: usize,
     /// The listeners that the node has bound, in the same order.
-    pub listeners: Vec<TcpListener>,
+    pub(crate) listeners: Vec<TcpListener>,
     /// The TLS configuration for clients. It follows the node's reloads.
-    pub tls: Option<Reloadable<ServerConfig>>,
+    pub(crate) tls: Option<Reloadable<ServerConfig>>,
     /// Wakes the event loop.
-    pub waker: Arc<Notify>,
+    pub(crate) waker: Arc<Notify>,
     /// Tells the node which operation is executing, in case the process dies of it.
-    pub marker: Marker,
+    pub(crate) marker: Marker,
 }
 
 /// Runs the replica of a chain in this process, which a node has started with [`Chain::start`].
 /// Call this on the main thread, before any other thread has started.
 ///
 /// [`Chain::start`]: super::Chain::start
-pub fn run_replica<F: ChainAdapter>(
+pub(crate) fn run_replica<F: ChainAdapter>(
     name: ChainName,
     adapter: fn(ReplicaContext) -> io::Result<F>,
 ) -> io::Result<()> {

@@ -9,14 +9,32 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use quorate_chain::{Instances, StoredReplica};
-use quorate_contracts::{ClusterId, Incarnation};
+use quorate_chain::{ChainKey, Instances, StoredReplica};
+use quorate_contracts::{ClusterId, GroupId, Incarnation};
 use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 
-use super::ChainName;
 use crate::disk::write_atomically;
+use crate::members::Lane;
 use crate::os::random_u64;
+
+/// A chain's identifiers, which must not change between versions.
+#[derive(Clone, Copy, Debug)]
+pub struct ChainName {
+    /// The name of the chain's service, view and directory.
+    pub name: &'static str,
+    /// The chain's id in logs, backups and messages. No Raft group uses the same id.
+    pub group: GroupId,
+    /// The connections between its replicas.
+    pub lane: Lane,
+}
+
+impl ChainName {
+    /// Its row in the placement table.
+    pub fn key(self) -> ChainKey {
+        ChainKey { service: self.name, group: self.group }
+    }
+}
 
 /// The directory of a chain replica, which may not exist yet.
 #[derive(Clone, Debug)]
@@ -72,13 +90,14 @@ impl Directory {
         self.0.file_name().unwrap_or_default().to_string_lossy().into()
     }
 
-    pub(crate) fn exists(&self) -> bool {
+    /// Whether the replica has any files.
+    pub fn exists(&self) -> bool {
         self.0.exists()
     }
 
     /// Says what kind of build has created the directory, if it exists. A damaged identity counts
     /// as inherited, so that the chain is not placed elsewhere without this data. Opening it fails.
-    pub(super) fn stored(&self) -> Option<StoredReplica> {
+    pub fn stored(&self) -> Option<StoredReplica> {
         let file = serde_json::from_slice::<IdentityFile>(&fs::read(self.identity_path()).ok()?);
         let is_placed = file.is_ok_and(|it| it.is_placed);
         Some(if is_placed { StoredReplica::Placed } else { StoredReplica::Inherited })
@@ -131,7 +150,7 @@ impl Directory {
     }
 
     /// Moves the files aside for inspection, replacing any that were moved aside earlier.
-    pub(super) fn quarantine(&self, reason: &str) -> io::Result<()> {
+    pub fn quarantine(&self, reason: &str) -> io::Result<()> {
         let discarded = self.0.with_extension("discarded");
         tracing::warn!(reason, kept_in = %discarded.display(), "discarding this replica's data; it will copy the state from the chain");
         if discarded.exists() {
@@ -141,14 +160,14 @@ impl Directory {
     }
 
     /// Deletes the replica's files. They are renamed first, so a crash leaves all of them or none.
-    pub(super) fn delete(&self) -> io::Result<()> {
+    pub fn delete(&self) -> io::Result<()> {
         self.finish_deleting()?;
         fs::rename(&self.0, self.0.with_extension("deleted"))?;
         self.finish_deleting()
     }
 
     /// Deletes all that is left of a deleted chain, including files that were moved aside.
-    pub(super) fn delete_all(&self) -> io::Result<()> {
+    pub fn delete_all(&self) -> io::Result<()> {
         let discarded = self.0.with_extension("discarded");
         if discarded.exists() {
             fs::remove_dir_all(discarded)?;
@@ -156,12 +175,13 @@ impl Directory {
         if self.exists() { self.delete() } else { self.finish_deleting() }
     }
 
-    pub(super) fn is_being_deleted(&self) -> bool {
+    /// Whether a deletion of the files was interrupted.
+    pub fn is_being_deleted(&self) -> bool {
         self.0.with_extension("deleted").exists()
     }
 
     /// Removes what an interrupted deletion has left. Large files are freed in small steps.
-    pub(super) fn finish_deleting(&self) -> io::Result<()> {
+    pub fn finish_deleting(&self) -> io::Result<()> {
         if !self.is_being_deleted() {
             return Ok(());
         }
@@ -177,7 +197,7 @@ impl Directory {
     }
 
     /// Creates a file without a name on the disk of the data directory.
-    pub(super) fn create_unnamed(&self) -> io::Result<File> {
+    pub fn create_unnamed(&self) -> io::Result<File> {
         tempfile::tempfile_in(self.data_dir())
     }
 

@@ -16,12 +16,12 @@ use tokio::sync::{Notify, oneshot};
 use super::memory::Memory;
 use super::protocol::{Report, Start};
 use super::{ChainAdapter, ChainName, Directory};
-use crate::disk::RealDisk;
-use crate::members::Members;
-use crate::net::child::Link;
-use crate::os::{random_u64, unix_ms};
-use crate::status::{ViewStatus, log_alarm, numbers};
-use crate::threads::event_loop::Mailbox;
+use quorate_runtime::disk::RealDisk;
+use quorate_runtime::members::Members;
+use quorate_runtime::net::child::Link;
+use quorate_runtime::os::{random_u64, unix_ms};
+use quorate_runtime::status::{ViewStatus, log_alarm, numbers};
+use quorate_runtime::threads::event_loop::Mailbox;
 
 pub(super) struct Environment<F> {
     pub(super) name: ChainName,

@@ -11,10 +11,10 @@ use std::os::unix::net::UnixStream;
 use rustls::ServerConfig;
 use tokio::io::AsyncReadExt;
 
-use crate::members::second_session;
-use crate::net::Channel;
-use crate::net::child::{descriptor, into_channel};
-use crate::tls::Reloadable;
+use quorate_runtime::members::second_session;
+use quorate_runtime::net::Channel;
+use quorate_runtime::net::child::{descriptor, into_channel};
+use quorate_runtime::tls::Reloadable;
 
 /// The node's side. With a second session, it returns when the connection has ended.
 pub(super) async fn pass(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -> io::Result<()> {
@@ -55,9 +55,9 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::net::channel::tests::both;
-    use crate::tls::tests::{Authority, client, server};
-    use crate::tls::{ClientCertificate, SECOND_SESSION};
+    use quorate_runtime::net::channel::tests::both;
+    use quorate_runtime::tls::tests::{Authority, client, server};
+    use quorate_runtime::tls::{ClientCertificate, SECOND_SESSION};
 
     #[test]
     fn the_node_can_end_a_connection_for_as_long_as_the_process_has_it() {

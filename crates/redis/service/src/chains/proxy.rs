@@ -14,12 +14,12 @@ use quorate_roster::{Placement, Replicas, TableEdit};
 use super::notices::Notices;
 use super::protocol::MemberNotice;
 use super::supervisor::{Supervisor, Task};
-use crate::cluster::membership::MembershipHandle;
-use crate::groups::{Administered, Shared};
-use crate::members::{Link, LinkEvent, PlacementWatch};
-use crate::service::StartContext;
-use crate::status::NodeStatus;
-use crate::threads::tasks::spawn_essential;
+use quorate_runtime::cluster::membership::MembershipHandle;
+use quorate_runtime::groups::{Administered, Shared};
+use quorate_runtime::members::{Link, LinkEvent, PlacementWatch};
+use quorate_runtime::service::StartContext;
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::tasks::spawn_essential;
 
 pub(super) struct Proxy {
     supervisor: Rc<Supervisor>,

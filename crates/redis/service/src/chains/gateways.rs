@@ -14,15 +14,15 @@ use super::Chain;
 use super::instances::{InstanceChains, Purpose};
 use super::protocol::NodeMessage;
 use super::supervisor::{Supervisor, Task};
-use crate::members::{Connector, Lane, PlacementWatch};
-use crate::net::child::{descriptor, into_channel};
-use crate::net::{Channel, Detached};
-use crate::service::StartContext;
-use crate::threads::tasks::spawn_essential;
+use quorate_runtime::members::{Connector, Lane, PlacementWatch};
+use quorate_runtime::net::child::{descriptor, into_channel};
+use quorate_runtime::net::{Channel, Detached};
+use quorate_runtime::service::StartContext;
+use quorate_runtime::threads::tasks::spawn_essential;
 
 /// Connects a gateway to a replica. Any thread can use it.
 #[derive(Clone)]
-pub struct GatewayDialler {
+pub(crate) struct GatewayDialler {
     own_chain: Connector,
     instances: Connector,
     placement: PlacementWatch,
@@ -32,7 +32,7 @@ pub struct GatewayDialler {
 
 impl GatewayDialler {
     /// This node.
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         self.own_chain.identity().node
     }
 
@@ -40,7 +40,7 @@ impl GatewayDialler {
     /// a `chain`, it leads to the service's own. It is closed if no process runs there.
     ///
     /// [`ChainAdapter::serve_gateway`]: super::ChainAdapter::serve_gateway
-    pub async fn dial(&self, chain: Option<&str>, node: NodeId) -> io::Result<Channel> {
+    pub(crate) async fn dial(&self, chain: Option<&str>, node: NodeId) -> io::Result<Channel> {
         if node == self.node() {
             let (near, far) = UnixStream::pair()?;
             self.local.send((chain.map(Into::into), far.into())).map_err(io::Error::other)?;
@@ -71,7 +71,7 @@ impl Supervisor {
 impl Chain {
     /// Accepts the connections that gateways open to the service's own chain on `lane`. Returns the
     /// dialler for this node's gateways. The first connection of one of them makes the replicas start.
-    pub fn open_gateway_lane(
+    pub(crate) fn open_gateway_lane(
         &self,
         node: &mut StartContext<'_>,
         lane: Lane,

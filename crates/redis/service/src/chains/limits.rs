@@ -8,25 +8,25 @@ use quorate_roster::Roster;
 use tokio::sync::watch;
 
 use super::Chain;
-use crate::service::StartContext;
-use crate::threads::tasks::spawn_essential;
+use quorate_runtime::service::StartContext;
+use quorate_runtime::threads::tasks::spawn_essential;
 
 /// The settings of a chain that can change while it runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ChainLimits {
+pub(crate) struct ChainLimits {
     /// Writes are refused while fewer replicas are serving. By default, they need two as soon as the
     /// cluster and the chain have grown to that.
-    pub replicas_min: Option<usize>,
+    pub(crate) replicas_min: Option<usize>,
     /// The chain's length, if this node's configuration sets one.
-    pub length: Option<u32>,
+    pub(crate) length: Option<u32>,
     /// Another node replaces a replica that has been out of the chain for this long.
-    pub replace_after: Duration,
+    pub(crate) replace_after: Duration,
     /// The memory of the process. The chain's buffers are sized to fit when the process starts.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// The process is restarted if one round of its event loop takes longer.
-    pub busy_max: Duration,
+    pub(crate) busy_max: Duration,
     /// The service's settings, for [`super::ReplicaContext::settings`].
-    pub settings: Vec<u8>,
+    pub(crate) settings: Vec<u8>,
 }
 
 impl ChainLimits {
@@ -58,7 +58,7 @@ impl Growth {
 
 impl Chain {
     /// Changes the limits, also in the replica's process.
-    pub fn set_limits(&self, limits: ChainLimits) {
+    pub(crate) fn set_limits(&self, limits: ChainLimits) {
         self.supervisor.limits.send_replace(limits);
     }
 

@@ -31,14 +31,14 @@ use super::protocol::{MemberNotice, NodeMessage, Report, Start};
 use super::{
     ChainLimits, ChainName, ChainObserver, ChainRoute, Directory, ProcessStatus, RowStatus,
 };
-use crate::cluster::views::ViewService;
-use crate::members::LinkEvent;
-use crate::net::Port;
-use crate::net::child::{Link, socket_pair};
-use crate::os::{MemoryUse, boot_clock, cluster_time, cpu_ms_of};
-use crate::status::NodeStatus;
-use crate::threads::event_loop::RequestQueue;
-use crate::threads::tasks::spawn_blocking;
+use quorate_runtime::cluster::views::ViewService;
+use quorate_runtime::members::LinkEvent;
+use quorate_runtime::net::Port;
+use quorate_runtime::net::child::{Link, socket_pair};
+use quorate_runtime::os::{MemoryUse, boot_clock, cluster_time, cpu_ms_of};
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_blocking;
 
 /// The number of fatal operations that a new process is told.
 const FATAL_MAX: usize = 16;

@@ -27,12 +27,10 @@
 //! | `environment` | child | sockets, files and a clock for `quorate_chain::Driver` |
 //! | `watchdog` | child | tells a busy process from a dead one |
 //! | `memory`, `upkeep` | child | the memory limit; frees garbage and defragments between rounds |
-//! | `directory` | child | the replica's directory, and the handling of damaged files |
 
 mod backups;
 mod certificates;
 mod connections;
-mod directory;
 mod driver;
 mod environment;
 mod gateways;
@@ -56,50 +54,33 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::rc::Rc;
 
-use quorate_chain::{ChainKey, Placer, PlacerConfig, Replica};
-use quorate_contracts::{ChainService, GroupId, NodeId, Service, Time};
+use quorate_chain::{Placer, PlacerConfig, Replica};
+use quorate_contracts::{ChainService, NodeId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::members::{Connector, Lane, PlacementWatch};
-use crate::net::{Channel, Port};
-use crate::service::StartContext;
-use crate::status::NodeStatus;
-use crate::threads::tasks::{keep_running, spawn_essential, spawn_local};
-use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
 use protocol::{NodeMessage, Start};
 use proxy::Proxy;
+use quorate_runtime::members::{Connector, Lane, PlacementWatch};
+use quorate_runtime::net::{Channel, Port};
+use quorate_runtime::service::StartContext;
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::tasks::{keep_running, spawn_essential, spawn_local};
+use quorate_runtime::tls::{ClientTls, Reloadable};
 use supervisor::{Lifecycle, Supervisor, Task};
 
-pub use directory::Directory;
-pub use driver::{ReplicaContext, run_replica};
-pub use gateways::GatewayDialler;
-pub use instances::{InstanceChains, InstanceService, InstanceState, ReplicaSettings};
-pub use limits::ChainLimits;
-pub use marker::{Marker, Operation};
-pub use quorate_chain::{ChainRoute, Durability, Instances, LENGTH_MAX, Recovery};
-
-/// A chain's identifiers, which must not change between versions.
-#[derive(Clone, Copy, Debug)]
-pub struct ChainName {
-    /// The name of the chain's service, view and directory.
-    pub name: &'static str,
-    /// The chain's id in logs, backups and messages. No Raft group uses the same id.
-    pub group: GroupId,
-    /// The connections between its replicas.
-    pub lane: Lane,
-}
-
-impl ChainName {
-    fn key(self) -> ChainKey {
-        ChainKey { service: self.name, group: self.group }
-    }
-}
+pub(crate) use driver::{ReplicaContext, run_replica};
+pub(crate) use gateways::GatewayDialler;
+pub(crate) use instances::{InstanceChains, InstanceService, InstanceState, ReplicaSettings};
+pub(crate) use limits::ChainLimits;
+pub(crate) use marker::{Marker, Operation};
+pub(crate) use quorate_chain::{ChainRoute, Durability, LENGTH_MAX, Recovery};
+use quorate_runtime::chain_directory::{ChainName, Directory};
 
 /// The adapter between a chain's service and its clients. It runs in the replica's process.
-pub trait ChainAdapter: 'static {
+pub(crate) trait ChainAdapter: 'static {
     /// The protocol that the clients speak.
     type Service: ChainService;
 
@@ -110,7 +91,7 @@ pub trait ChainAdapter: 'static {
     fn reach_level(&mut self, level: u32);
 
     /// Tells the service the cluster's users, if they are enforced.
-    fn set_users(&mut self, users: &crate::cluster::users::Users);
+    fn set_users(&mut self, users: &quorate_runtime::cluster::users::Users);
 
     /// Tells the service the replicas that a write needs, and its new settings.
     fn set_limits(&mut self, replicas_min: usize, settings: &[u8]);
@@ -161,7 +142,7 @@ pub trait ChainAdapter: 'static {
 }
 
 /// The part of a chain's service that stays in the node.
-pub trait ChainObserver {
+pub(crate) trait ChainObserver {
     /// Takes what [`ChainAdapter::status`] has returned.
     fn receive(&self, status: &[u8]);
 
@@ -178,49 +159,49 @@ pub trait ChainObserver {
 /// What the node knows about its replica's process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ProcessStatus {
+pub(crate) struct ProcessStatus {
     /// The process's id, while one is running.
-    pub pid: Option<u32>,
+    pub(crate) pid: Option<u32>,
     /// Its resident memory, without the program, which it shares with the node.
-    pub resident_bytes: u64,
+    pub(crate) resident_bytes: u64,
     /// Its memory limit. It has none while it loads or copies its data.
-    pub memory_limit_bytes: Option<u64>,
+    pub(crate) memory_limit_bytes: Option<u64>,
     /// How many processes have ended since the node started.
-    pub restarts: u64,
+    pub(crate) restarts: u64,
     /// Why the last one ended.
-    pub last_end: Option<String>,
+    pub(crate) last_end: Option<String>,
 }
 
 /// A chain's row in the placement table, as this node knows it. It is empty until the chain has one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RowStatus {
+pub(crate) struct RowStatus {
     /// The number of replicas to keep.
-    pub replicas: u32,
+    pub(crate) replicas: u32,
     /// The nodes that must run a replica.
-    pub placed: Vec<NodeId>,
+    pub(crate) placed: Vec<NodeId>,
     /// Those of them that do not serve. A worker without a replica does not know that.
-    pub missing: Vec<NodeId>,
+    pub(crate) missing: Vec<NodeId>,
 }
 
 /// How to run a chain's replica.
-pub struct ChainSetup {
+pub(crate) struct ChainSetup {
     /// The chain.
-    pub name: ChainName,
+    pub(crate) name: ChainName,
     /// The subcommand of this program that calls [`run_replica`].
-    pub command: &'static str,
+    pub(crate) command: &'static str,
     /// When a write counts as durable.
-    pub durability: Durability,
+    pub(crate) durability: Durability,
     /// The settings that can change later.
-    pub limits: ChainLimits,
+    pub(crate) limits: ChainLimits,
     /// The connections on which nodes without a replica fetch snapshots.
-    pub backup_lane: Lane,
+    pub(crate) backup_lane: Lane,
     /// The process's limit of open files.
-    pub descriptors: u64,
+    pub(crate) descriptors: u64,
     /// The clients' ports. They stay open while the process restarts.
-    pub ports: Vec<Port>,
+    pub(crate) ports: Vec<Port>,
     /// The ports' TLS settings, and the configuration that the node reloads from them.
-    pub tls: Option<(ClientTls, Reloadable<ServerConfig>)>,
+    pub(crate) tls: Option<(ClientTls, Reloadable<ServerConfig>)>,
 }
 
 impl ChainSetup {
@@ -252,7 +233,7 @@ impl ChainSetup {
 
 /// A handle to a chain's replica.
 #[derive(Clone)]
-pub struct Chain {
+pub(crate) struct Chain {
     supervisor: Rc<Supervisor>,
     /// The supervisors of the named instances' chains, by their names.
     named: Rc<RefCell<BTreeMap<String, Rc<Supervisor>>>>,
@@ -262,7 +243,7 @@ pub struct Chain {
 
 impl Chain {
     /// Hosts a replica. Its process starts once the chain is used and is placed on this node.
-    pub fn start(
+    pub(crate) fn start(
         node: &mut StartContext<'_>,
         setup: ChainSetup,
         observer: impl ChainObserver + 'static,
@@ -317,13 +298,13 @@ impl Chain {
     }
 
     /// Follows where this node should send its clients.
-    pub fn route(&self) -> watch::Receiver<ChainRoute> {
+    pub(crate) fn route(&self) -> watch::Receiver<ChainRoute> {
         self.supervisor.route.subscribe()
     }
 
     /// Orders this node's replica of the view `name` to restart its chain. Returns false if the node
     /// runs no such replica.
-    pub fn recover(&self, name: &str, recovery: &Recovery) -> bool {
+    pub(crate) fn recover(&self, name: &str, recovery: &Recovery) -> bool {
         let mut is_sent = false;
         self.for_each(|supervisor| {
             if supervisor.chain == name && supervisor.has_process() {
