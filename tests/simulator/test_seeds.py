@@ -17,7 +17,7 @@ SEEDS = {
     "zk": 100, "ready-file": 100, "kv": 100, "kv-locks": 200, "kv-lab": 2,
     "files": 200, "files-workers": 200, "files-coded": 200, "stripes": 200, "s3": 200, "pages": 50, "namespace": 50,
     "chain": 5000, "chain-views": 1000, "chain-placement": 200, "chain-supervision": 200, "chain-durability": 100, "chain-outage": 200, "chain-divergence": 100,
-    "chain-instances": 30, "chain-shared-lease": 100, "redis": 100, "redis-gateway": 100,
+    "chain-instances": 30, "chain-shared-lease": 100, "redis": 100, "redis-gateway": 100, "redis-reshard": 200,
     "jobs": 200, "jobs-workers": 200, "jobs-lab": 1,
 }
 GUESTS = "--release --manifest-path guest/Cargo.toml --test simulation --"

@@ -3,6 +3,7 @@
 
 mod files;
 
+use std::collections::VecDeque;
 use std::io::Read;
 
 use quorate_namespace::{ChunkId, Extent};
@@ -52,6 +53,8 @@ pub struct Instance {
     pub description: Vec<u8>,
     /// The number of its snapshots.
     pub shards: u64,
+    /// The query that asks for the snapshots of exactly these shards. It is empty until they have been replaced.
+    pub query: String,
     /// Whether its import or restore is unfinished.
     pub is_loading: bool,
 }
@@ -146,7 +149,8 @@ impl Collector<'_> {
 
     /// A backup has all parts of an instance, or none.
     fn instances(&self, all: &mut Collected) -> Result<(), Fault> {
-        for instance in self.cluster.redis_instances()? {
+        let mut waiting = VecDeque::from(self.cluster.redis_instances()?);
+        while let Some(instance) = waiting.pop_front() {
             let name = format!("{INSTANCE_PREFIX}{}", instance.name);
             if instance.is_loading {
                 self.shell.print_message(&format!(
@@ -157,8 +161,13 @@ impl Collector<'_> {
             match self.instance(&name, &instance) {
                 Ok(mut parts) => all.parts.append(&mut parts),
                 Err(local) if !local.is_of_cluster() => return Err(local),
-                Err(_) if self.was_deleted(&instance) => {}
-                Err(fault) => all.omitted.push(format!("{name}: {fault}")),
+                Err(fault) => match self.list_again(&instance) {
+                    Ok(None) => {}
+                    Ok(Some(resharded)) if resharded.query != instance.query => {
+                        waiting.push_front(resharded)
+                    }
+                    _ => all.omitted.push(format!("{name}: {fault}")),
+                },
             }
         }
         Ok(())
@@ -167,15 +176,22 @@ impl Collector<'_> {
     fn instance(&self, name: &str, instance: &Instance) -> Result<Vec<Part>, Fault> {
         let mut own = Collected::default();
         self.write(name, &instance.description, &mut own)?;
-        (0..instance.shards)
-            .try_for_each(|shard| self.download(&format!("{name}/{shard}"), &mut own))?;
+        for part in (0..instance.shards).map(|shard| format!("{name}/{shard}")) {
+            let source = if instance.query.is_empty() {
+                part.clone()
+            } else {
+                format!("{part}?{}", instance.query)
+            };
+            self.cluster.download(&source, &mut |body| {
+                self.writer.write_part(&part, body).map(|part| own.parts.push(part))
+            })?;
+        }
         Ok(own.parts)
     }
 
-    fn was_deleted(&self, instance: &Instance) -> bool {
-        self.cluster
-            .redis_instances()
-            .is_ok_and(|all| all.iter().all(|it| it.name != instance.name))
+    /// The instance as it is now, unless it has been deleted.
+    fn list_again(&self, instance: &Instance) -> Result<Option<Instance>, Fault> {
+        Ok(self.cluster.redis_instances()?.into_iter().find(|it| it.name == instance.name))
     }
 }
 

@@ -139,7 +139,9 @@ impl Redis {
         if instance.is_loading() {
             return Err(refused("its import or restore is unfinished"));
         }
-        (0..instance.shards).try_for_each(|shard| read(redis_api::SNAPSHOT.at(name).at(shard)))
+        let query = redis_api::switches_query(instance.switches);
+        (0..instance.shards)
+            .try_for_each(|shard| read(redis_api::SNAPSHOT.query(&query).at(name).at(shard)))
     }
 }
 

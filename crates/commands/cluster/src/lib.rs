@@ -22,6 +22,7 @@ mod playground;
 mod recover;
 mod redis;
 mod redis_recovery;
+mod redis_resharding;
 mod restart;
 mod schedule;
 mod serve;

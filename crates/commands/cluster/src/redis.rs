@@ -22,6 +22,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::redis_resharding::{self, parse_shards};
+
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
 const START_WAIT: Duration = Duration::from_secs(30);
 const START_POLL: Duration = Duration::from_millis(50);
@@ -53,7 +55,7 @@ enum Action {
         /// What an acknowledged write survives; fixed at creation [default: always]
         #[arg(long, value_parser = ["always", "everysec", "memory"], ignore_case = true)]
         durability: Option<String>,
-        /// Speak Redis Cluster's protocol, with this many chains; fixed at creation
+        /// Speak Redis Cluster's protocol, with this many chains
         #[arg(long, value_name = "N")]
         shards: Option<usize>,
     },
@@ -61,16 +63,22 @@ enum Action {
     #[command(after_help = "Example:\n  quorate redis list --json")]
     List,
     /// Change an instance while it serves
-    #[command(after_help = "Example:\n  quorate redis set cache --maxmemory 4G")]
+    #[command(after_help = "Examples:
+  quorate redis set cache --maxmemory 4G
+  quorate redis set sessions --maxmemory 80G --shards 16")]
     Set {
         #[command(flatten)]
         settings: Settings,
         /// Fixed at creation. It is accepted here so that the refusal can say what to do
         #[arg(long, hide = true)]
         durability: Option<String>,
-        /// The same
-        #[arg(long, hide = true)]
+        /// Move the keys to this many new shards, or `none`. The change goes on if the command ends, and the
+        /// present number cancels it
+        #[arg(long, value_name = "N", value_parser = parse_shards)]
         shards: Option<usize>,
+        /// Give the instance shards although its clients have lately sent commands that cross slots
+        #[arg(long, requires = "shards")]
+        force: bool,
     },
     /// Print an instance's URL with its password, in a cluster without users
     #[command(after_help = "Example:\n  redis-cli -u \"$(quorate redis url cache)\" ping")]
@@ -123,7 +131,7 @@ struct Settings {
     replicas: Option<u32>,
 }
 
-type Cluster = Survey<ServicesStatus>;
+pub(crate) type Cluster = Survey<ServicesStatus>;
 
 /// What a command prints, as JSON and as text.
 type Output = Result<(Value, String), Failure>;
@@ -155,10 +163,11 @@ impl Redis {
                 settings.options(durability.as_deref(), *shards)?,
             )?,
             Action::List => list(&cluster)?,
-            Action::Set { settings, durability, shards } => set(
+            Action::Set { settings, durability, shards, force } => set(
                 &cluster,
                 &settings.name.name,
                 settings.options(durability.as_deref(), *shards)?,
+                *force,
             )?,
             Action::Url(Name { name }) => show_url(&cluster, name)?,
             Action::Recover { name, accept_loss } => {
@@ -237,7 +246,7 @@ fn has_started(cluster: &Cluster, instance: &RedisInstance) -> bool {
     shards.len() == instance.shards.len() && shards.iter().all(is_ready)
 }
 
-fn shards_of<'a>(cluster: &'a Cluster, name: &str) -> Vec<Shard<'a>> {
+pub(crate) fn shards_of<'a>(cluster: &'a Cluster, name: &str) -> Vec<Shard<'a>> {
     shards(cluster.nodes()).remove(name).unwrap_or_default()
 }
 
@@ -308,21 +317,36 @@ fn list(cluster: &Cluster) -> Output {
         ]);
         values.push(Usage { instance, keys, memory_bytes: memory });
     }
+    let changes = instances.iter().filter_map(|it| {
+        let shards = Some(it.change.as_ref()?.shards).filter(|count| *count > 0);
+        Some(format!(
+            "\n{} is changing to {}",
+            it.name,
+            shards.map_or("no shards".into(), |it| counted(it as u64, "shard"))
+        ))
+    });
     let text = match instances.is_empty() {
         true => "only `default` exists; `quorate redis create NAME` adds an instance".into(),
-        false => table.text(colours()),
+        false => table.text(colours()) + &String::from_iter(changes),
     };
     Ok((json!(values), text))
 }
 
-pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions) -> Output {
+pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions, is_forced: bool) -> Output {
     let what = format!("change {name}");
     if options == RedisOptions::default() {
-        let help = "pass --maxmemory, --policy or --replicas";
+        let help = "pass --maxmemory, --policy, --replicas or --shards";
         return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
     }
     check_data_fits(cluster, name, &options)?;
-    let InstanceReply { instance, .. } = ask(cluster, &what, api::CHANGE.at(name).json(&options))?;
+    if options.shards.is_some_and(|count| count > 0) {
+        redis_resharding::check_clients(cluster, name, is_forced)?;
+    }
+    let InstanceReply { mut instance, .. } =
+        ask(cluster, &what, api::CHANGE.at(name).json(&options))?;
+    if instance.change.is_some() {
+        instance = redis_resharding::follow(cluster, &instance)?;
+    }
     Ok((json!({ "instance": instance }), describe(&instance)))
 }
 
@@ -333,6 +357,22 @@ pub(crate) fn check_data_fits(
     options: &RedisOptions,
 ) -> Result<(), Failure> {
     let shards = shards_of(cluster, name);
+    // The mover finds out how the keys spread over other shards.
+    if options.shards.is_some_and(|count| count.max(1) != shards.len()) {
+        let used: u64 = shards
+            .iter()
+            .filter_map(Shard::newest)
+            .map(|it| it.memory_bytes.min(it.maxmemory))
+            .sum();
+        let Some(wanted) = options.maxmemory.filter(|wanted| *wanted < used) else { return Ok(()) };
+        let cause = format!("it holds {}, which is more than {}", bytes(used), bytes(wanted));
+        return Err(Failure::new(
+            Kind::Refused,
+            format!("change {name}"),
+            cause,
+            "delete keys first",
+        ));
+    }
     let part = options.maxmemory.map(|bytes| bytes / shards.len().max(1) as u64);
     let mut replicas = shards.iter().filter_map(Shard::newest);
     if let Some(full) =
@@ -398,6 +438,10 @@ fn delete(cluster: &Cluster, name: &str, is_confirmed: bool, keeps_grants: bool)
     Ok((json!({ "deleted": name, "revoked": revoked }), lines.join("\n")))
 }
 
-fn ask<R: DeserializeOwned>(cluster: &Cluster, what: &str, call: Call<R>) -> Result<R, Failure> {
+pub(crate) fn ask<R: DeserializeOwned>(
+    cluster: &Cluster,
+    what: &str,
+    call: Call<R>,
+) -> Result<R, Failure> {
     request::ask(&cluster.voter(), what, call, "quorate redis list")
 }

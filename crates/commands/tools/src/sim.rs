@@ -113,6 +113,8 @@ pub enum Sim {
     Redis(Recorded),
     /// Test Redis clients at gateways, whose connections move between replicas under faults
     RedisGateway(Recorded),
+    /// Test changes of a Redis instance's number of shards while clients use it
+    RedisReshard(ScenarioOptions),
     /// Test the membership, coordination and key-value services on a shared log under faults
     Together(ScenarioOptions),
     /// Test that MapReduce jobs produce correct output and counters under faults
@@ -236,6 +238,7 @@ impl Sim {
             Self::ChainSharedLease(storm) => storm.run(chain::shared_lease::NAME),
             Self::Redis(recorded) => recorded.run(chain::redis::NAME),
             Self::RedisGateway(recorded) => recorded.run(chain::redis::GATEWAY_NAME),
+            Self::RedisReshard(storm) => storm.run(chain::redis::resharding::NAME),
             Self::Together(storm) => storm.run(all_services::NAME),
             Self::Jobs(storm) => storm.run(jobs::NAME),
             Self::JobsWorkers(storm) => storm.run(jobs::ON_WORKERS),

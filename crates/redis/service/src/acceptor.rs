@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::CHAIN;
-use super::gateway::{Arrival, GatewayThread, NodeFacts};
+use super::gateway::{Arrival, GatewayThread, NodeFacts, Served};
 use super::logins::{Choice, choose};
 use super::replica::PORTS;
 use super::sockets::{KEEPALIVE, open};
@@ -144,8 +144,7 @@ struct Acceptor {
     users: UserWatch,
     /// Counts the clients of all gateways.
     clients: Meter,
-    /// The gateways, by their instances' ids. The default instance has none.
-    gateways: RefCell<BTreeMap<Option<u32>, GatewayThread>>,
+    gateways: RefCell<BTreeMap<Option<Served>, GatewayThread>>,
 }
 
 impl Acceptor {
@@ -168,10 +167,13 @@ impl Acceptor {
             }
         };
         let state = self.node.instances.borrow().clone();
-        let id =
-            if name == DEFAULT_INSTANCE { None } else { Some(state.instances.live.get(&name)?.id) };
-        let start = || GatewayThread::start(self.node.clone(), id.map(|id| (name, id)));
-        let gateway = self.gateways.borrow_mut().entry(id).or_insert_with(start).clone();
+        let served = match name.as_str() {
+            DEFAULT_INSTANCE => None,
+            name => Some(Served::of(name, state.instances.live.get(name)?)?),
+        };
+        let start = || GatewayThread::start(self.node.clone(), served.clone());
+        let gateway =
+            self.gateways.borrow_mut().entry(served.clone()).or_insert_with(start).clone();
         // No instance gets more clients than the others can still have.
         if has_instances
             && gateway.clients() as u64 > self.clients.limit().saturating_sub(self.clients.used())

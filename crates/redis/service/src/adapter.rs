@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::chains::{ChainAdapter, Operation};
+use crate::chains::Operation;
 use quorate_chain::Replica;
 use quorate_contracts::{Feature, Time};
 use quorate_redis::{
@@ -35,12 +35,9 @@ impl RedisAdapter {
         let (catching_up, denials, pass, memory_percent) = Default::default();
         Self { config, connections, catching_up, has_started: false, denials, pass, memory_percent }
     }
-}
 
-impl ChainAdapter for RedisAdapter {
-    type Service = Server;
-
-    fn start_service(&mut self, seed: u64) -> Server {
+    /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
+    pub(super) fn start_service(&mut self, seed: u64) -> Server {
         if std::mem::replace(&mut self.has_started, true) {
             self.connections
                 .sockets
@@ -55,13 +52,15 @@ impl ChainAdapter for RedisAdapter {
         Server::new(self.config.clone(), seed)
     }
 
-    fn reach_level(&mut self, level: u32) {
+    /// Tells the service the cluster's level.
+    pub(super) fn reach_level(&mut self, level: u32) {
         if Feature::SixthRelease.is_on(level) {
             self.connections.sockets.push(Request::UpgradeDialect(Dialect::Valkey));
         }
     }
 
-    fn set_users(&mut self, users: &Users) {
+    /// Tells the service the cluster's users, if they are enforced.
+    pub(super) fn set_users(&mut self, users: &Users) {
         let mut accounts = Accounts::default();
         let grant = grant_name(&self.config.instance.name);
         for login in users.logins() {
@@ -79,7 +78,8 @@ impl ChainAdapter for RedisAdapter {
         self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
     }
 
-    fn set_limits(&mut self, replicas_min: usize, settings: &[u8]) {
+    /// Tells the service the replicas that a write needs, and its new settings.
+    pub(super) fn set_limits(&mut self, replicas_min: usize, settings: &[u8]) {
         let Ok(Settings { limits, instance, .. }) = serde_json::from_slice(settings) else {
             return;
         };
@@ -93,15 +93,18 @@ impl ChainAdapter for RedisAdapter {
         output.report_room(sockets);
     }
 
-    fn refuse(&mut self, operation: Operation) {
+    /// Tells the service not to execute an operation, because a process has died of it.
+    pub(super) fn refuse(&mut self, operation: Operation) {
         self.connections.sockets.push(Request::Fatal(to_position(operation)));
     }
 
-    fn set_accepting(&mut self, accepts: bool) {
+    /// Begins or ceases to accept clients on the ports. A new adapter does not accept.
+    pub(super) fn set_accepting(&mut self, accepts: bool) {
         self.connections.set_accepting(accepts);
     }
 
-    fn serve_gateway(&mut self, channel: Channel) {
+    /// Serves the clients that another node relays over this connection.
+    pub(super) fn serve_gateway(&mut self, channel: Channel) {
         let sockets = self.connections.sockets.clone();
         spawn_local(async move {
             let id = sockets.next_id();
@@ -110,11 +113,13 @@ impl ChainAdapter for RedisAdapter {
         });
     }
 
-    fn take_request(&mut self) -> Option<Vec<Request>> {
+    /// Takes the client input that has arrived since the last call.
+    pub(super) fn take_request(&mut self) -> Option<Vec<Request>> {
         Some(self.connections.sockets.take_requests()).filter(|requests| !requests.is_empty())
     }
 
-    fn reply(&mut self, response: Response) {
+    /// Queues a reply to a client.
+    pub(super) fn reply(&mut self, response: Response) {
         match response {
             Response::CaughtUp(number, has) => {
                 _ = self.catching_up.remove(&number).map(|it| it.send(has))
@@ -123,35 +128,38 @@ impl ChainAdapter for RedisAdapter {
         }
     }
 
-    fn flush(&mut self) {
+    /// Sends the replies that were produced in this round of the event loop.
+    pub(super) fn flush(&mut self) {
         self.connections.flush();
         self.connections.output.report_new_room(&self.connections.sockets);
     }
 
-    fn catch_up(&mut self, answer: oneshot::Sender<bool>) {
+    /// Reports through `answer` whether the replica has caught up with all writes acknowledged so
+    /// far.
+    pub(super) fn catch_up(&mut self, answer: oneshot::Sender<bool>) {
         let number = self.catching_up.last_key_value().map_or(0, |(last, _)| last + 1);
         self.catching_up.insert(number, answer);
         self.connections.sockets.push(Request::CatchUp(number));
     }
 
-    fn drain(&mut self) {
+    /// Stops accepting new requests.
+    pub(super) fn drain(&mut self) {
         self.connections.close_ports();
         self.connections.sockets.push(Request::Drain);
     }
 
-    fn is_busy(server: &Server) -> bool {
-        server.has_writes_in_flight()
-    }
-
-    fn data_bytes(replica: &Replica<Server>) -> u64 {
+    /// The memory that the replica's state needs.
+    pub(super) fn data_bytes(replica: &Replica<Server>) -> u64 {
         replica.machine().keyspace().stats().used_memory
     }
 
-    fn reclaim(replica: &Replica<Server>) -> bool {
+    /// Frees some memory of deleted data. Returns whether there may be more.
+    pub(super) fn reclaim(replica: &Replica<Server>) -> bool {
         replica.machine().keyspace().reclaim()
     }
 
-    fn defragment(&mut self, store: &mut Store) -> bool {
+    /// Moves some data, so that whole pages become free. Returns whether the pass must continue.
+    pub(super) fn defragment(&mut self, store: &mut Store) -> bool {
         let has_more = store.keyspace_mut().defragment(&mut self.pass);
         if !has_more {
             self.pass = Defragmentation::default();
@@ -159,14 +167,17 @@ impl ChainAdapter for RedisAdapter {
         has_more
     }
 
-    fn set_memory_used(&mut self, percent: u64) {
+    /// Tells the service how much of its process's memory is really in use.
+    pub(super) fn set_memory_used(&mut self, percent: u64) {
         let percent = if percent > LOW_PERCENT { percent } else { 0 };
         if std::mem::replace(&mut self.memory_percent, percent) != percent {
             self.connections.sockets.push(Request::MemoryUsed { percent });
         }
     }
 
-    fn status(&self, now: Time, replica: &Replica<Server>) -> Vec<u8> {
+    /// Encodes the replica's status for [`ChainObserver::receive`]. This is called a few times a
+    /// second.
+    pub(super) fn status(&self, now: Time, replica: &Replica<Server>) -> Vec<u8> {
         let unsent_bytes = self.connections.output.enforce(&self.connections.sockets) as u64;
         let report =
             Report::new(now, replica, unsent_bytes, self.connections.output.disconnected());

@@ -2,7 +2,6 @@
 //! the instance's first client on this node, restarts after a failure, and ends with the instance.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,10 +9,7 @@ use std::time::{Duration, Instant};
 use crate::chains::{ChainRoute, GatewayDialler, InstanceState};
 use quorate_chain::Instance;
 use quorate_contracts::{Feature, NodeId, Time};
-use quorate_redis::{
-    ConnectionId, DEFAULT_INSTANCE, GatewayAction, GatewayConfig, Guards, Peer, Request, Response,
-    ShardNodes, SlotMap,
-};
+use quorate_redis::{DEFAULT_INSTANCE, GatewayConfig, Guards, Peer, ShardNodes, SlotMap};
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::PlacementWatch;
@@ -24,12 +20,12 @@ use quorate_runtime::threads::event_loop::{
 };
 use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinHandle;
 
 use super::CHAIN;
 use super::connections::Connections;
 use super::instances::{Manager, Stored, client_addresses, programs};
 use super::limits::ProcessLimits;
+use super::links::Links;
 use super::relay::Relay;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
@@ -62,8 +58,27 @@ pub(super) struct Arrival {
     pub(super) input: Vec<u8>,
 }
 
-/// A named instance's name and id, or `None` for the default instance.
-type Served = Option<(String, u32)>;
+/// The named instance that a gateway serves. The default instance has none.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Served {
+    name: String,
+    /// A router follows its instance to new shards. Any other gateway ends with its chain.
+    is_router: bool,
+    /// So this is the instance's identity for a router, and otherwise the id of its chain.
+    id: u32,
+}
+
+impl Served {
+    /// The gateway that a new client of an instance needs.
+    pub(super) fn of(name: &str, instance: &Instance) -> Option<Self> {
+        let is_router = Stored::of(name, instance).ok()?.has_slots(instance);
+        Some(Self { name: name.into(), is_router, id: Self::id_of(instance, is_router) })
+    }
+
+    fn id_of(instance: &Instance, is_router: bool) -> u32 {
+        if is_router { instance.identity() } else { instance.id }
+    }
+}
 
 /// The acceptor's handle to a gateway.
 #[derive(Clone)]
@@ -77,7 +92,7 @@ pub(super) struct GatewayThread {
 }
 
 impl GatewayThread {
-    pub(super) fn start(node: NodeFacts, served: Served) -> Self {
+    pub(super) fn start(node: NodeFacts, served: Option<Served>) -> Self {
         let waker = Arc::<Notify>::default();
         let (running, is_running) = watch::channel(());
         let handle = Self {
@@ -126,27 +141,31 @@ struct Settings {
     map: Option<SlotMap>,
     /// Each shard's route, with the name of its chain if the instance is named.
     shards: Vec<(Option<String>, ChainRoute)>,
+    /// Whether the instance now needs the other kind of gateway.
+    is_closing: bool,
 }
 
 impl NodeFacts {
     /// Returns `None` once the instance has been deleted, or if its record is malformed.
-    fn settings(&self, served: &Served) -> Option<Settings> {
+    fn settings(&self, served: Option<&Served>) -> Option<Settings> {
         // A transaction stays here until it has run, besides the requests that follow it.
         let config = |guards, limits: ProcessLimits| GatewayConfig {
             guards,
             input_bytes: (2 * limits.input_bytes as usize).max(INPUT_BYTES_MIN),
             reply_bytes: limits.output_bytes as usize,
         };
-        let Some((name, id)) = served else {
+        let Some(Served { name, is_router, id }) = served else {
             let shards = vec![(None, self.route.borrow().clone())];
             return Some(Settings {
                 config: config(self.guards, *self.limits.borrow()),
                 map: None,
                 shards,
+                is_closing: false,
             });
         };
         let state = self.instances.borrow().clone();
-        let instance = state.instances.live.get(name).filter(|instance| instance.id == *id)?;
+        let instance =
+            state.instances.live.get(name).filter(|it| Served::id_of(it, *is_router) == *id)?;
         let stored = Stored::of(name, instance).ok()?;
         let shard = |number| {
             let chain = instance.chain(name, number);
@@ -159,7 +178,8 @@ impl NodeFacts {
                 Guards { needs_password: false, ..self.guards },
                 stored.limits(instance),
             ),
-            map: stored.is_cluster.then(|| self.slot_map(instance, &stored, state.version)),
+            is_closing: stored.has_slots(instance) != *is_router,
+            map: is_router.then(|| self.slot_map(instance, &stored, state.version)),
             shards: (0..instance.shards.len()).map(shard).collect(),
         })
     }
@@ -178,9 +198,14 @@ impl NodeFacts {
             primary: shard.primary,
             serving: shard.serving.iter().copied().filter(|node| !is_lost(node)).collect(),
         });
+        let switches = instance.resharding.switches;
+        // An instance without shards has other cursors than the router that it gets for a change.
+        let cursor_changes = 2 * switches + u32::from(!stored.is_cluster);
         SlotMap {
             node: self.dialler.node(),
-            instance: instance.id,
+            instance: instance.identity(),
+            switches,
+            cursor_version: cursor_changes.checked_sub(1).map_or(0, |it| 1 + (it % 255) as u8),
             epoch,
             shards: shards.collect(),
             addresses: client_addresses(&self.placement.borrow()),
@@ -191,14 +216,11 @@ impl NodeFacts {
 
 struct Driver {
     node: NodeFacts,
-    served: Served,
+    served: Option<Served>,
     handle: GatewayThread,
     relay: Relay,
-    /// The name of each shard's chain, if the instance is named.
-    chains: Vec<Option<String>>,
     connections: Connections,
-    /// The tasks that dial and serve the links.
-    links: BTreeMap<ConnectionId, JoinHandle<()>>,
+    links: Links,
     input: Meter,
     output: Meter,
     started: Instant,
@@ -230,17 +252,16 @@ impl event_loop::Driver for Driver {
 }
 
 impl Driver {
-    fn new(node: NodeFacts, served: Served, handle: GatewayThread) -> Option<Self> {
-        let Settings { config, map, .. } = node.settings(&served)?;
+    fn new(node: NodeFacts, served: Option<Served>, handle: GatewayThread) -> Option<Self> {
+        let Settings { config, map, .. } = node.settings(served.as_ref())?;
         let meter = |name| match served {
             None => node.budgets.meter(CHAIN.name, name, Unit::Bytes, 0),
             Some(_) => Meter::unlisted(name, Unit::Bytes, 0),
         };
         Some(Self {
             relay: Relay::new(config, node.dialler.node(), map),
-            chains: Vec::new(),
             connections: Connections::new(Vec::new(), config.reply_bytes, handle.waker.clone()),
-            links: BTreeMap::new(),
+            links: Links::new(node.dialler.clone()),
             input: meter("gateway_input"),
             output: meter("gateway_output"),
             started: Instant::now(),
@@ -259,15 +280,18 @@ impl Driver {
 
     /// Returns false once the instance has been deleted.
     fn follow_settings(&mut self) -> bool {
-        let Some(Settings { config, map, shards }) = self.node.settings(&self.served) else {
+        let Some(Settings { config, map, shards, is_closing }) =
+            self.node.settings(self.served.as_ref())
+        else {
             return false;
         };
         self.relay.set_config(config);
+        let first_link = map.as_ref().map_or(0, |map| map.link_number(0));
         self.relay.set_map(self.now(), map);
-        self.chains.clear();
+        self.relay.set_closing(self.now(), is_closing);
         for (shard, (chain, route)) in shards.into_iter().enumerate() {
             self.relay.set_route(shard, self.node.dialler.node(), route);
-            self.chains.push(chain);
+            self.links.chains.extend(chain.map(|chain| (first_link + shard, chain)));
         }
         self.connections.output.set_limit(config.reply_bytes);
         self.input.set_limit(config.input_bytes as u64);
@@ -288,12 +312,12 @@ impl Driver {
         self.connections.output.report_new_room(&self.connections.sockets);
         self.relay.step(now, self.connections.sockets.take_requests(), &mut actions);
         self.load.count(actions.len());
-        actions.into_iter().for_each(|action| self.act(action));
+        actions.into_iter().for_each(|action| self.links.perform(action, &mut self.connections));
         self.connections.flush();
         self.record_programs();
         self.connections.sockets.limit_reads(self.relay.allowance());
         if let clients @ 1.. = self.relay.resumed() - resumed {
-            let instance = self.served.as_ref().map_or(DEFAULT_INSTANCE, |(name, _)| name);
+            let instance = self.served.as_ref().map_or(DEFAULT_INSTANCE, |it| &it.name);
             let replica = self.relay.replica().map(|node| node.0);
             tracing::info!(clients, replica, instance, "moved Redis clients to another replica");
         }
@@ -309,7 +333,7 @@ impl Driver {
     fn record_programs(&mut self) {
         let new = self.relay.take_new_programs();
         if !new.is_empty()
-            && let Some((name, id)) = &self.served
+            && let Some(Served { name, id, .. }) = &self.served
         {
             programs::record(&self.node.manager, name.clone(), *id, new);
         }
@@ -322,35 +346,6 @@ impl Driver {
             sockets.adopt(channel, peer, input).await;
             drop((slot, counted));
         });
-    }
-
-    fn act(&mut self, action: GatewayAction) {
-        match action {
-            GatewayAction::Dial(id, replica) => self.dial(id, replica),
-            GatewayAction::Respond(response) => {
-                let dial =
-                    if let Response::Close(id) = response { self.links.remove(&id) } else { None };
-                if self.connections.apply(response).is_none() {
-                    dial.inspect(JoinHandle::abort);
-                }
-            }
-        }
-    }
-
-    fn dial(&mut self, id: ConnectionId, replica: NodeId) {
-        let chain = self.chains[id.shard().unwrap_or_default()].clone();
-        let dialler = self.node.dialler.clone();
-        let sockets = self.connections.sockets.clone();
-        let link = spawn_local(async move {
-            match dialler.dial(chain.as_deref(), replica).await {
-                Ok(channel) => sockets.serve_link(id, channel).await,
-                Err(error) => {
-                    tracing::debug!(%replica, chain, %error, "cannot reach a Redis replica");
-                    sockets.push(Request::Closed(id));
-                }
-            }
-        });
-        self.links.insert(id, link);
     }
 }
 

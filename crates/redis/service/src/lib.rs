@@ -13,6 +13,7 @@
 //! | `acceptor` | accepts the clients that no replica's process does, and finds their instances |
 //! | `logins` | the instance that a login chooses |
 //! | `gateway`, `relay` | relay the clients of one instance to its replicas |
+//! | `links` | the connections from a gateway or a mover to replicas |
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
 //! | `refusals` | tells the node what its users were denied |
@@ -31,6 +32,7 @@ mod connections;
 mod gateway;
 mod instances;
 mod limits;
+mod links;
 mod logins;
 mod output;
 mod process;
@@ -42,8 +44,9 @@ mod service;
 mod sockets;
 mod status;
 
+pub use chains::{ProcessStatus, RowStatus};
 pub use config::Config;
-pub use instances::{Described, DescribedShard, InstanceStatus, Options, api};
+pub use instances::{Described, DescribedChange, DescribedShard, InstanceStatus, Options, api};
 pub use replica::run_replica;
 pub use service::{CHAIN, DESCRIPTOR, WEB};
 pub use status::{LastEntry, State, Status};

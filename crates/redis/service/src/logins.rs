@@ -106,7 +106,7 @@ fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
         return Choice::Refuse(format!("ERR {malformed}"));
     }
     let sent = digest(password);
-    let mut chosen = instances.live.iter().filter(|(instance_name, instance)| {
+    let mut chosen = instances.current().filter(|(instance_name, instance)| {
         let has_password = || {
             let stored = Stored::of(instance_name, instance).ok();
             stored.and_then(|it| it.password).is_some_and(|it| digest(it.as_bytes()) == sent)

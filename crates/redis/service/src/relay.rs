@@ -34,6 +34,13 @@ impl Relay {
         }
     }
 
+    pub(super) fn set_closing(&mut self, now: Time, is_closing: bool) {
+        match self {
+            Self::Plain(gateway) => gateway.set_closing(now, is_closing),
+            Self::Cluster(router) => router.set_closing(is_closing),
+        }
+    }
+
     pub(super) fn take_new_programs(&mut self) -> Vec<ProgramRecord> {
         match self {
             Self::Plain(_) => Vec::new(),

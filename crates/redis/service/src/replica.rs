@@ -55,6 +55,8 @@ pub(super) struct InstanceSettings {
     pub(super) policy: Option<(u32, String)>,
     pub(super) other_masters: Vec<KnownMaster>,
     pub(super) has_neighbours: bool,
+    pub(super) cancelled_attempts: u32,
+    pub(super) is_retired: bool,
 }
 
 /// A [`Master`] on its way to the process.
@@ -73,17 +75,27 @@ impl Default for InstanceSettings {
             policy: None,
             other_masters: Vec::new(),
             has_neighbours: false,
+            cancelled_attempts: 0,
+            is_retired: false,
         }
     }
 }
 
 impl From<InstanceSettings> for InstanceConfig {
     fn from(settings: InstanceSettings) -> Self {
-        let InstanceSettings { name, slots, policy, other_masters, has_neighbours } = settings;
+        let InstanceSettings {
+            name,
+            slots,
+            policy,
+            other_masters,
+            has_neighbours,
+            cancelled_attempts,
+            is_retired,
+        } = settings;
         let master = |KnownMaster { name, primary, replicas }| Master { name, primary, replicas };
         let slots = slots.map(|[first, last]| Slots { first, last });
         let other_masters = other_masters.into_iter().map(master).collect();
-        Self { name, slots, policy, other_masters, has_neighbours }
+        Self { name, slots, policy, other_masters, has_neighbours, cancelled_attempts, is_retired }
     }
 }
 

@@ -173,6 +173,10 @@ impl NodeService for Config {
                 level: node.level.clone(),
                 is_stopping: is_stopping.subscribe(),
             };
+            if !node.is_worker() {
+                let resharding = instances::resharding::run(facts.clone(), instances.clone());
+                spawn_essential("Redis resharding", resharding);
+            }
             let users = node.users.clone();
             let acceptor = AcceptorSetup { ports: gateway_ports, tls, users, node: facts };
             spawn_essential("redis acceptor supervisor", acceptor.start_on_demand());
@@ -240,6 +244,7 @@ fn host_instances(
     let chains = chain.host_instances(node, INSTANCE_LANE, processes);
     let manager = Remote::new(Rc::new(Manager {
         chains: chains.clone(),
+        level: node.level.clone(),
         has_users: default.has_users,
         is_secured: default.password.is_some() || default.needs_tls,
         master_name: default.master_name.clone().unwrap_or(SentinelConfig::default().master_name),

@@ -134,6 +134,8 @@ pub(super) struct Details {
     leads: bool,
     /// The `maxmemory` of `CONFIG SET`.
     lowered_bytes: Option<u64>,
+    pub(super) evicts: bool,
+    pub(super) crossing_commands: Vec<String>,
     blocked_clients: u64,
     slow_log_len: u64,
     connections_received: u64,
@@ -152,7 +154,7 @@ pub(super) struct Details {
     pub(super) evicted: u64,
     /// For each database: its index, the number of keys, and the number of keys that have an expiry
     /// time.
-    databases: Vec<(usize, usize, usize)>,
+    pub(super) databases: Vec<(usize, usize, usize)>,
     /// For each command: its name, the number of calls, and the total time in microseconds.
     calls: Vec<(String, u64, u64)>,
 }
@@ -194,6 +196,12 @@ impl Report {
         let calls = replica.service().calls().map(|(name, count, us)| (name.into(), count, us));
         let details = Details {
             lowered_bytes: keyspace.lowered_memory_limit(),
+            evicts: keyspace.may_evict(),
+            crossing_commands: replica
+                .service()
+                .crossing_commands(now)
+                .map(str::to_uppercase)
+                .collect(),
             leads: chain.head && status.state == State::Serving,
             blocked_clients: counters.blocked_clients as u64,
             slow_log_len: counters.slow_log_len as u64,

@@ -7,6 +7,8 @@ use quorate_contracts::NodeId;
 use super::{ChainOutage, Cluster, Findings, Name};
 use crate::{NodeStatus, RedisReplicaStatus, RedisState};
 
+const GROW_FROM_PERCENT: u64 = 90;
+
 /// The replicas of one shard, by the nodes that have answered.
 pub struct Shard<'a>(BTreeMap<NodeId, &'a RedisReplicaStatus>);
 
@@ -41,7 +43,7 @@ pub fn shards<'a>(
 ) -> BTreeMap<&'a str, Vec<Shard<'a>>> {
     let mut replicas: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for node in nodes {
-        for replica in &node.services.redis.instances {
+        for replica in node.services.redis.instances.iter().filter(|it| !it.standby) {
             replicas
                 .entry((replica.instance.as_str(), replica.shard))
                 .or_default()
@@ -60,6 +62,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     let mut unserved = BTreeSet::from_iter(chains);
     let mut missing = BTreeMap::<NodeId, BTreeSet<&str>>::new();
     for (name, shards) in shards(cluster.answers()) {
+        examine_memory(name, &shards, found);
         for shard in shards {
             shard.missing().for_each(|id| _ = missing.entry(id).or_default().insert(name));
             let Some(replica) = shard.newest() else { continue };
@@ -87,5 +90,27 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         let before = format!("a Redis replica of {instances} does not serve on ");
         let next = "start that node; another one replaces it if it has room";
         found.add_on(Name::RedundancyLow, id, [&before, ""], next);
+    }
+}
+
+/// Names an instance that will soon refuse writes. One that evicts is meant to be full.
+fn examine_memory(name: &str, shards: &[Shard<'_>], found: &mut Findings) {
+    let replicas =
+        shards.iter().filter_map(Shard::newest).filter(|it| !it.evicts && it.maxmemory > 0);
+    let fullest =
+        replicas.max_by_key(|it| it.memory_bytes).filter(|it| it.writes_refused.is_none());
+    let Some(RedisReplicaStatus { memory_bytes, maxmemory, .. }) = fullest else { return };
+    let percent = 100 * memory_bytes / maxmemory;
+    if percent >= GROW_FROM_PERCENT {
+        let doubled_mib = (2 * maxmemory * shards.len() as u64).div_ceil(1 << 20);
+        let next = format!(
+            "`quorate redis set {name} --maxmemory {doubled_mib}M` doubles it; add `--shards {}` to spread it over more nodes",
+            2 * shards.len()
+        );
+        found.add(
+            Name::NearlyFull,
+            format!("the Redis instance {name} has used {percent} % of a shard's memory"),
+            next,
+        );
     }
 }

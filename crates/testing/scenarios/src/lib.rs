@@ -89,6 +89,7 @@ pub fn by_name(name: &str) -> Option<Scenario> {
         chain::placed::NAME => chain::placed::run,
         chain::redis::GATEWAY_NAME => chain::redis::run_with_gateways,
         chain::redis::NAME => chain::redis::run,
+        chain::redis::resharding::NAME => chain::redis::resharding::run,
         chain::shared_lease::NAME => chain::shared_lease::run,
         chain::supervised::NAME => chain::supervised::run,
         clocks::NAME => clocks::run,

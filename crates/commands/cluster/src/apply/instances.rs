@@ -11,7 +11,7 @@ use quorate_server::redis_api::{self, InstanceReply, Refused, Wanted};
 use super::file::Entry;
 use super::{Change, Declaration};
 use crate::backup::{Cluster, explain};
-use crate::redis;
+use crate::{redis, redis_resharding};
 
 pub(super) fn compare<'a>(
     file: &'a Declaration,
@@ -39,7 +39,6 @@ pub(super) fn compare<'a>(
         let shards = instance.cluster.then_some(instance.shards.len());
         for (key, differs) in [
             ("durability", wanted.durability.is_some_and(|it| it != instance.durability)),
-            ("shards", wanted.shards.is_some() && wanted.shards != shards),
             ("password", wanted.password.is_some() && wanted.password != password),
         ] {
             if differs {
@@ -52,19 +51,25 @@ pub(super) fn compare<'a>(
             maxmemory: wanted.maxmemory.filter(|it| *it != instance.maxmemory),
             policy: wanted.policy.clone().filter(|it| *it != instance.policy),
             replicas: wanted.replicas.filter(|it| *it != instance.replicas),
+            shards: wanted.shards.filter(|it| Some(*it) != shards),
             ..Default::default()
         };
         let parts = [
             options.maxmemory.map(|it| format!("maxmemory {}", bytes(it))),
             options.policy.as_ref().map(|it| format!("policy {it}")),
             options.replicas.map(|it| format!("replicas {it}")),
+            options.shards.map(|it| format!("shards {it}")),
         ];
         let text = Vec::from_iter(parts.into_iter().flatten()).join(", ");
         if !text.is_empty() {
             redis::check_data_fits(&cluster.survey, name, &options)
+                .and_then(|()| match options.shards {
+                    Some(_) => redis_resharding::check_clients(&cluster.survey, name, false),
+                    None => Ok(()),
+                })
                 .map_err(|failure| file.mistake(*line, failure.cause()))?;
             requests.push(Wanted { name: name.clone(), options: options.clone() });
-            let set = move || redis::set(&survey()?, name, options).map(drop);
+            let set = move || redis::set(&survey()?, name, options, false).map(drop);
             changes.push(Change::new(format!("redis {name}: set {text}"), set));
         }
     }

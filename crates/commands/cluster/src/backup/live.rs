@@ -23,7 +23,8 @@ use super::waiting::{self, TIMEOUT};
 fn call_for<R>(method: Method, part: &str) -> Result<Call<R>, Fault> {
     let path = format!("/backup/{part}");
     let unknown = || Fault::Refused(404, format!("no service has the part {part}"));
-    let mut call = Call::new(*find_route(&method, &path, WEB).ok_or_else(unknown)?);
+    let without_query = path.split('?').next().unwrap_or_default();
+    let mut call = Call::new(*find_route(&method, without_query, WEB).ok_or_else(unknown)?);
     call.request.target = path.into();
     Ok(call)
 }
@@ -57,6 +58,7 @@ impl LiveCluster for Cluster {
             description: json!(it).to_string().into(),
             is_loading: it.is_loading(),
             shards: it.shards,
+            query: quorate_server::redis_api::switches_query(it.switches),
             name: it.name,
         });
         Ok(all.collect())

@@ -47,7 +47,7 @@ mod links;
 mod moves;
 mod rejection;
 pub mod revocation;
-pub mod second_session;
+pub(crate) mod second_session;
 mod traffic;
 
 use std::cell::{Cell, RefCell};

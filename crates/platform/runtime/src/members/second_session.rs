@@ -27,7 +27,7 @@ use crate::net::Channel;
 use crate::tls::SECOND_SESSION;
 
 /// Binds the second session to the first.
-pub type Key = [u8; 32];
+pub(crate) type Key = [u8; 32];
 
 /// Any other byte is a rejection.
 const GO_AHEAD: u8 = 0;
@@ -40,7 +40,7 @@ pub(crate) fn with_offer(config: &ClientConfig) -> Arc<ClientConfig> {
 }
 
 /// Whether both ends have agreed on a second session.
-pub fn is_agreed(first: &Channel) -> bool {
+pub(crate) fn is_agreed(first: &Channel) -> bool {
     first.has_protocol(SECOND_SESSION)
 }
 
@@ -62,13 +62,17 @@ pub(crate) async fn dial(
 }
 
 /// The node's side. Afterwards, the node must neither read nor write.
-pub async fn end_first(first: &Channel) -> io::Result<Key> {
+pub(crate) async fn end_first(first: &Channel) -> io::Result<Key> {
     tokio::time::timeout(HELLO_TIMEOUT, first.write_all(&[GO_AHEAD])).await??;
     first.export_key(LABEL)
 }
 
 /// The child's side.
-pub async fn accept(socket: TcpStream, config: Arc<ServerConfig>, key: Key) -> io::Result<Channel> {
+pub(crate) async fn accept(
+    socket: TcpStream,
+    config: Arc<ServerConfig>,
+    key: Key,
+) -> io::Result<Channel> {
     let handshake = async {
         let second = Channel::accept(socket, config).await?;
         let mut proof = [0; 32];

@@ -118,12 +118,12 @@ impl Channel {
     }
 
     /// Keeps the handles of [`Self::share`] working after the channel has been dropped.
-    pub fn shared(&self) -> Option<Arc<OwnedFd>> {
+    pub(crate) fn shared(&self) -> Option<Arc<OwnedFd>> {
         self.shared.get().cloned()
     }
 
     /// Drops the TLS session without a word to the peer.
-    pub fn into_socket(self) -> TcpStream {
+    pub(crate) fn into_socket(self) -> TcpStream {
         self.stream
     }
 

@@ -171,3 +171,53 @@ impl Store {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine};
+
+    use super::*;
+
+    /// An entry of version 1 up to its kind, which is 8.
+    const TRANSITION: &[u8] = b"\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x08";
+    /// A `Fill`: batch 0 of mover 7, from source 1, with the first two bytes of a record.
+    const FILL: &[u8] = b"\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x08\0\0\0\0\0\x02ab";
+    /// The tables of a snapshot of version 4 after that.
+    const TABLES: &[u8] = b"\0\0\0\x04\0\0\0\x34\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\
+        \x02\0\0\0\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0\0\x01\0\0\0\x01\0\0\0\x02ab\0";
+
+    #[test]
+    fn an_old_shard_ignores_late_transitions() {
+        let mut store = Store::default();
+        for (name, transition, phase) in [
+            ("freeze 2", &b"\x02\0\0\0\x02"[..], Phase::Frozen),
+            ("thaw 1", b"\x03\0\0\0\x01", Phase::Frozen),
+            ("thaw 2", b"\x03\0\0\0\x02", Phase::Serving),
+            ("freeze 2 again", b"\x02\0\0\0\x02", Phase::Serving),
+            ("freeze 3", b"\x02\0\0\0\x03", Phase::Frozen),
+            ("retire", b"\x04", Phase::Retired),
+            ("thaw 2 again", b"\x03\0\0\0\x02", Phase::Retired),
+        ] {
+            store.apply(LogIndex(1), &[TRANSITION, transition].concat(), &mut Vec::new());
+            assert_eq!(store.phase(), phase, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_new_shard_continues_from_a_snapshot_and_opens_only_with_every_batch() {
+        let mut store = Store::default();
+        let mut snapshot = Vec::new();
+        store.fill(&Fill::from_slice(FILL).unwrap()).unwrap();
+        store.begin_snapshot();
+        while store.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
+        assert!(snapshot.starts_with(TABLES), "{}", snapshot[..80].escape_ascii());
+        let mut copy = Store::restore(&mut &snapshot[..]).unwrap();
+        assert_eq!(copy.digest(), store.digest());
+        assert!(copy.fill(&Fill::from_slice(FILL).unwrap()).is_err());
+        for (batches, phase) in [(2, Phase::Filling), (1, Phase::Serving)] {
+            let open = [TRANSITION, b"\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0", &[batches]].concat();
+            copy.apply(LogIndex(1), &open, &mut Vec::new());
+            assert_eq!(copy.phase(), phase);
+        }
+    }
+}

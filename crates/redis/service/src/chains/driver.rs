@@ -20,18 +20,19 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::certificates::Configurations;
-use super::connections;
 use super::environment::Environment;
 use super::instances::Purpose;
 use super::memory::Memory;
 use super::protocol::{NodeMessage, Report, Start};
 use super::upkeep::Upkeep;
 use super::watchdog::Watchdog;
-use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
+use super::{ChainName, Directory, Marker, Operation};
+use crate::adapter::RedisAdapter;
 use quorate_runtime::disk::SECTOR_BYTES;
 use quorate_runtime::members::{
     Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane,
 };
+use quorate_runtime::net::child::connections;
 use quorate_runtime::net::child::{Link, into_channel};
 use quorate_runtime::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
@@ -69,9 +70,9 @@ pub(crate) struct ReplicaContext {
 /// Call this on the main thread, before any other thread has started.
 ///
 /// [`Chain::start`]: super::Chain::start
-pub(crate) fn run_replica<F: ChainAdapter>(
+pub(crate) fn run_replica(
     name: ChainName,
-    adapter: fn(ReplicaContext) -> io::Result<F>,
+    adapter: fn(ReplicaContext) -> io::Result<RedisAdapter>,
 ) -> io::Result<()> {
     fit_allocator_to_limits();
     local_runtime(name.name)?.block_on(async {
@@ -92,10 +93,10 @@ fn standard_input() -> io::Result<OwnedFd> {
     io::stdin().as_fd().try_clone_to_owned()
 }
 
-async fn run<F: ChainAdapter>(
+async fn run(
     mut name: ChainName,
     node: Rc<Link>,
-    adapter: fn(ReplicaContext) -> io::Result<F>,
+    adapter: fn(ReplicaContext) -> io::Result<RedisAdapter>,
 ) -> io::Result<()> {
     let (commands, receiver) = Commands::new();
     commands.handle_signals()?;
@@ -302,8 +303,8 @@ impl Commands {
 }
 
 /// The driver and its inputs.
-struct ReplicaProcess<F: ChainAdapter> {
-    driver: Driver<Environment<F>>,
+struct ReplicaProcess {
+    driver: Driver<Environment>,
     inbox: MemberEvents,
     /// The newest connection from each member.
     inbounds: BTreeMap<NodeId, Rc<Inbound>>,
@@ -321,9 +322,9 @@ struct ReplicaProcess<F: ChainAdapter> {
     now: Time,
 }
 
-impl<F: ChainAdapter> ReplicaProcess<F> {
+impl ReplicaProcess {
     fn new(
-        driver: Driver<Environment<F>>,
+        driver: Driver<Environment>,
         commands: Commands,
         receiver: mpsc::UnboundedReceiver<Command>,
         member_tls: Option<Reloadable<ServerConfig>>,
@@ -489,7 +490,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     }
 }
 
-impl<F: ChainAdapter> event_loop::Driver for ReplicaProcess<F> {
+impl event_loop::Driver for ReplicaProcess {
     type End = io::Result<End>;
 
     fn deadline(&mut self) -> Instant {

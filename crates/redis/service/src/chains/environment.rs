@@ -15,7 +15,9 @@ use tokio::sync::{Notify, oneshot};
 
 use super::memory::Memory;
 use super::protocol::{Report, Start};
-use super::{ChainAdapter, ChainName, Directory};
+use super::{ChainName, Directory};
+use crate::adapter::RedisAdapter;
+use quorate_redis::Server;
 use quorate_runtime::disk::RealDisk;
 use quorate_runtime::members::Members;
 use quorate_runtime::net::child::Link;
@@ -23,7 +25,7 @@ use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_runtime::status::{ViewStatus, log_alarm, numbers};
 use quorate_runtime::threads::event_loop::Mailbox;
 
-pub(super) struct Environment<F> {
+pub(super) struct Environment {
     pub(super) name: ChainName,
     pub(super) start: Start,
     pub(super) identity: Identity,
@@ -31,17 +33,17 @@ pub(super) struct Environment<F> {
     pub(super) node: Rc<Link>,
     pub(super) waker: Arc<Notify>,
     pub(super) members: Members,
-    pub(super) adapter: F,
+    pub(super) adapter: RedisAdapter,
     pub(super) completions: Mailbox<Completion>,
     pub(super) memory: RefCell<Memory>,
     /// The number of replies sent to clients in this round.
     pub(super) replies: usize,
 }
 
-impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
-    type Service = F::Service;
+impl ChainEnvironment for Environment {
+    type Service = Server;
     type Disk = RealDisk;
-    type Requests = Option<<F::Service as Service>::Request>;
+    type Requests = Option<<Server as Service>::Request>;
     type Backup = oneshot::Sender<io::Result<File>>;
 
     fn open_directory(&mut self) -> io::Result<LogDirectory<RealDisk>> {
@@ -63,19 +65,23 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
         self.completions.take()
     }
 
-    fn start_service(&mut self) -> io::Result<(F::Service, Nonce)> {
+    fn start_service(&mut self) -> io::Result<(Server, Nonce)> {
         Ok((self.adapter.start_service(random_u64()?), Nonce(random_u64()? << 32)))
     }
 
-    fn is_busy(service: &F::Service) -> bool {
-        F::is_busy(service)
+    fn must_sync(command: &[u8]) -> bool {
+        quorate_redis::must_sync(command)
+    }
+
+    fn is_busy(service: &Server) -> bool {
+        service.has_writes_in_flight()
     }
 
     fn take_requests(&mut self) -> Self::Requests {
         self.adapter.take_request()
     }
 
-    fn reply(&mut self, reply: <F::Service as Service>::Reply) {
+    fn reply(&mut self, reply: <Server as Service>::Reply) {
         self.replies += 1;
         self.adapter.reply(reply);
     }
@@ -84,7 +90,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
         self.adapter.flush();
     }
 
-    fn send(&mut self, to: NodeId, message: Message<<F::Service as Service>::Message>) {
+    fn send(&mut self, to: NodeId, message: Message<<Server as Service>::Message>) {
         self.members.push(to, self.name.group, &message);
     }
 
@@ -104,8 +110,8 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
         unix_ms().cast_signed()
     }
 
-    fn report(&self, now: Time, replica: &Replica<F::Service>) {
-        let data_bytes = F::data_bytes(replica);
+    fn report(&self, now: Time, replica: &Replica<Server>) {
+        let data_bytes = RedisAdapter::data_bytes(replica);
         let memory_limit = self.memory.borrow_mut().update(&replica.status(), data_bytes);
         let status = self.adapter.status(now, replica);
         self.node.offer(&Report::Status { memory_limit, status }, Vec::new());

@@ -36,10 +36,10 @@ impl GatewayDialler {
         self.own_chain.identity().node
     }
 
-    /// Opens a connection for [`ChainAdapter::serve_gateway`] on a node, which may be this one. Without
+    /// Opens a connection for [`RedisAdapter::serve_gateway`] on a node, which may be this one. Without
     /// a `chain`, it leads to the service's own. It is closed if no process runs there.
     ///
-    /// [`ChainAdapter::serve_gateway`]: super::ChainAdapter::serve_gateway
+    /// [`RedisAdapter::serve_gateway`]: crate::adapter::RedisAdapter::serve_gateway
     pub(crate) async fn dial(&self, chain: Option<&str>, node: NodeId) -> io::Result<Channel> {
         if node == self.node() {
             let (near, far) = UnixStream::pair()?;

@@ -21,7 +21,6 @@
 //! | `backups` | node | takes a snapshot, or fetches one |
 //! | `protocol` | both | the messages between the two |
 //! | `certificates`, `users` | both | pass certificates and users to the process |
-//! | `connections` | both | passes other replicas' connections to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
 //! | `driver` | child | the main function and the event loop |
 //! | `environment` | child | sockets, files and a clock for `quorate_chain::Driver` |
@@ -30,7 +29,6 @@
 
 mod backups;
 mod certificates;
-mod connections;
 mod driver;
 mod environment;
 mod gateways;
@@ -54,17 +52,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::rc::Rc;
 
-use quorate_chain::{Placer, PlacerConfig, Replica};
-use quorate_contracts::{ChainService, NodeId, Service, Time};
+use quorate_chain::{ChainsRole, Placer, PlacerConfig};
+use quorate_contracts::NodeId;
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
 use certificates::Peers;
 use protocol::{NodeMessage, Start};
 use proxy::Proxy;
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
-use quorate_runtime::net::{Channel, Port};
+use quorate_runtime::net::Port;
+use quorate_runtime::net::child::connections;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::{keep_running, spawn_essential, spawn_local};
@@ -73,81 +72,22 @@ use supervisor::{Lifecycle, Supervisor, Task};
 
 pub(crate) use driver::{ReplicaContext, run_replica};
 pub(crate) use gateways::GatewayDialler;
-pub(crate) use instances::{InstanceChains, InstanceService, InstanceState, ReplicaSettings};
+pub(crate) use instances::{InstanceChains, InstanceState, ReplicaSettings};
 pub(crate) use limits::ChainLimits;
 pub(crate) use marker::{Marker, Operation};
 pub(crate) use quorate_chain::{ChainRoute, Durability, LENGTH_MAX, Recovery};
 use quorate_runtime::chain_directory::{ChainName, Directory};
 
-/// The adapter between a chain's service and its clients. It runs in the replica's process.
-pub(crate) trait ChainAdapter: 'static {
-    /// The protocol that the clients speak.
-    type Service: ChainService;
-
-    /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
-    fn start_service(&mut self, seed: u64) -> Self::Service;
-
-    /// Tells the service the cluster's level.
-    fn reach_level(&mut self, level: u32);
-
-    /// Tells the service the cluster's users, if they are enforced.
-    fn set_users(&mut self, users: &quorate_runtime::cluster::users::Users);
-
-    /// Tells the service the replicas that a write needs, and its new settings.
-    fn set_limits(&mut self, replicas_min: usize, settings: &[u8]);
-
-    /// Tells the service not to execute an operation, because a process has died of it.
-    fn refuse(&mut self, operation: Operation);
-
-    /// Begins or ceases to accept clients on the ports. A new adapter does not accept.
-    fn set_accepting(&mut self, accepts: bool);
-
-    /// Serves the clients that another node relays over this connection.
-    fn serve_gateway(&mut self, channel: Channel);
-
-    /// Takes the client input that has arrived since the last call.
-    fn take_request(&mut self) -> Option<<Self::Service as Service>::Request>;
-
-    /// Queues a reply to a client.
-    fn reply(&mut self, reply: <Self::Service as Service>::Reply);
-
-    /// Sends the replies that were produced in this round of the event loop.
-    fn flush(&mut self);
-
-    /// Reports through `answer` whether the replica has caught up with all writes acknowledged so
-    /// far.
-    fn catch_up(&mut self, answer: oneshot::Sender<bool>);
-
-    /// Stops accepting new requests.
-    fn drain(&mut self);
-
-    /// Whether any request is still waiting for a reply.
-    fn is_busy(service: &Self::Service) -> bool;
-
-    /// The memory that the replica's state needs.
-    fn data_bytes(replica: &Replica<Self::Service>) -> u64;
-
-    /// Frees some memory of deleted data. Returns whether there may be more.
-    fn reclaim(replica: &Replica<Self::Service>) -> bool;
-
-    /// Moves some data, so that whole pages become free. Returns whether the pass must continue.
-    fn defragment(&mut self, machine: &mut <Self::Service as Service>::Machine) -> bool;
-
-    /// Tells the service how much of its process's memory is really in use.
-    fn set_memory_used(&mut self, percent: u64);
-
-    /// Encodes the replica's status for [`ChainObserver::receive`]. This is called a few times a
-    /// second.
-    fn status(&self, now: Time, replica: &Replica<Self::Service>) -> Vec<u8>;
-}
-
 /// The part of a chain's service that stays in the node.
 pub(crate) trait ChainObserver {
-    /// Takes what [`ChainAdapter::status`] has returned.
+    /// Takes what [`RedisAdapter::status`] has returned.
     fn receive(&self, status: &[u8]);
 
     /// Takes the number of replicas that a write needs.
     fn set_replicas_min(&self, count: usize);
+
+    /// Takes what the chain is for.
+    fn set_role(&self, _: ChainsRole) {}
 
     /// Forgets the status of a process that has ended.
     fn reset(&self);
@@ -159,29 +99,29 @@ pub(crate) trait ChainObserver {
 /// What the node knows about its replica's process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ProcessStatus {
+pub struct ProcessStatus {
     /// The process's id, while one is running.
-    pub(crate) pid: Option<u32>,
+    pub pid: Option<u32>,
     /// Its resident memory, without the program, which it shares with the node.
-    pub(crate) resident_bytes: u64,
+    pub resident_bytes: u64,
     /// Its memory limit. It has none while it loads or copies its data.
-    pub(crate) memory_limit_bytes: Option<u64>,
+    pub memory_limit_bytes: Option<u64>,
     /// How many processes have ended since the node started.
-    pub(crate) restarts: u64,
+    pub restarts: u64,
     /// Why the last one ended.
-    pub(crate) last_end: Option<String>,
+    pub last_end: Option<String>,
 }
 
 /// A chain's row in the placement table, as this node knows it. It is empty until the chain has one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct RowStatus {
+pub struct RowStatus {
     /// The number of replicas to keep.
-    pub(crate) replicas: u32,
+    pub replicas: u32,
     /// The nodes that must run a replica.
-    pub(crate) placed: Vec<NodeId>,
+    pub placed: Vec<NodeId>,
     /// Those of them that do not serve. A worker without a replica does not know that.
-    pub(crate) missing: Vec<NodeId>,
+    pub missing: Vec<NodeId>,
 }
 
 /// How to run a chain's replica.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use quorate_chain::Driver;
 use quorate_contracts::Time;
 
-use super::ChainAdapter;
 use super::environment::Environment;
+use crate::adapter::RedisAdapter;
 
 /// How long clients wait for one slice of work, and how long the work then waits for them.
 const SLICE: Duration = Duration::from_micros(500);
@@ -25,7 +25,7 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    pub(super) fn run<F: ChainAdapter>(&mut self, now: Time, driver: &mut Driver<Environment<F>>) {
+    pub(super) fn run(&mut self, now: Time, driver: &mut Driver<Environment>) {
         if self.measure_at <= now {
             self.measure_at = now + MEASURE_EVERY;
             self.measure(now, driver);
@@ -42,10 +42,10 @@ impl Upkeep {
         self.continue_at = None;
     }
 
-    fn measure<F: ChainAdapter>(&mut self, now: Time, driver: &mut Driver<Environment<F>>) {
+    fn measure(&mut self, now: Time, driver: &mut Driver<Environment>) {
         let status = driver.replica().status();
-        let data_bytes = F::data_bytes(driver.replica());
-        let has_garbage = F::reclaim(driver.replica());
+        let data_bytes = RedisAdapter::data_bytes(driver.replica());
+        let has_garbage = RedisAdapter::reclaim(driver.replica());
         let env = driver.env_mut();
         let memory = env.memory.get_mut();
         memory.update(&status, data_bytes);
@@ -63,14 +63,18 @@ impl Upkeep {
     }
 
     /// Returns whether there may be more to do.
-    fn step<F: ChainAdapter>(&mut self, now: Time, driver: &mut Driver<Environment<F>>) -> bool {
-        if F::reclaim(driver.replica()) {
+    fn step(&mut self, now: Time, driver: &mut Driver<Environment>) -> bool {
+        if RedisAdapter::reclaim(driver.replica()) {
             return true;
         }
         let (machine, env) = driver.upkeep();
         if self.is_defragmenting && !env.adapter.defragment(machine) {
             self.is_defragmenting = false;
-            driver.env().memory.borrow_mut().has_defragmented(now, F::data_bytes(driver.replica()));
+            driver
+                .env()
+                .memory
+                .borrow_mut()
+                .has_defragmented(now, RedisAdapter::data_bytes(driver.replica()));
         }
         self.is_defragmenting
     }

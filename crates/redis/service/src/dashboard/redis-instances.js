@@ -32,7 +32,7 @@ const CREATE = {
     { name: "policy", label: "What to evict at that limit", choices: POLICIES },
     { name: "replicas", label: "Replicas", type: "number", optional: true, hint: "By default 3." },
     { name: "durability", label: "Durability", choices: ["always", "everysec", "memory"], hint: "It cannot be changed later." },
-    { name: "shards", label: "Shards", type: "number", optional: true, hint: "With shards, the instance speaks Redis Cluster's protocol. It cannot be changed later." },
+    { name: "shards", label: "Shards", type: "number", optional: true, hint: "With shards, the instance speaks Redis Cluster's protocol. The command quorate redis set can change their number later." },
   ],
   commands: (values) => [["quorate", "redis", "create", values.name || "NAME", ...flagsOf(values)]],
   async run(values) {

@@ -6,7 +6,7 @@ import { withFindings } from "./services.js";
 /**
  * @typedef {"epoch" | "min_replicas" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
  * @typedef {Record<Figure, number> & { state: string, address: string, durability: string, placed?: number[], instances?: ShardReplica[], instance_chains?: string[] }} Replica
- * @typedef {Record<"shard" | "applied" | "keys" | "memory_bytes" | "maxmemory" | "evicted", number> & { chain: string, state: string, placed: number[], writes_refused: string | null }} ShardReplica
+ * @typedef {Record<"shard" | "applied" | "keys" | "memory_bytes" | "maxmemory" | "evicted", number> & { chain: string, standby?: boolean, state: string, placed: number[], writes_refused: string | null }} ShardReplica
  * @typedef {{ chain: string, state: string, serving: number[], newest?: ShardReplica }} Shard
  * @typedef {{ name: string, epoch: number, serving: number[], joining: number[], leaving: number[] }} View
  * @typedef {{ id: number, redis?: Replica, views?: View[], isDown?: boolean }} Member
@@ -47,7 +47,7 @@ export function updatePage(cluster) {
 
 /** The chains of the named instances. @param {Member[]} nodes @returns {Shard[]} */
 function shards(nodes) {
-  const replicas = nodes.flatMap(({ id, redis }) => (redis?.instances ?? []).map((replica) => ({ id, replica })));
+  const replicas = nodes.flatMap(({ id, redis }) => (redis?.instances ?? []).filter((it) => !it.standby).map((replica) => ({ id, replica })));
   const chains = new Set(nodes.flatMap(({ redis }) => redis?.instance_chains ?? []));
   return [...chains].map((chain) => {
     const up = replicas.filter(({ replica }) => replica.chain === chain && ["serving", "leaving"].includes(replica.state));

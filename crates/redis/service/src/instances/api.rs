@@ -14,7 +14,7 @@ quorate_contracts::admin_routes! {
     LIST = GET "/redis/instances", Grant(STATUS), Status, () => Vec<Described>;
     /// Creates an instance. It takes `maxmemory` in bytes, `policy`, `durability`, `replicas` and `shards`.
     CREATE = POST "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
-    /// Changes `maxmemory`, `policy` or `replicas`.
+    /// Changes `maxmemory`, `policy` or `replicas`, or begins a change of `shards`, where 0 means none.
     CHANGE = PATCH "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
     /// Tries a list of `name` and `options` in order, as creations or changes, and stores nothing. It
     /// answers with the first refusal, or `null`.
@@ -27,7 +27,7 @@ quorate_contracts::admin_routes! {
     RECOVER = POST "/redis/recover/{chain}", Grant(ADMIN), Change, RecoverRequest => ();
     /// The instances, with the options that create them again.
     BACKUP_LIST = GET "/backup/redis", Grant(BACKUP), Secret, () => Vec<Listed>;
-    /// A snapshot of a shard.
+    /// A snapshot of a shard. If the list has `switches` for its instance, pass that as `?switches=N`.
     SNAPSHOT = GET "/backup/redis/{name}/{shard}", Grant(BACKUP), Secret;
 }
 
@@ -90,6 +90,18 @@ pub struct Listed {
     pub options: Options,
     /// The number of its snapshots.
     pub shards: u64,
+    /// How often its shards have been replaced. All snapshots must come from the same ones.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub switches: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// The query that asks for a snapshot of the shards after this many switches.
+pub fn switches_query(switches: u32) -> String {
+    if switches == 0 { String::new() } else { format!("switches={switches}") }
 }
 
 impl Listed {

@@ -7,19 +7,21 @@
 //! | `api`, `routes` | the admin port's routes, and their handlers |
 //! | `grants` | ends the grants for an instance that is deleted |
 //! | `programs` | records which programs are cluster clients |
+//! | `resharding` | runs the attempts of a change of the number of shards |
 //! | `status` | the replicas' status and metrics |
 
 pub mod api;
 mod grants;
 mod options;
 pub(crate) mod programs;
+pub(crate) mod resharding;
 mod routes;
 mod status;
 
 use std::collections::BTreeMap;
 
-use crate::chains::{ChainObserver, InstanceService, ReplicaSettings};
-use quorate_chain::{Instance, Instances};
+use crate::chains::{ChainObserver, ReplicaSettings};
+use quorate_chain::{ChainsRole, Instance, Instances};
 use quorate_contracts::NodeId;
 use quorate_redis::{ClientKind, Program, Slots};
 use quorate_roster::{MalformedRecord, Placement, Section};
@@ -28,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::ProcessLimits;
 use crate::replica::{InstanceSettings, KnownMaster, Settings};
-pub use options::{Described, DescribedShard, Options};
+pub use options::{Described, DescribedChange, DescribedShard, Options};
 pub(crate) use routes::{Manager, backup_routes, routes};
 pub use status::InstanceStatus;
 pub(crate) use status::add_metrics;
@@ -62,6 +64,11 @@ impl Stored {
             .map_err(|_| MalformedRecord::new(Section::INSTANCES, name))
     }
 
+    /// Whether the instance follows Redis Cluster's rules. One without shards does so while it gets some.
+    pub(crate) fn has_slots(&self, instance: &Instance) -> bool {
+        self.is_cluster || instance.resharding.is_changing
+    }
+
     /// The limits of each replica's process.
     pub(crate) fn limits(&self, instance: &Instance) -> ProcessLimits {
         ProcessLimits::for_data(self.maxmemory / instance.shards.len().max(1) as u64)
@@ -93,7 +100,7 @@ pub(crate) fn masters(instances: &Instances, placement: &Placement) -> Vec<Known
         let replicas = others.filter_map(located).collect();
         Some(KnownMaster { name: name.clone(), primary: located(&shard.primary)?, replicas })
     };
-    instances.live.iter().filter_map(master).collect()
+    instances.current().filter_map(master).collect()
 }
 
 /// Derives the processes of instances from that of the default one.
@@ -102,20 +109,24 @@ pub(crate) struct Processes {
     pub(crate) refusals: Refusals,
 }
 
-impl InstanceService for Processes {
-    fn settings(
+impl Processes {
+    /// The settings of a shard's process. They are asked for again whenever the record with this key changes.
+    pub(crate) fn settings(
         &self,
-        name: &str,
+        key: &str,
         instance: &Instance,
         shard: usize,
     ) -> Result<ReplicaSettings, MalformedRecord> {
-        let stored = Stored::of(name, instance)?;
+        let (name, role) = ChainsRole::of(key);
+        let stored = Stored::of(key, instance)?;
         let limits = stored.limits(instance);
         let Slots { first, last } = Slots::of_shard(shard, instance.shards.len());
         let settings = Settings {
             instance: InstanceSettings {
                 name: name.into(),
-                slots: stored.is_cluster.then_some([first, last]),
+                slots: stored.has_slots(instance).then_some([first, last]),
+                cancelled_attempts: instance.cancelled_attempts(),
+                is_retired: role == ChainsRole::Retired,
                 policy: stored.policy.map(|policy| (stored.policy_version, policy)),
                 ..InstanceSettings::default()
             },
@@ -129,7 +140,14 @@ impl InstanceService for Processes {
         Ok(ReplicaSettings { memory_bytes: limits.memory_bytes, service })
     }
 
-    fn observer(&self, name: &str, instance: &Instance, shard: usize) -> Box<dyn ChainObserver> {
+    /// The part of a shard's replica that stays in the node.
+    pub(crate) fn observer(
+        &self,
+        key: &str,
+        instance: &Instance,
+        shard: usize,
+    ) -> Box<dyn ChainObserver> {
+        let (name, _) = ChainsRole::of(key);
         Box::new(status::Observer::new(name, instance, shard, self.refusals.clone()))
     }
 }

@@ -35,7 +35,7 @@ pub struct Options {
     pub durability: Option<Durability>,
     /// The replicas of each shard.
     pub replicas: Option<u32>,
-    /// The number of shards, for Redis Cluster's protocol. It cannot be changed.
+    /// The number of shards, for Redis Cluster's protocol. A change to 0 removes them.
     pub shards: Option<usize>,
     /// The password, in a cluster without users. By default it is random. It cannot be changed.
     pub password: Option<String>,
@@ -63,6 +63,22 @@ pub struct Described {
     pub loading: bool,
     /// Its shards. Without that protocol, it has one.
     pub shards: Vec<DescribedShard>,
+    /// How often its shards have been replaced.
+    pub switches: u32,
+    /// The change of its shards that is under way.
+    pub change: Option<DescribedChange>,
+    /// Why the last attempt of that change, or of the last one, has failed.
+    pub failure: Option<String>,
+}
+
+/// A change of the number of shards.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DescribedChange {
+    /// The new number, or 0 for none.
+    pub shards: usize,
+    /// The names of the new chains.
+    pub chains: Vec<String>,
 }
 
 /// A shard, as the admin port shows it.
@@ -82,7 +98,16 @@ pub struct DescribedShard {
 }
 
 impl Described {
-    pub(super) fn new(name: &str, instance: &Instance) -> Result<Self, MalformedRecord> {
+    /// `next` has the chains that will replace the instance's.
+    pub(super) fn new(
+        name: &str,
+        instance: &Instance,
+        next: Option<&Instance>,
+    ) -> Result<Self, MalformedRecord> {
+        let change = |next: &Instance| {
+            let chains = (0..next.shards.len()).map(|shard| next.chain(name, shard)).collect();
+            Ok(DescribedChange { shards: Options::of(name, next)?.shards.unwrap_or(0), chains })
+        };
         let Stored { maxmemory, policy, is_cluster, is_loading, .. } = Stored::of(name, instance)?;
         let describe = |(number, shard): (usize, &Shard)| {
             let Slots { first, last } = Slots::of_shard(number, instance.shards.len());
@@ -103,6 +128,9 @@ impl Described {
             cluster: is_cluster,
             loading: is_loading,
             shards: instance.shards.iter().enumerate().map(describe).collect(),
+            switches: instance.resharding.switches,
+            change: next.map(change).transpose()?,
+            failure: Some(instance.resharding.failure.clone()).filter(|it| !it.is_empty()),
         })
     }
 }
@@ -121,6 +149,11 @@ impl Options {
             password,
             loading: is_loading.then_some(true),
         })
+    }
+
+    /// Refuses a change that no cluster could make.
+    pub(super) fn check_change(&self, name: &str) -> Result<(), String> {
+        Self { shards: self.shards.filter(|count| *count > 0), ..self.clone() }.check(name)
     }
 
     /// Refuses what no cluster could do.
@@ -162,14 +195,9 @@ impl Options {
         if instances.live.contains_key(name) {
             return Err(format!("the instance {name} exists; `quorate redis set` changes it"));
         }
-        let chains = instances.chains().count();
-        if chains + shards > CHAINS_MAX {
-            return Err(format!(
-                "all instances together may have {CHAINS_MAX} shards, and they have {chains}"
-            ));
-        }
+        check_chains(shards, instances)?;
         let mut instance = Instance {
-            id: (id..=u32::MAX).chain(0..id).find(|id| !instances.has_used(*id)).unwrap_or(id),
+            id: instances.unused_id(id),
             replicas: self.replicas.unwrap_or(LENGTH_DEFAULT),
             durability: self.durability.unwrap_or_default(),
             shards: vec![Shard::default(); shards],
@@ -183,17 +211,17 @@ impl Options {
         admit(name, instance, instances, cluster)
     }
 
-    /// Changes an instance.
+    /// Changes an instance. New shards get chains with about this `id`, if the cluster's level allows them.
     pub(super) fn change(
         &self,
         name: &str,
+        id: Option<u32>,
         instances: &mut Instances,
         cluster: &Cluster<'_>,
     ) -> Result<(), String> {
         let mut instance = instances.live.get(name).ok_or_else(|| missing(name))?.clone();
         let old = Self::of(name, &instance).map_err(|it| it.to_string())?;
         for (what, differs) in [
-            ("number of shards", self.shards.is_some() && self.shards != old.shards),
             ("durability", self.durability.is_some() && self.durability != old.durability),
             ("password", self.password.is_some() && self.password != old.password),
         ] {
@@ -204,9 +232,53 @@ impl Options {
                 ));
             }
         }
-        let stored = Stored::of(name, &instance).map_err(|it| it.to_string())?;
-        self.apply(stored, &mut instance, cluster)?;
-        admit(name, instance, instances, cluster)
+        let present = old.shards.unwrap_or(0);
+        if let Some(next) = instances.next(name) {
+            let next = Self::of(name, next).map_err(|it| it.to_string())?;
+            if self.is_met_by(&next) {
+                return Ok(());
+            }
+            if self.shards != Some(present) {
+                let present = old.shards.map_or("none".into(), |count| count.to_string());
+                return Err(format!(
+                    "its shards are being changed; wait for that, or cancel it with \
+                     `quorate redis set {name} --shards {present}`"
+                ));
+            }
+            instances.cancel_change(name);
+            instance.resharding = instances.live[name].resharding.clone();
+            instance.resharding.failure.clear();
+        }
+        let mut stored = Stored::of(name, &instance).map_err(|it| it.to_string())?;
+        let Some(shards) = self.shards.filter(|count| *count != present) else {
+            self.apply(stored, &mut instance, cluster)?;
+            return admit(name, instance, instances, cluster);
+        };
+        let id = id.ok_or("the number of shards can change from level 15 on, which starts when all nodes are upgraded")?;
+        if stored.is_loading {
+            return Err("its import or restore is unfinished".into());
+        }
+        check_chains(shards.max(1), instances)?;
+        stored.is_cluster = shards > 0;
+        let shards = vec![Shard::default(); shards.max(1)];
+        let mut next = Instance { id: instances.unused_id(id), shards, ..instance };
+        self.apply(stored, &mut next, cluster)?;
+        let needs = describe_needs(&next, cluster);
+        instances.begin_change(name, next, cluster).map_err(|no_room| {
+            format!(
+                "the new shards do not fit in the nodes' memory beside the old ones: {needs}, and {} free. Lower \
+                 --maxmemory, or add nodes. The shards that an earlier change has replaced go after 30 s",
+                describe_free(no_room)
+            )
+        })
+    }
+
+    /// Whether an instance with all these options has what is asked for.
+    fn is_met_by(&self, all: &Self) -> bool {
+        self.shards == Some(all.shards.unwrap_or(0))
+            && self.maxmemory.is_none_or(|it| Some(it) == all.maxmemory)
+            && self.replicas.is_none_or(|it| it == all.replicas.unwrap_or(LENGTH_DEFAULT))
+            && (self.policy.is_none() || self.policy == all.policy)
     }
 
     fn apply(
@@ -260,20 +332,36 @@ fn admit(
     instances: &mut Instances,
     cluster: &Cluster<'_>,
 ) -> Result<(), String> {
+    let needs = describe_needs(&instance, cluster);
+    instances.admit(name, instance, cluster).map_err(|no_room| {
+        format!(
+            "it does not fit in the nodes' memory: {needs}. Without this instance, {} free. Lower \
+             --maxmemory, use more shards, or add nodes",
+            describe_free(no_room)
+        )
+    })
+}
+
+fn check_chains(more: usize, instances: &Instances) -> Result<(), String> {
+    match instances.chains().count() {
+        chains if chains + more <= CHAINS_MAX => Ok(()),
+        chains => Err(format!(
+            "all instances together may have {CHAINS_MAX} shards, and they have {chains}"
+        )),
+    }
+}
+
+fn describe_needs(instance: &Instance, cluster: &Cluster<'_>) -> String {
     let shards = instance.shards.len();
     let replicas = cluster.nodes().count().clamp(1, instance.replicas as usize);
     let needed_mib = instance.replica_bytes.div_ceil(MIB);
-    instances.admit(name, instance, cluster).map_err(|NoRoom { free }| {
-        let mut free = Vec::from_iter(free);
-        free.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-        let shown = |(node, bytes): &(NodeId, u64)| format!("{node} has {} MiB", bytes / MIB);
-        let shown = Vec::from_iter(free.iter().take(NODES_SHOWN).map(shown)).join(", ");
-        let each =
-            if shards > 1 { format!(" of each of its {shards} shards") } else { String::new() };
-        format!(
-            "it does not fit in the nodes' memory: each of the {replicas} replicas{each} needs \
-             {needed_mib} MiB, with its buffers. Without this instance, {shown} free. Lower \
-             --maxmemory, use more shards, or add nodes"
-        )
-    })
+    let each = if shards > 1 { format!(" of each of its {shards} shards") } else { String::new() };
+    format!("each of the {replicas} replicas{each} needs {needed_mib} MiB, with its buffers")
+}
+
+fn describe_free(NoRoom { free }: NoRoom) -> String {
+    let mut free = Vec::from_iter(free);
+    free.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    let shown = |(node, bytes): &(NodeId, u64)| format!("{node} has {} MiB", bytes / MIB);
+    Vec::from_iter(free.iter().take(NODES_SHOWN).map(shown)).join(", ")
 }

@@ -27,7 +27,7 @@ pub(crate) fn record(
 ) {
     drop(manager.ask(async move |manager| {
         let recorded = manager.chains.change(|instances, _| {
-            if let Some(instance) = instances.live.get_mut(&name).filter(|it| it.id == id) {
+            if let Some(instance) = instances.live.get_mut(&name).filter(|it| it.identity() == id) {
                 let mut stored = Stored::of(&name, instance).map_err(|it| it.to_string())?;
                 programs.iter().for_each(|it| it.add_to(&mut stored.client_kinds));
                 instance.settings = serde_json::json!(stored).to_string();

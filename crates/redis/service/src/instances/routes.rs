@@ -10,10 +10,11 @@ use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
-use quorate_chain::{Instance, Instances, Recovery};
+use quorate_chain::{ChainsRole, Instance, Instances, Recovery};
 use quorate_contracts::admin::ErrorCode;
-use quorate_contracts::hex;
+use quorate_contracts::{Feature, hex};
 use quorate_redis::DEFAULT_INSTANCE;
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
 use quorate_views::Epoch;
@@ -35,6 +36,7 @@ type Admin = State<AdminHandle>;
 /// Manages the instances on the control thread.
 pub(crate) struct Manager {
     pub(crate) chains: InstanceChains,
+    pub(crate) level: ClusterLevel,
     pub(crate) has_users: bool,
     /// Whether the port has a password file or TLS, so that it is not one for development.
     pub(crate) is_secured: bool,
@@ -70,51 +72,66 @@ async fn ask<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + 'stati
     manager.ask(task).await.unwrap_or_else(|_| Err(ApiError::unavailable("the node is stopping")))
 }
 
-fn describe(name: &str, instance: &Instance) -> Answer<InstanceReply> {
+fn describe(instances: &Instances, name: &str) -> Answer<InstanceReply> {
+    let instance = &find(instances, name)?;
     let password = Stored::of(name, instance)?.password;
-    Ok(Json(InstanceReply { instance: Described::new(name, instance)?, password }))
+    Ok(Json(InstanceReply {
+        instance: Described::new(name, instance, instances.next(name))?,
+        password,
+    }))
 }
 
 /// Looks up an instance whose record and settings can be read.
 fn find(instances: &Instances, name: &str) -> Result<Instance, ApiError> {
-    let instance = instances
-        .get(name)?
-        .ok_or_else(|| ApiError::not_found(missing(name)).with_code(Some(ErrorCode::NoInstance)))?;
+    let instance =
+        instances.get(name)?.filter(|_| ChainsRole::of(name).1 == ChainsRole::Current).ok_or_else(
+            || ApiError::not_found(missing(name)).with_code(Some(ErrorCode::NoInstance)),
+        )?;
     Stored::of(name, instance)?;
     Ok(instance.clone())
 }
 
-fn check_options(name: &str, options: &Options) -> Result<(), String> {
+/// How options are checked: as those of a new instance, or of a change.
+type Check = fn(&Options, &str) -> Result<(), String>;
+
+fn check_options(name: &str, options: &Options, check: Check) -> Result<(), String> {
     if name == DEFAULT_INSTANCE {
         return Err("every cluster has the instance `default`; `quorate config` changes it".into());
     }
-    options.check(name)
+    check(options, name)
 }
 
-fn read_options(name: &str, body: &[u8]) -> Result<Options, ApiError> {
+fn read_options(name: &str, body: &[u8], check: Check) -> Result<Options, ApiError> {
     let options =
         if body.is_empty() { Ok(Options::default()) } else { serde_json::from_slice(body) };
     let options = options.map_err(ApiError::invalid)?;
-    check_options(name, &options).map(|()| options).map_err(ApiError::invalid)
+    check_options(name, &options, check).map(|()| options).map_err(ApiError::invalid)
 }
 
 async fn list(State(admin): Admin) -> Answer<Vec<Described>> {
     let instances = Instances::read_all(&admin.records().current())?;
-    let all = instances.live.iter().map(|(name, instance)| Described::new(name, instance));
+    let all = instances
+        .current()
+        .map(|(name, instance)| Described::new(name, instance, instances.next(name)));
     Ok(Json(all.collect::<Result<_, _>>()?))
 }
 
 async fn list_for_backup(State(admin): Admin) -> Answer<Vec<Listed>> {
+    // An empty transaction brings this node's records up to date. Older ones could name shards that miss writes.
+    if !Instances::read(&admin.records().current()).is_empty() {
+        admin.records().commit(Vec::new()).await?;
+    }
     let mut all = Vec::new();
-    for (name, instance) in Instances::read_all(&admin.records().current())?.live {
-        let options = Options::of(&name, &instance)?;
-        all.push(Listed { name, options, shards: instance.shards.len() as u64 });
+    for (name, instance) in Instances::read_all(&admin.records().current())?.current() {
+        let options = Options::of(name, instance)?;
+        let (shards, switches) = (instance.shards.len() as u64, instance.resharding.switches);
+        all.push(Listed { name: name.clone(), options, shards, switches });
     }
     Ok(Json(all))
 }
 
 async fn password(State(admin): Admin, Path(name): Path<String>) -> Answer<InstanceReply> {
-    describe(&name, &find(&Instances::read(&admin.records().current()), &name)?)
+    describe(&Instances::read(&admin.records().current()), &name)
 }
 
 async fn create(
@@ -122,7 +139,7 @@ async fn create(
     Path(name): Path<String>,
     body: Bytes,
 ) -> Answer<InstanceReply> {
-    let options = read_options(&name, &body)?;
+    let options = read_options(&name, &body, Options::check)?;
     ask(&admin, async move |manager| manager.create(&name, options).await).await
 }
 
@@ -131,15 +148,16 @@ async fn change(
     Path(name): Path<String>,
     body: Bytes,
 ) -> Answer<InstanceReply> {
-    let options = read_options(&name, &body)?;
+    let options = read_options(&name, &body, Options::check_change)?;
     ask(&admin, async move |manager| {
         find(&manager.chains.current(), &name)?;
+        let id = manager.id_for_new_shards()?;
         manager
             .chains
-            .change(|instances, cluster| options.change(&name, instances, cluster))
+            .change(|instances, cluster| options.change(&name, id, instances, cluster))
             .await?;
         tracing::info!(name, "changed a Redis instance");
-        describe(&name, &find(&manager.chains.current(), &name)?)
+        describe(&manager.chains.current(), &name)
     })
     .await
 }
@@ -155,7 +173,7 @@ async fn delete(
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Answer<Deleted> {
-    read_options(&name, &[])?;
+    read_options(&name, &[], Options::check)?;
     let records = admin.records().clone();
     ask(&admin, async move |manager| {
         find(&manager.chains.current(), &name)?;
@@ -166,7 +184,7 @@ async fn delete(
         let deleted = manager
             .chains
             .change(|instances, _| instances.delete(&name).ok_or_else(|| missing(&name)));
-        let instance = Described::new(&name, &deleted.await?)?;
+        let instance = Described::new(&name, &deleted.await?, None)?;
         tracing::info!(name, ?revoked, "deleted a Redis instance");
         Ok(Json(Deleted { reply: InstanceReply { instance, password: None }, revoked }))
     })
@@ -188,9 +206,20 @@ async fn recover(State(admin): Admin, Path(chain): Path<String>, body: Bytes) ->
 async fn back_up(
     State(admin): Admin,
     Path((name, shard)): Path<(String, usize)>,
+    RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     ask(&admin, async move |manager| {
-        let instance = find(&manager.chains.current(), &name)?;
+        let instances = manager.chains.current();
+        find(&instances, &name)?;
+        let query = query.unwrap_or_default();
+        let is_asked = |(key, instance): &(&String, &Instance)| {
+            ChainsRole::of(key).1 != ChainsRole::Next && api::switches_query(instance.resharding.switches) == query
+        };
+        let (_, instance) = instances.records_of(&name).find(is_asked).ok_or_else(|| {
+            ApiError::conflict(format!(
+                "the shards of {name} have been replaced; repeat the command, with a build from 0.3.0 on"
+            ))
+        })?;
         if shard >= instance.shards.len() {
             return Err(ApiError::not_found(format!("{name} has no shard {shard}")));
         }
@@ -203,12 +232,13 @@ impl Manager {
     /// Makes the changes on a copy of the instances, so that each one counts those before it.
     async fn dry_run(&self, all: &[Wanted]) -> Result<Option<Refused>, ApiError> {
         self.wait_for_start().await;
+        let id = self.id_for_new_shards()?;
         let tried = self.chains.change(|instances, cluster| {
             let mut copy = instances.clone();
             Ok(all.iter().find_map(|Wanted { name, options }| {
-                let outcome = check_options(name, options).and_then(|()| {
+                let outcome = check_options(name, options, Options::check).and_then(|()| {
                     if copy.live.contains_key(name) {
-                        return options.change(name, &mut copy, cluster);
+                        return options.change(name, id, &mut copy, cluster);
                     }
                     self.check_new(name, options)?;
                     options.create(name, 0, &mut copy, cluster)
@@ -217,6 +247,12 @@ impl Manager {
             }))
         });
         Ok(tried.await?)
+    }
+
+    /// Older builds cannot read the record of an instance whose shards change.
+    fn id_for_new_shards(&self) -> Result<Option<u32>, ApiError> {
+        let id = random_u64().map_err(ApiError::conflict)? as u32;
+        Ok(self.level.has(Feature::SixthRelease).then_some(id))
     }
 
     fn check_new(&self, name: &str, options: &Options) -> Result<(), String> {
@@ -260,6 +296,6 @@ impl Manager {
             .change(|instances, cluster| options.create(name, id, instances, cluster))
             .await?;
         tracing::info!(name, "created a Redis instance");
-        describe(name, &find(&self.chains.current(), name)?)
+        describe(&self.chains.current(), name)
     }
 }

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 
 use crate::chains::{ChainObserver, ProcessStatus, RowStatus};
-use quorate_chain::Instance;
+use quorate_chain::{ChainsRole, Instance};
 use quorate_runtime::cluster::users::Refusals;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus};
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,8 @@ pub struct InstanceStatus {
     pub shard: usize,
     /// The name of its chain.
     pub chain: String,
+    /// Whether the shard is one of a change, which serves no clients yet or no longer.
+    pub standby: bool,
     /// The replica's state.
     pub state: State,
     /// The replicas that a write needs.
@@ -38,6 +40,12 @@ pub struct InstanceStatus {
     pub memory_bytes: u64,
     /// The shard's part of `maxmemory`.
     pub maxmemory: u64,
+    /// Whether its policy evicts keys at that limit.
+    pub evicts: bool,
+    /// Whether it has keys in other databases than 0.
+    pub has_other_databases: bool,
+    /// Without shards: the commands of its clients that have used several slots in the last hour.
+    pub crossing_commands: Vec<String>,
     /// The keys that it has evicted.
     pub evicted: u64,
     /// The number of clients that it serves, from all nodes.
@@ -61,6 +69,7 @@ pub(super) struct Observer {
     instance: String,
     shard: usize,
     chain: String,
+    is_standby: Cell<bool>,
     min_replicas: Cell<usize>,
     last: RefCell<Option<Status>>,
     refusals: Refusals,
@@ -72,6 +81,7 @@ impl Observer {
             instance: name.into(),
             shard,
             chain: instance.chain(name, shard),
+            is_standby: Cell::default(),
             min_replicas: Cell::default(),
             last: RefCell::default(),
             refusals,
@@ -90,13 +100,17 @@ impl ChainObserver for Observer {
         self.min_replicas.set(count);
     }
 
+    fn set_role(&self, role: ChainsRole) {
+        self.is_standby.set(role != ChainsRole::Current);
+    }
+
     fn reset(&self) {
         self.last.take();
     }
 
     fn report(&self, process: &ProcessStatus, row: &RowStatus, node: &mut NodeStatus) {
         let mut status = node.services.get::<Status>().clone();
-        status.instance_chains.push(self.chain.clone());
+        status.instance_chains.extend((!self.is_standby.get()).then(|| self.chain.clone()));
         if process.pid.is_none() && !row.placed.contains(&node.id) {
             return node.services.set(status);
         }
@@ -105,6 +119,10 @@ impl ChainObserver for Observer {
             instance: self.instance.clone(),
             shard: self.shard,
             chain: self.chain.clone(),
+            standby: self.is_standby.get(),
+            evicts: replica.details.evicts,
+            has_other_databases: replica.details.databases.iter().any(|(db, ..)| *db > 0),
+            crossing_commands: replica.details.crossing_commands,
             state: replica.state,
             min_replicas: self.min_replicas.get(),
             epoch: replica.epoch,
@@ -151,7 +169,9 @@ pub(crate) fn add_metrics(replicas: &[InstanceStatus], metrics: &mut Metrics) {
     for (name, help, value) in FAMILIES {
         let name = format!("quorate_redis_instance_{name}");
         metrics.head(&name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
-        for replica @ InstanceStatus { instance, shard, .. } in replicas {
+        for replica @ InstanceStatus { instance, shard, .. } in
+            replicas.iter().filter(|it| !it.standby)
+        {
             let labels = [("name", instance.to_string()), ("shard", shard.to_string())];
             metrics.sample(&name, &labels, value(replica));
         }

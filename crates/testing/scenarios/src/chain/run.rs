@@ -276,8 +276,9 @@ impl<C: ChainClients> Workload for ChainsAlone<C> {
     }
 
     fn summarize(&self, summary: &mut Summary) {
-        let Chains { hosts, clients, .. } = &self.chains;
+        let Chains { hosts, clients, spanning, .. } = &self.chains;
         summary.elections = (0..clients.len()).map(|chain| hosts.invariants.epoch(chain).0).sum();
-        summary.committed = clients.iter().map(C::writes).sum();
+        summary.committed =
+            spanning.as_ref().map_or_else(|| clients.iter().map(C::writes).sum(), |it| it.writes());
     }
 }

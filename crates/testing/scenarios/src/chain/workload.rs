@@ -24,6 +24,8 @@ pub(super) struct Chains<C: ChainClients> {
     pub(super) control: Option<Control>,
     /// The clients of each chain.
     pub(super) clients: Vec<C>,
+    /// What works on several chains at once.
+    pub(super) spanning: Option<Box<dyn Spanning<C>>>,
     /// Whether the clients still send requests and take replies.
     pub(super) has_clients: bool,
     /// The number of writes that each chain must acknowledge after the faults.
@@ -36,6 +38,21 @@ pub(super) struct Chains<C: ChainClients> {
     random: Random,
 }
 
+/// A part of the workload that uses several chains. Its methods are like those of [`Workload`].
+pub(super) trait Spanning<C: ChainClients> {
+    fn tick(&mut self, cluster: &mut Cluster, chains: &mut Chains<C>) -> Checked;
+
+    fn stop_faults(&mut self);
+
+    /// What has yet to happen after the faults.
+    fn awaited(&mut self) -> Option<Failure>;
+
+    fn check(&self, checker_steps: u64) -> Checked;
+
+    /// The number of acknowledged writes.
+    fn writes(&self) -> u64;
+}
+
 impl<C: ChainClients> Chains<C> {
     pub(super) fn new(hosts: Hosts<C>, cluster: &mut Cluster, seed: u64) -> Self {
         let setting = hosts.setting;
@@ -45,6 +62,7 @@ impl<C: ChainClients> Chains<C> {
             hosts,
             control: is_placed.then(|| Control::new(&setting, cluster, seed)),
             clients: setting.names.iter().map(|it| C::new(random.derive(it), &setting)).collect(),
+            spanning: None,
             has_clients: true,
             final_writes: 20,
             checker_steps: CHECKER_STEPS,
@@ -167,11 +185,16 @@ impl<C: ChainClients> Workload for Chains<C> {
         self.hosts.tick(cluster)?;
         self.check_ends(cluster)?;
         self.control.iter_mut().try_for_each(|it| it.tick(cluster, &mut self.hosts))?;
+        if let Some(mut spanning) = self.spanning.take() {
+            spanning.tick(cluster, self)?;
+            self.spanning = Some(spanning);
+        }
         if self.has_clients { self.run_clients(cluster) } else { Ok(()) }
     }
 
     fn stop_faults(&mut self, cluster: &mut Cluster) {
         self.hosts.stop_faults(cluster);
+        self.spanning.iter_mut().for_each(|it| it.stop_faults());
         let now = cluster.now();
         self.control.iter_mut().for_each(|it| it.requests.retain(|(at, _)| *at <= now));
         self.stopped = Some((now, self.clients.iter().map(C::writes).collect()));
@@ -179,7 +202,9 @@ impl<C: ChainClients> Workload for Chains<C> {
 
     /// Waits until every chain is in place and takes writes, and then until every call is answered.
     fn recover(&mut self, cluster: &mut Cluster) -> Awaited {
-        if let Some(failure) = self.misplacement(cluster) {
+        if let Some(failure) =
+            self.misplacement(cluster).or_else(|| self.spanning.as_mut()?.awaited())
+        {
             return Ok(Some(failure));
         }
         if let (Some((_, before)), false) = (&self.stopped, self.has_healed) {
@@ -208,6 +233,7 @@ impl<C: ChainClients> Workload for Chains<C> {
 
     fn check(&mut self, _: &mut Cluster) -> Checked {
         let check = |it| check_history::linearizable(&Kv::default(), it, self.checker_steps);
+        self.spanning.iter().try_for_each(|it| it.check(self.checker_steps))?;
         self.clients.iter().map(C::history).try_for_each(check)
     }
 

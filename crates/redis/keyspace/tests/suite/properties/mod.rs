@@ -4,6 +4,7 @@ mod bounds;
 mod clients;
 mod effects;
 mod eviction;
+mod feed;
 mod field_deadlines;
 mod generator;
 mod heap;

@@ -2,23 +2,24 @@
 //! supervisor, deletes the files of deleted ones, and runs `quorate_chain::InstancePlanner` on voters.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_chain::{Instance, InstancePlanner, Instances};
+use quorate_chain::{ChainsRole, Instance, InstancePlanner, Instances};
 use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
 use quorate_node::{Event, Hosted};
 use quorate_roster::{Placement, Role};
 
-use super::{InstanceChains, InstanceService, InstanceState};
+use super::{InstanceChains, InstanceState};
 use crate::chains::notices::{InstanceNotice, Notices};
 use crate::chains::protocol::Start;
 use crate::chains::proxy::pass_decisions;
 use crate::chains::supervisor::{Supervisor, Task};
 use crate::chains::{ChainLimits, Directory};
+use crate::instances::Processes;
 use quorate_runtime::cluster::records::{Records, Section};
 use quorate_runtime::groups::{Administered, Inbox, Shared};
 use quorate_runtime::members::{Lane, Link, LinkEvent};
@@ -32,7 +33,7 @@ const GROUP: GroupId = GroupId(u64::MAX - 3);
 
 pub(super) struct Follower {
     chains: InstanceChains,
-    service: Box<dyn InstanceService>,
+    service: Processes,
     node: NodeId,
     data_dir: PathBuf,
     lane: Lane,
@@ -55,7 +56,7 @@ impl Follower {
         node: &mut StartContext<'_>,
         chains: InstanceChains,
         lane: Lane,
-        service: Box<dyn InstanceService>,
+        service: Processes,
     ) -> Self {
         let tasks = node.inbox.requests(GROUP);
         let queue = tasks.clone();
@@ -189,6 +190,7 @@ impl Follower {
                     ..self.own().limits.borrow().clone()
                 };
                 supervisor.set_limits(shard.writes_min as usize, &limits);
+                supervisor.observer.set_role(ChainsRole::of(name).1);
                 self.unclaimed.remove(&chain);
                 self.chains.chain.named.borrow_mut().insert(chain, supervisor);
             }
@@ -278,8 +280,10 @@ impl Follower {
 }
 
 fn log_moves(before: &Instances, after: &Instances) {
-    for ((.., old), (chain, _, new)) in before.chains().zip(after.chains()) {
-        if old.nodes != new.nodes {
+    let before =
+        BTreeMap::from_iter(before.chains().map(|(chain, _, shard)| (chain, &shard.nodes)));
+    for (chain, _, new) in after.chains() {
+        if before.get(&chain) != Some(&&new.nodes) {
             tracing::info!(chain, nodes = ?new.nodes, "placed the chain's replicas");
         }
     }

@@ -18,31 +18,18 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_chain::{ChainRoute, Cluster, Instance, Instances, Recovery};
+use quorate_chain::{ChainRoute, Cluster, Duty, Instances, Recovery};
 use quorate_contracts::NodeId;
 use tokio::sync::watch;
 
-use super::{Chain, ChainObserver};
+use super::Chain;
+use crate::instances::Processes;
 use follower::Follower;
 pub(super) use lane::Purpose;
 use quorate_runtime::budget::{Budgets, InstanceCapacity};
-use quorate_runtime::cluster::records::{ClusterRecords, MalformedRecord, RecordError, Records};
+use quorate_runtime::cluster::records::{ClusterRecords, RecordError, Records};
 use quorate_runtime::members::{Connector, Lane};
 use quorate_runtime::service::StartContext;
-
-/// What a service decides for its instances' replicas.
-pub(crate) trait InstanceService {
-    /// The settings of a shard's process. They are asked for again whenever the instance changes.
-    fn settings(
-        &self,
-        name: &str,
-        instance: &Instance,
-        shard: usize,
-    ) -> Result<ReplicaSettings, MalformedRecord>;
-
-    /// The part of a shard's replica that stays in the node.
-    fn observer(&self, name: &str, instance: &Instance, shard: usize) -> Box<dyn ChainObserver>;
-}
 
 /// The settings of a replica's process.
 pub(crate) struct ReplicaSettings {
@@ -81,7 +68,7 @@ impl Chain {
         &self,
         node: &mut StartContext<'_>,
         lane: Lane,
-        service: impl InstanceService + 'static,
+        service: Processes,
     ) -> InstanceChains {
         let instances = Instances::read(&node.records.current());
         self.supervisor.set_shares_ports(!instances.is_empty());
@@ -93,7 +80,7 @@ impl Chain {
             state: watch::Sender::new(Arc::new(InstanceState { instances, ..Default::default() })),
             reachable: Rc::default(),
         };
-        let follower = Follower::new(node, chains.clone(), lane, Box::new(service));
+        let follower = Follower::new(node, chains.clone(), lane, service);
         node.groups.add(follower);
         chains
     }
@@ -126,6 +113,24 @@ impl InstanceChains {
             result.map(|result| (instances.edits(records), result)).map_err(RecordError::Refused)
         };
         self.records.update(plan).await
+    }
+
+    /// Like [`Self::change`], for an edit that must not wait until malformed records are repaired.
+    pub(crate) async fn change_readable(
+        &self,
+        edit: impl Fn(&mut Instances, &Cluster<'_>),
+    ) -> Result<(), RecordError> {
+        let plan = |records: &Records| {
+            let mut instances = Instances::read(records);
+            self.with_cluster(records, |cluster| edit(&mut instances, cluster));
+            Ok((instances.edits(records), ()))
+        };
+        self.records.update(plan).await
+    }
+
+    /// What a node must do about an instance's change of shards.
+    pub(crate) fn duty(&self, instances: &Instances, name: &str, node: NodeId) -> Option<Duty> {
+        self.with_cluster(&self.records.current(), |cluster| instances.duty(name, node, cluster))
     }
 
     /// Returns a snapshot of a chain that contains every acknowledged write.

@@ -249,6 +249,11 @@ impl Instances {
         self.deleted.contains(&id) || self.live.values().any(|it| it.id == id)
     }
 
+    /// The first id from this one on that no instance has had.
+    pub fn unused_id(&self, from: u32) -> u32 {
+        (from..=u32::MAX).chain(0..from).find(|id| !self.has_used(*id)).unwrap_or(from)
+    }
+
     /// Whether a chain's instance is known to have been deleted.
     pub fn is_deleted(&self, chain: &str) -> bool {
         Self::parse_chain(chain).is_some_and(|(.., id)| self.deleted.contains(&id))

@@ -262,7 +262,7 @@ fn records_keep_their_encoding_and_only_a_deleted_chain_counts_as_deleted() {
         shards: vec![shard],
         ..Default::default()
     };
-    assert_eq!(hex(&encode(&instance)), include_str!("../../../fixtures/instance-1.hex").trim());
+    assert_eq!(hex(&instance.encode()), include_str!("../../../fixtures/instance-1.hex").trim());
     let mut records = Records::default();
     let mut instances = Instances::default();
     instances.live.insert("my-shop".into(), instance);
@@ -279,7 +279,7 @@ fn records_keep_their_encoding_and_only_a_deleted_chain_counts_as_deleted() {
 #[test]
 fn a_malformed_record_is_neither_absent_nor_deleted() {
     let mut records = Records::default();
-    let intact = records.put(Section::INSTANCES, "shop", encode(&Instance::default()));
+    let intact = records.put(Section::INSTANCES, "shop", Instance::default().encode());
     records.apply(vec![intact]).unwrap();
     assert!(Instances::read_all(&records).is_ok());
     for key in ["cache", DELETED] {
@@ -293,4 +293,20 @@ fn a_malformed_record_is_neither_absent_nor_deleted() {
         assert!(!instances.is_empty());
         assert!(instances.edits(&records).is_empty());
     }
+}
+
+#[test]
+fn the_first_format_of_a_resharded_instance_opens() {
+    let resharding = Resharding {
+        first_id: Some(6),
+        switches: 1,
+        is_changing: true,
+        attempts: 3,
+        mover: Some(NodeId(2)),
+        failures: 1,
+        failure: "why".into(),
+    };
+    let instance = Instance { id: 7, resharding, ..Default::default() };
+    assert_eq!(hex(&instance.encode()), include_str!("../../../fixtures/instance-2.hex").trim());
+    assert_eq!(Instance::decode(&instance.encode()), Some(instance));
 }

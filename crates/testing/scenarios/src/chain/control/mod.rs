@@ -34,7 +34,7 @@ use super::setting::{MAIN, Setting};
 use crate::faults::chains::ChainAction;
 use crate::report::ensure;
 use crate::simulation::Checked;
-pub(super) use planning::{REPLICA_BYTES, Request};
+pub(super) use planning::{REPLICA_BYTES, Request, propose};
 #[cfg(test)]
 pub(super) use supervision::{BACKS_OFF, DELETES_FILES, KILLS_HUNG};
 use supervision::{Outcome, Supervised};
@@ -415,8 +415,8 @@ impl Control {
 
 /// A named chain's length and row.
 fn find_shard<'a>(instances: &'a Instances, chain: &str) -> Option<(u32, &'a Shard)> {
-    let (name, shard, id) = Instances::parse_chain(chain)?;
-    let instance = instances.live.get(name).filter(|it| it.id == id)?;
+    let (_, shard, id) = Instances::parse_chain(chain)?;
+    let instance = instances.live.values().find(|it| it.id == id)?;
     Some((instance.replicas, instance.shards.get(shard)?))
 }
 

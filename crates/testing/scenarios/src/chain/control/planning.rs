@@ -56,6 +56,25 @@ impl Control {
         }
     }
 
+    /// Calls `work` with what a node knows about the cluster, except for the views.
+    pub(in crate::chain) fn with_facts<T>(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        work: impl FnOnce(&quorate_chain::Cluster<'_>) -> T,
+    ) -> T {
+        let placement = cluster.placement(node);
+        let reachable = &reachable(cluster, node);
+        let room = &placement.table.nodes.keys().map(|node| (*node, self.room)).collect();
+        work(&quorate_chain::Cluster {
+            key: KEY,
+            placement,
+            views: &Default::default(),
+            reachable,
+            room,
+        })
+    }
+
     /// Each voter takes its own part of the requests, so that they race.
     pub(super) fn plan_instances<C: ChainClients>(
         &self,
@@ -136,7 +155,7 @@ fn reachable(cluster: &Cluster, node: NodeId) -> BTreeSet<NodeId> {
 }
 
 /// An edit with a name is counted if it succeeds.
-fn propose(
+pub(in crate::chain) fn propose(
     cluster: &mut Cluster,
     node: NodeId,
     edit: Edit,

@@ -90,7 +90,18 @@ impl Command {
     }
 
     /// The command's text. One call in five does its work in a script, which may pause.
-    pub(super) fn text(&self, client: usize, number: i64) -> String {
+    /// With `names_key`, such a script names its key, so that a router finds the shard.
+    pub(super) fn text(&self, client: usize, number: i64, names_key: bool) -> String {
+        let text = self.text_without_keys(client, number);
+        let plain = self.plain_text(client, number);
+        let key = plain.split(' ').nth(if matches!(self, Self::PushOnce(_)) { 5 } else { 1 });
+        match (text.strip_suffix(" 0"), key) {
+            (Some(script), Some(key)) if names_key && text != plain => format!("{script} 1 {key}"),
+            _ => text,
+        }
+    }
+
+    fn text_without_keys(&self, client: usize, number: i64) -> String {
         let pause = format!("for i = 1, {} do end", number % 7 * 1_500);
         let set = |key, value| {
             let body = format!("redis.call('SET', '{key}', -1) {pause} return");
@@ -110,7 +121,7 @@ impl Command {
                 format!("QUORATE ONCE {client} {number} {push}")
             }
             Self::Push(_) | Self::Produce | Self::Publish | Self::Unpredictable(_)
-                if !plain.starts_with("CONFIG") =>
+                if !plain.starts_with("CONFIG") && !plain.starts_with("AUTH") =>
             {
                 run("EVAL", &plain)
             }

@@ -21,6 +21,7 @@ pub(super) struct Connection {
     /// The commands that still have to be sent to complete a compare-and-set.
     pub(super) follow_up: Vec<Command>,
     pub(super) is_broken: bool,
+    pub(super) is_at_router: bool,
     /// If the connection has subscribed, it must receive every message with this number or a higher
     /// one.
     pub(super) subscribed_from: Option<i64>,
@@ -41,6 +42,7 @@ impl Connection {
             calls: VecDeque::new(),
             follow_up: Vec::new(),
             is_broken: false,
+            is_at_router: false,
             subscribed_from: None,
             sent_at: now,
             timeout,
@@ -53,7 +55,7 @@ impl Connection {
     }
 
     pub(super) fn send(&mut self, now: Time, client: usize, call: Call) {
-        let text = call.command.text(client, call.number);
+        let text = call.command.text(client, call.number, self.is_at_router);
         self.unsent.extend_from_slice(resp::encode(&text).as_bytes());
         if matches!(call.command, Command::Push(_)) {
             self.sent_pushes.insert(call.number);
@@ -89,6 +91,9 @@ impl Connection {
             return Ok(());
         }
         if is_refusal(&reply) {
+            // A router refuses everything after a login that has failed.
+            self.is_broken |=
+                matches!(&call.command, Command::Unpredictable(text) if text.starts_with("AUTH"));
             self.refuse(now, call, record);
             return Ok(());
         }
@@ -137,7 +142,7 @@ impl Connection {
 }
 
 fn is_refusal(reply: &Value) -> bool {
-    let codes = ["-MASTERDOWN", "-BUSY", "-EXECABORT"];
+    let codes = ["-MASTERDOWN", "-BUSY", "-EXECABORT", "-CLUSTERDOWN", "-NOAUTH"];
     matches!(reply, Value::Text(text)
         if text.contains("NOREPLICAS") || codes.iter().any(|code| text.starts_with(code)))
 }

@@ -37,12 +37,12 @@ struct Link {
 }
 
 #[derive(Default)]
-struct Direction {
+pub(super) struct Direction {
     bytes: BytesMut,
     stalled_until: Time,
     /// Whether the sender has closed, and whether the receiver has been told.
-    is_closed: bool,
-    has_ended: bool,
+    pub(super) is_closed: bool,
+    pub(super) has_ended: bool,
 }
 
 /// What the gateways have sent in one tick.
@@ -53,7 +53,12 @@ pub(super) struct Traffic {
 }
 
 impl Direction {
-    fn deliver(&mut self, now: Time, id: ConnectionId, random: &mut Random) -> Option<Request> {
+    pub(super) fn deliver(
+        &mut self,
+        now: Time,
+        id: ConnectionId,
+        random: &mut Random,
+    ) -> Option<Request> {
         if now < self.stalled_until || self.has_ended {
             return None;
         }
@@ -69,12 +74,12 @@ impl Direction {
         self.stalled_until = now + Duration::from_millis(random.between(5, 400));
     }
 
-    fn push(&mut self, bytes: &[u8]) {
+    pub(super) fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(if self.is_closed { &[] } else { bytes });
     }
 
     /// Loses the bytes on their way, and tells the receiver.
-    fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.bytes = BytesMut::new();
         self.stalled_until = Time::ZERO;
         self.is_closed = true;

@@ -11,11 +11,13 @@
 //! newest dialect later.
 //!
 //! The scenario `redis-gateway` has most clients at two gateways, whose links fail too (CR-11).
+//! [`resharding`] has them at routers, while the shards change.
 
 mod commands;
 mod connection;
 mod gateways;
 mod record;
+pub mod resharding;
 mod resp;
 
 use std::collections::BTreeSet;
@@ -99,6 +101,10 @@ pub(super) struct Clients<const RELAYS: bool> {
     gateways: Gateways,
     /// What a client has found wrong in the output of a gateway.
     failure: Option<Failure>,
+    /// Whether the nodes are routers.
+    uses_routers: bool,
+    /// The chain of a shard has no clients of its own. Routers and movers use it through this.
+    wire: Option<resharding::Wire>,
 }
 
 impl<const RELAYS: bool> Clients<RELAYS> {
@@ -133,6 +139,11 @@ impl<const RELAYS: bool> Clients<RELAYS> {
         self.submit(node, Request::Connected(id, Box::new(peer)));
         let timeout = TIMEOUTS_MS[self.random.below(TIMEOUTS_MS.len() as u64) as usize];
         let mut new = Connection::new(id, node, now, Duration::from_millis(timeout));
+        if self.uses_routers {
+            new.is_at_router = true;
+            let login = Command::Unpredictable("AUTH default any".into());
+            new.send(now, client, self.record.begin(now, ClientId(0), login));
+        }
         if let Some(call) = old.and_then(|old| self.close(now, old)) {
             new.send(now, client, call);
         }
@@ -252,6 +263,8 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
         Self {
             gateways: Gateways::new(random.derive("gateways"), setting.members().collect()),
             failure: None,
+            uses_routers: false,
+            wire: None,
             random,
             busy_ppm: if is_light { 20_000 } else { 333_333 },
             running: BTreeSet::new(),
@@ -298,6 +311,10 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
     }
 
     fn receive(&mut self, now: Time, response: Response) -> Result<(), Failure> {
+        if let Some(wire) = &mut self.wire {
+            wire.responses.push(response);
+            return Ok(());
+        }
         self.failure.take().map_or(Ok(()), Err)?;
         self.gateways.receive(response).map_or(Ok(()), |response| self.deliver(now, response))
     }
@@ -311,6 +328,7 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
 
     fn set_running(&mut self, node: NodeId, is_running: bool) {
         self.gateways.set_running(node, is_running);
+        self.wire.iter_mut().for_each(|wire| wire.set_running(node));
         if is_running {
             self.running.insert(node);
             self.not_upgraded.insert(node);
@@ -323,7 +341,9 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
 
     fn set_stopped(&mut self, is_stopped: bool) {
         self.is_stopping = is_stopped;
-        self.record.require_final_reads();
+        if self.wire.is_none() {
+            self.record.require_final_reads();
+        }
     }
 
     fn are_idle(&self) -> bool {
@@ -335,7 +355,7 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
     }
 
     fn writes(&self) -> u64 {
-        self.record.writes
+        self.wire.as_ref().map_or(self.record.writes, |wire| wire.ticks)
     }
 
     fn history(&self) -> &HistoryOf<Kv> {

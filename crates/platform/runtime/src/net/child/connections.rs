@@ -11,13 +11,13 @@ use std::os::unix::net::UnixStream;
 use rustls::ServerConfig;
 use tokio::io::AsyncReadExt;
 
-use quorate_runtime::members::second_session;
-use quorate_runtime::net::Channel;
-use quorate_runtime::net::child::{descriptor, into_channel};
-use quorate_runtime::tls::Reloadable;
+use crate::members::second_session;
+use crate::net::Channel;
+use crate::net::child::{descriptor, into_channel};
+use crate::tls::Reloadable;
 
 /// The node's side. With a second session, it returns when the connection has ended.
-pub(super) async fn pass(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -> io::Result<()> {
+pub async fn pass(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -> io::Result<()> {
     if !second_session::is_agreed(&channel) {
         deliver(vec![descriptor(channel.detach()?)?]);
         return Ok(());
@@ -32,7 +32,7 @@ pub(super) async fn pass(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -
 }
 
 /// The process's side. Keep the lifeline for as long as the connection.
-pub(super) async fn receive(
+pub async fn receive(
     fds: Vec<OwnedFd>,
     tls: Option<Reloadable<ServerConfig>>,
 ) -> io::Result<(Channel, Option<UnixStream>)> {
@@ -55,9 +55,9 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use quorate_runtime::net::channel::tests::both;
-    use quorate_runtime::tls::tests::{Authority, client, server};
-    use quorate_runtime::tls::{ClientCertificate, SECOND_SESSION};
+    use crate::net::channel::tests::both;
+    use crate::tls::tests::{Authority, client, server};
+    use crate::tls::{ClientCertificate, SECOND_SESSION};
 
     #[test]
     fn the_node_can_end_a_connection_for_as_long_as_the_process_has_it() {

@@ -1,0 +1,111 @@
+//! `quorate redis set --shards`: checks what only all replicas together know, and follows the change.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_server::RedisInstance;
+use quorate_server::redis_api as api;
+
+use crate::redis::{Cluster, ask, shards_of};
+
+const POLL_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+/// Another voter may not have heard of the change yet, so it counts as ended only after this many answers without it.
+const ABSENCES_MAX: u32 = 10;
+/// The command gives up after the cluster has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Reads a number of shards. The word `none` gives 0.
+pub(crate) fn parse_shards(text: &str) -> Result<usize, &'static str> {
+    let count = text.parse().ok().filter(|count| *count > 0);
+    count
+        .or(text.eq_ignore_ascii_case("none").then_some(0))
+        .ok_or("expected a number from 1, or `none`")
+}
+
+/// Refuses shards for an instance whose clients they would break.
+pub(crate) fn check_clients(cluster: &Cluster, name: &str, is_forced: bool) -> Result<(), Failure> {
+    let refused =
+        |cause, help| Failure::new(Kind::Refused, format!("give {name} shards"), cause, help);
+    let shards = shards_of(cluster, name);
+    let replicas = || shards.iter().flat_map(|shard| shard.serving()).map(|(_, replica)| replica);
+    if replicas().any(|it| it.has_other_databases) {
+        let cause =
+            "it has keys in other databases than 0, and shards have only that one".to_owned();
+        return Err(refused(cause, "move those keys into database 0, or into another instance"));
+    }
+    let crossing =
+        BTreeSet::from_iter(replicas().flat_map(|it| &it.crossing_commands).map(String::as_str));
+    if crossing.is_empty() || is_forced {
+        return Ok(());
+    }
+    let cause = format!(
+        "in the last hour, its clients have sent {} with keys of several slots, which shards refuse",
+        Vec::from_iter(crossing).join(", ")
+    );
+    Err(refused(cause, "give those keys a common {tag}, and pass --force"))
+}
+
+/// Waits until the change that `begun` describes has ended, and returns the instance.
+pub(crate) fn follow(cluster: &Cluster, begun: &RedisInstance) -> Result<RedisInstance, Failure> {
+    let name = &begun.name;
+    let what = format!("change the shards of {name}");
+    let (mut heard_at, mut shown_at) = (Instant::now(), Instant::now());
+    let mut absences = 0;
+    loop {
+        std::thread::sleep(POLL_EVERY);
+        let all = match ask(cluster, &what, api::LIST) {
+            Ok(all) => all,
+            Err(_) if heard_at.elapsed() < SILENCE_MAX => continue,
+            Err(failure) => {
+                let help =
+                    "the change goes on without this command; repeat it to follow the change";
+                return Err(Failure::new(Kind::Unknown, what, failure.cause(), help));
+            }
+        };
+        heard_at = Instant::now();
+        let found = all.into_iter().find(|it| it.name == *name);
+        match found {
+            Some(instance) if instance.switches > begun.switches => return Ok(instance),
+            Some(instance) if instance.change.is_some() => {
+                absences = 0;
+                if shown_at.elapsed() >= PROGRESS_EVERY {
+                    shown_at = Instant::now();
+                    print_message(&progress(cluster, &instance));
+                }
+            }
+            _ if absences < ABSENCES_MAX => absences += 1,
+            ended => {
+                let cause = ended
+                    .and_then(|it| it.failure)
+                    .unwrap_or_else(|| "the change was cancelled".into());
+                return Err(Failure::new(
+                    Kind::Refused,
+                    what,
+                    cause,
+                    "the instance has kept its shards and its keys",
+                ));
+            }
+        }
+    }
+}
+
+fn progress(cluster: &Cluster, instance: &RedisInstance) -> String {
+    let latest = Cluster::take(&cluster.admins());
+    let nodes = || latest.as_ref().unwrap_or(cluster).nodes();
+    let keys = |chain: &String| {
+        let replicas = nodes().flat_map(|node| &node.services.redis.instances);
+        replicas.filter(|it| it.chain == *chain).map(|it| it.keys).max().unwrap_or(0)
+    };
+    let old: usize = instance.shards.iter().map(|shard| keys(&shard.chain)).sum();
+    let new: usize = instance.change.iter().flat_map(|change| &change.chains).map(keys).sum();
+    let retry =
+        instance.failure.as_ref().map(|cause| format!("; it has started again, because {cause}"));
+    format!(
+        "{}: the new shards have {} of {old} keys{}",
+        instance.name,
+        new.min(old),
+        retry.unwrap_or_default()
+    )
+}
