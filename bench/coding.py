@@ -70,22 +70,35 @@ class Bench:
         for store in self.store, minio:
             run(*CURL, *store.credentials.signature_flags(), "-X", "PUT", store.url(""))
 
-    def convert(self, meanwhile: Callable[[], object] = lambda: time.sleep(0.2)) -> None:
+    @contextlib.contextmanager
+    def coding(self) -> Iterator[None]:
         """Chunks that are written afterwards stay copies."""
         self.cluster.quorate("config set files.code_after_ms 0")
-        wait_until("a backlog", lambda: space(self.cluster)["coding_bytes"], 120)
-        while space(self.cluster)["coding_bytes"]:
-            meanwhile()
-        # An idle chunk is closed after a minute.
-        wait_until("no copies", lambda: (it := space(self.cluster))["used_bytes"] < 1.55 * it["stored_bytes"], 120)
-        wait_for_layout(self.cluster, "4+2", 1.55)
+        yield
         self.cluster.quorate("config unset files.code_after_ms")
 
-    def used(self) -> tuple[int, float, int]:
-        """The bytes of Quorate's chunks, of its voters' namespaces, and of MinIO's drives."""
+    def convert_all(self) -> None:
+        with self.coding():
+            # An idle chunk is closed after a minute.
+            wait_until("no copies", lambda: (it := space(self.cluster))["used_bytes"] < 1.55 * it["stored_bytes"], 180)
+            wait_for_layout(self.cluster, "4+2", 1.55)
+
+    def convert_backlog(self, meanwhile: Callable[[], object] = lambda: time.sleep(0.5)) -> None:
+        with self.coding():
+            while space(self.cluster)["coding_bytes"]:
+                meanwhile()
+
+    def make_backlog(self, prefix: str) -> int:
+        put(self.store, prefix, LARGE, self.options.megabytes * MIB // LARGE)
+        os.sync()
+        # The sweep counts a chunk in its second pass.
+        time.sleep(4)
+        return int(space(self.cluster)["coding_bytes"])
+
+    def used(self) -> tuple[int, int]:
+        """The bytes of Quorate's chunks, and of MinIO's drives."""
         chunks = disk_bytes(path for node in self.cluster for path in chunk_files(node))
-        pages = sum(node.metrics()["quorate_fs_page_disk_bytes"] for node in self.cluster.voters)
-        return chunks, pages, disk_bytes(path for drive in self.drives for path in (drive / BUCKET).rglob("*"))
+        return chunks, disk_bytes(path for drive in self.drives for path in (drive / BUCKET).rglob("*"))
 
     def bytes_on_disk(self) -> None:
         for title, size in SIZES.items():
@@ -93,9 +106,9 @@ class Bench:
             before = self.used()
             for store in self.store, self.minio:
                 put(store, str(size), size, count)
-            self.convert()
-            chunks, pages, theirs = ((new - old) / size / count for old, new in zip(before, self.used(), strict=True))
-            row(f"bytes on disk for each byte, objects of {title}", f"**{chunks:.2f}**; {chunks + max(pages, 0):.2f} with the voters' namespace", f"{theirs:.2f}")
+            self.convert_all()
+            chunks, theirs = ((new - old) / size / count for old, new in zip(before, self.used(), strict=True))
+            row(f"bytes on disk for each byte, objects of {title}", f"**{chunks:.2f}**", f"{theirs:.2f}")
 
     def reads(self, title: str) -> None:
         rounds = [[get_rate(self.store, str(LARGE)), get_rate(self.store, "copied"), get_rate(self.minio, str(LARGE))] for _ in range(1 + self.options.rounds)][1:]
@@ -134,15 +147,13 @@ class Bench:
         return float(json.loads(self.cluster.quorate("bench kv --clients 10 --rate 500 --duration 1 --warmup 0 --json"))["p99_ms"])
 
     def background_work(self, place: Path) -> None:
-        self.convert()
-        count = self.options.megabytes * MIB // LARGE
-        put(self.store, "timed", LARGE, count)
-        row("MB converted for each CPU second", f"**{count * LARGE / MB / self.cpu_of(self.convert):.0f}**")
-        put(self.store, "beside", LARGE, count)
-        os.sync()
+        backlog = self.make_backlog("timed")
+        row("MB converted for each CPU second", f"**{backlog / MB / self.cpu_of(self.convert_backlog):.0f}**")
+        self.make_backlog("beside")
         idle, converting, saving = [self.p99_ms() for _ in range(3)], list[float](), list[float]()
-        self.convert(lambda: converting.append(self.p99_ms()))
-        self.cluster.quorate(f"backup schedule set --repository {place} --unencrypted-secrets")
+        self.convert_backlog(lambda: converting.append(self.p99_ms()))
+        (place / "password").write_text("a-long-enough-password")
+        self.cluster.quorate(f"backup schedule set --repository {place}/repository --password-file {place}/password")
         while not self.cluster.admin.json("backup schedule show")["runs"]:
             saving.append(self.p99_ms())
         row("p99 of etcd's writes: alone; beside conversion; beside a backup, ms", "; ".join(f"{statistics.median(it):.1f}" for it in (idle, converting, saving)))

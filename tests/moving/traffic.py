@@ -118,7 +118,7 @@ def check_equal(sources: list[Any], copy: Any, databases: tuple[int, ...] = DATA
     # The brief lifetimes end.
     time.sleep(0.2 + tolerance_ms / 1000)
     expected, found = contents(sources, databases), contents([copy], databases)
-    assert len(expected) > 20 and found.keys() == expected.keys()
+    assert len(expected) > 20 and found.keys() == expected.keys(), found.keys() ^ expected.keys()
     for name, (value, deadline) in expected.items():
         assert found[name][0] == value, name
         assert abs(found[name][1] - deadline) <= tolerance_ms and (found[name][1] < 0) == (deadline < 0), name

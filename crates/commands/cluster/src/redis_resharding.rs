@@ -53,11 +53,17 @@ pub(crate) fn follow(cluster: &Cluster, begun: &RedisInstance) -> Result<RedisIn
     let what = format!("change the shards of {name}");
     let (mut heard_at, mut shown_at) = (Instant::now(), Instant::now());
     let mut absences = 0;
+    let mut newer = None;
     loop {
         std::thread::sleep(POLL_EVERY);
+        let cluster = newer.as_ref().unwrap_or(cluster);
         let all = match ask(cluster, &what, api::LIST) {
             Ok(all) => all,
-            Err(_) if heard_at.elapsed() < SILENCE_MAX => continue,
+            Err(_) if heard_at.elapsed() < SILENCE_MAX => {
+                // Another voter may answer.
+                newer = Cluster::take(&cluster.admins()).ok().or(newer);
+                continue;
+            }
             Err(failure) => {
                 let help =
                     "the change goes on without this command; repeat it to follow the change";

@@ -156,7 +156,9 @@ impl ChunkManager {
         let mut avoided = Vec::from_iter(crowded.iter().copied().filter(|it| !avoid.contains(it)));
         avoided.extend(avoid);
         let chain = placement.chain(replication.max(1).into(), &avoided, &mut self.random);
-        let is_crowded = |it: &Server| it.fullness_with(self.config.chunk_bytes) > CROWDED_FULLNESS;
+        // Every voter places chunks, and counts only its own.
+        let unreported_bytes = u64::from(self.config.chunk_bytes) * self.servers.voter_count();
+        let is_crowded = |it: &Server| it.fullness_with(unreported_bytes) > CROWDED_FULLNESS;
         let is_tight = match &chain {
             Ok(chain) => {
                 conversion.has_stripes_as_target() && self.servers.able(chain).any(is_crowded)

@@ -26,6 +26,7 @@
 //! | `group_connection` | a busy group's own connection |
 //! | `lanes` | further connections, for bulk data |
 //! | `second_session` | moves a TLS connection to a child process |
+//! | `passing` | hands an admitted connection to a child process |
 //! | `links` | the connections between workers and voters |
 //! | `known` | where the other nodes are, and which may connect |
 //! | `traffic` | byte counters |
@@ -45,6 +46,7 @@ mod known;
 mod lanes;
 mod links;
 mod moves;
+pub mod passing;
 mod rejection;
 pub mod revocation;
 pub(crate) mod second_session;

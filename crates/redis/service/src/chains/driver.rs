@@ -29,10 +29,10 @@ use super::watchdog::Watchdog;
 use super::{ChainName, Directory, Marker, Operation};
 use crate::adapter::RedisAdapter;
 use quorate_runtime::disk::SECTOR_BYTES;
+use quorate_runtime::members::passing;
 use quorate_runtime::members::{
     Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane,
 };
-use quorate_runtime::net::child::connections;
 use quorate_runtime::net::child::{Link, into_channel};
 use quorate_runtime::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
@@ -431,7 +431,7 @@ impl ReplicaProcess {
         let tls = self.member_tls.clone();
         let inbox = self.inbox.clone();
         spawn_essential("connection from a replica", async move {
-            match connections::receive(fds, tls).await {
+            match passing::receive(fds, tls).await {
                 Ok((channel, _lifeline)) => listen_on_lane(channel, inbound, inbox, SILENCE).await,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     tracing::warn!(%member, %error, "closed a member's data connection");

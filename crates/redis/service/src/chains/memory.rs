@@ -187,7 +187,8 @@ mod tests {
             ("fragmented beyond the share", 400, 300, 64, 56),
             ("more data than the share allows", 600, 516, 500, 500),
         ] {
-            let used = MemoryUse { resident: 0, anonymous: anonymous * MIB, mapped: mapped * MIB };
+            let mut used = MemoryUse::default();
+            (used.anonymous, used.mapped) = (anonymous * MIB, mapped * MIB);
             let memory = Memory { used, ..Memory::new(160 * MIB) };
             assert_eq!(memory.wanted(data * MIB) / MIB, mapped + room + 10, "{state}");
         }

@@ -61,9 +61,9 @@ use tokio::sync::{Notify, watch};
 use certificates::Peers;
 use protocol::{NodeMessage, Start};
 use proxy::Proxy;
+use quorate_runtime::members::passing;
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::Port;
-use quorate_runtime::net::child::connections;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::{keep_running, spawn_essential, spawn_local};
@@ -268,8 +268,8 @@ impl Chain {
             let supervisor = supervisor.clone();
             spawn_local(async move {
                 let deliver = move |fds| supervisor.pass_connection(member, fds);
-                let passing = async { connections::pass(channel.attach()?, deliver).await };
-                if let Err(error) = passing.await {
+                let handing_over = async { passing::pass(channel.attach()?, deliver).await };
+                if let Err(error) = handing_over.await {
                     tracing::warn!(%member, %error, "closed a member's data connection");
                 }
             });

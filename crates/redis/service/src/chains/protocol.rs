@@ -29,7 +29,7 @@ pub(super) enum NodeMessage {
     /// The node's cluster time. It also comes before `Start`.
     Time(Reading),
     Members(BTreeMap<NodeId, String>),
-    /// The descriptors are a connection from this member (see `connections`).
+    /// The descriptors are a connection from this member (see `members::passing` in the runtime).
     Connection(NodeId),
     /// The descriptor is a connection from a gateway.
     Gateway,

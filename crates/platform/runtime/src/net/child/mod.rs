@@ -1,7 +1,6 @@
 //! The connection between a node and one of its child processes: a packet socket, which is the
 //! child's standard input. A packet can carry descriptors, so bulk data bypasses the node.
 
-pub mod connections;
 mod relay;
 
 use std::cell::RefCell;

@@ -120,15 +120,3 @@ fn the_first_format_of_a_feed_opens() {
         ["GET text", "LRANGE list 0 -1", "HKEYS hash", "EXISTS brief"].map(|it| target.run(it));
     assert_eq!(found, [r#""old""#, r#"["a", "b"]"#, r#"["kept"]"#, "0"]);
 }
-
-#[test]
-fn write_fixture() {
-    let mut source = Session::new();
-    source.run_all("SET text old; RPUSH list a; SET brief 1 PX 5; HSET hash kept 1 brief 2; HPEXPIRE hash 5 FIELDS 1 brief");
-    source.keyspace.begin_feed(Slots::of_shard(0, 1), 1);
-    source.run_all("RPUSH list b");
-    source.keyspace.expire(source.caller.now_ms + 10, 10, &mut Vec::new());
-    source.keyspace.end_feed(Vec::new);
-    std::fs::write("/tmp/feed-1.bin", source.keyspace.pull_feed(usize::MAX).unwrap().pieces)
-        .unwrap();
-}
