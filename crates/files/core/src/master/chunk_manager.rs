@@ -50,8 +50,6 @@ pub(super) struct ChunkManager {
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
     compaction: Compaction,
-    /// Since when new chunks have found only servers that are nearly full.
-    tight_since: Option<Time>,
 }
 
 impl ChunkManager {
@@ -68,7 +66,6 @@ impl ChunkManager {
             inherited_serial: 0,
             deadline: None,
             compaction: Compaction::new(node),
-            tight_since: None,
         }
     }
 
@@ -156,24 +153,18 @@ impl ChunkManager {
         let mut avoided = Vec::from_iter(crowded.iter().copied().filter(|it| !avoid.contains(it)));
         avoided.extend(avoid);
         let chain = placement.chain(replication.max(1).into(), &avoided, &mut self.random);
-        // Every voter places chunks, and counts only its own.
-        let unreported_bytes = u64::from(self.config.chunk_bytes) * self.servers.voter_count();
-        let is_crowded = |it: &Server| it.fullness_with(unreported_bytes) > CROWDED_FULLNESS;
+        let is_crowded = |it: &Server| it.fullness_with(self.config.chunk_bytes) > CROWDED_FULLNESS;
         let is_tight = match &chain {
             Ok(chain) => {
                 conversion.has_stripes_as_target() && self.servers.able(chain).any(is_crowded)
             }
             Err(error) => *error == Error::NoSpace,
         };
-        self.tight_since = is_tight.then(|| self.tight_since.unwrap_or(now));
         let is_freeing_space = || {
             let narrowest = conversion.usual_target().map(|it| Layout { data: 2, ..it });
             let Counts { census, coding } = self.sweep.found.counts;
             let has_old_forms = census.surplus > 0 && coding.stripes > 0;
-            // The sweep needs a few heartbeats to count the uploads that have filled the servers.
-            let is_counting =
-                self.tight_since.is_some_and(|since| now.since(since) < self.config.stale_after);
-            (coding.savings_bytes > 0 || has_old_forms || is_counting)
+            (coding.savings_bytes > 0 || has_old_forms)
                 && !conversion.is_paused(now, summary, &self.config)
                 && narrowest.is_some_and(|it| has_old_forms || placement.can_place(it))
         };

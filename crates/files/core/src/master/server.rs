@@ -154,9 +154,9 @@ impl Server {
         self.fullness_with(0)
     }
 
-    /// The fullness if each placement since the last heartbeat adds this many bytes.
-    pub(super) fn fullness_with(&self, bytes_each: u64) -> f64 {
-        let unreported = self.placed as f64 * bytes_each as f64;
+    /// The fullness once the chunks that no heartbeat has reported yet have reached this size.
+    pub(super) fn fullness_with(&self, chunk_bytes: u32) -> f64 {
+        let unreported = self.placed as f64 * f64::from(chunk_bytes);
         (self.used as f64 + unreported) / self.used.saturating_add(self.free()).max(1) as f64
     }
 

@@ -111,10 +111,6 @@ impl Servers {
         }
     }
 
-    pub(super) fn voter_count(&self) -> u64 {
-        self.members.len() as u64
-    }
-
     /// The servers that have reported a replica of a chunk.
     pub(super) fn holders(&self, chunk: ChunkId) -> impl Iterator<Item = (&Server, Holding)> {
         let server = |slot| self.by_id.get(self.slots.get(&slot)?);

@@ -158,19 +158,6 @@ fn uploads_that_outrun_the_heartbeats_leave_room_for_coding() {
 }
 
 #[test]
-fn a_burst_of_uploads_that_no_sweep_has_counted_leaves_room_for_coding() {
-    let mut case = Case::with_disks_of(12_000_000, &Config { code_after: HOUR, ..coding_config() });
-    let body = bytes::Bytes::from(vec![7; 400_000]);
-    let mut uploads = Vec::from_iter((0..112).map(|number| {
-        case.begin(1 + number % 7, &format!("/{number}"), create(true), body.clone())
-    }));
-    let endings = case.drive(&mut uploads, 60_000);
-    assert!(!endings.contains(&Ending::Failed(Error::NoSpace)), "{:?}", case.health());
-    case.wait(10_000);
-    assert!(case.space().census.stripes > 0, "{:?}", case.health());
-}
-
-#[test]
 fn conversions_that_need_more_space_stop_before_the_disks_are_full() {
     let mut case = Case::with_disks_of(3_000_000, &coding_config());
     for number in 0..40 {
