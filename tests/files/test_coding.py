@@ -144,7 +144,7 @@ def test_coded_objects_take_copies_versions_quotas_a_job_and_a_recovery():
             s3.delete_object(Bucket="photos", Key="large", VersionId="null")
             s3.copy_object(Bucket="photos", Key="large", CopySource="photos/copy")
             cluster.quorate("mr run wordcount --input /photos/words --output /counts --reduces 1")
-            assert cluster.quorate("fs cat /counts/part-00000").split() == "be 400000 not 200000 or 200000 to 400000".split()
+            assert cluster.quorate("fs cat /counts/part-00000").split() == ["be", "400000", "not", "200000", "or", "200000", "to", "400000"]
         wait_for_replicas(cluster)
         with step("two of three voters are lost"):
             cluster.kill()

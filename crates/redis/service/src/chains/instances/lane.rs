@@ -10,7 +10,8 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use tokio::time::timeout;
 
-use crate::chains::{Chain, backups, connections};
+use crate::chains::{Chain, backups};
+use quorate_runtime::members::passing;
 use quorate_runtime::members::{Connector, Lane};
 use quorate_runtime::net::{Channel, Detached};
 use quorate_runtime::service::StartContext;
@@ -53,7 +54,7 @@ async fn serve(chain: &Chain, peer: NodeId, channel: Detached) -> io::Result<()>
     let supervisor = chain.named.borrow().get(&name).cloned().ok_or(io::ErrorKind::NotFound)?;
     match purpose {
         Purpose::Replica => {
-            connections::pass(channel, move |fds| supervisor.pass_connection(peer, fds)).await?
+            passing::pass(channel, move |fds| supervisor.pass_connection(peer, fds)).await?
         }
         Purpose::Gateway => supervisor.accept_gateway(peer, channel.detach()?),
         Purpose::Backup => backups::serve(supervisor, peer, channel).await,
