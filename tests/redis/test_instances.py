@@ -41,7 +41,7 @@ def check_unchanged(cluster):
     ("create shop --maxmemory 1M", "exists"), ("create default", "default"), ("create a.b", "name"), ("create 'a b'", "name"),
     ("create new --maxmemory 100T", "memory"), ("create new --replicas 1000", "replicas"), ("create new --replicas 0", "replicas"),
     ("create new --shards 0", "shards"), ("create new --policy newest", "newest"), ("create new --durability never", "never"),
-    ("set shop --maxmemory 100T", "memory"), ("set shop --shards 65", "shards"), ("set shop --shards 0", "none"), ("set shop --shards 2 --maxmemory 1T", "memory"), ("set new --replicas 2", "new"),
+    ("set shop --maxmemory 100T", "memory"), ("set shop --shards 65", "shards"), ("set shop --shards 0", "none"), ("set shop --shards 2 --maxmemory 1T --force", "memory"), ("set new --replicas 2", "new"),
     ("delete new", "new"), ("delete default", "default"), ("url new", "new"), ("url shop", "user add"),
 ])
 def test_a_mistake_is_refused_with_its_reason(cluster, command, cause):

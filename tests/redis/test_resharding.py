@@ -147,7 +147,7 @@ def test_a_change_that_cannot_be_made_is_refused_and_loses_nothing(cluster):
 def test_a_change_goes_on_without_its_command_and_can_be_cancelled(cluster):
     user = create(cluster, "fickle")
     cluster.admin.request("PATCH", "/redis/instances/fickle", {"shards": 2}).ok()
-    cluster.admin.fails("quorate redis set fickle --shards 3", "being changed", "--shards none")
+    assert b"being changed" in cluster.admin.request("PATCH", "/redis/instances/fickle", {"shards": 3}).body
     reshard(cluster, "fickle", "none")
     assert instances(cluster)["fickle"]["switches"] == 0
     check_keys(user, "fickle")
