@@ -24,7 +24,7 @@ pub(crate) fn parse_shards(text: &str) -> Result<usize, &'static str> {
         .ok_or("expected a number from 1, or `none`")
 }
 
-/// Refuses shards for an instance whose clients they would break.
+/// Fails if the instance's clients use what shards do not support: other databases, or cross-slot commands.
 pub(crate) fn check_clients(cluster: &Cluster, name: &str, is_forced: bool) -> Result<(), Failure> {
     let refused =
         |cause, help| Failure::new(Kind::Refused, format!("give {name} shards"), cause, help);
@@ -51,7 +51,8 @@ pub(crate) fn check_clients(cluster: &Cluster, name: &str, is_forced: bool) -> R
 pub(crate) fn follow(cluster: &Cluster, begun: &RedisInstance) -> Result<RedisInstance, Failure> {
     let name = &begun.name;
     let what = format!("change the shards of {name}");
-    let (mut heard_at, mut shown_at) = (Instant::now(), Instant::now());
+    let mut heard_at = Instant::now();
+    let mut shown_at = Instant::now();
     let mut absences = 0;
     let mut newer = None;
     loop {

@@ -33,7 +33,7 @@ use quorate_keyspace::{MoveFailure, Piece};
 use crate::store::{Fill, FillPosition};
 use crate::{GatewayAction, Guards, Request};
 use peer::ShardConnection;
-pub(crate) use protocol::{Answer, Order, Pulled, Purpose};
+pub(crate) use protocol::{Answer, MoverOrder, Pulled, Purpose};
 
 /// No feed is pulled while a target has more bytes on their way.
 const UNANSWERED_BYTES_MAX: usize = 1 << 20;
@@ -113,7 +113,7 @@ impl Mover {
         let source = |number: usize| {
             let mut connection = ShardConnection::new(guards, number);
             let [source, sources, targets] = [number, sources, targets].map(|it| it as u32);
-            connection.send(&Order::BeginFeed { source, sources, targets });
+            connection.send(&MoverOrder::BeginFeed { source, sources, targets });
             let (pull_at, is_drained, is_done, digest) = Default::default();
             Source { connection, pull_at, purpose: Purpose::Follow, is_drained, is_done, digest }
         };
@@ -215,7 +215,7 @@ impl Mover {
         for (target, pieces) in by_target {
             let Target { connection, filled, .. } = &mut self.targets[usize::from(target)];
             let fill = Fill { at: *filled, source: number as u32, pieces: Bytes::from(pieces) };
-            connection.send(&Order::Fill(fill));
+            connection.send(&MoverOrder::Fill(fill));
             filled.batches += 1;
         }
         let source = &mut self.sources[number];
@@ -234,7 +234,7 @@ impl Mover {
         self.step = match self.step {
             MoveStep::Copying if all_sources(|it| it.is_drained) => MoveStep::Marking,
             MoveStep::Marking if all_sources(|it| it.is_done) => {
-                self.targets.iter_mut().for_each(|it| it.connection.send(&Order::BeginDigest));
+                self.targets.iter_mut().for_each(|it| it.connection.send(&MoverOrder::BeginDigest));
                 MoveStep::Comparing
             }
             MoveStep::Comparing
@@ -292,13 +292,17 @@ impl Mover {
         for number in 0..self.sources.len() {
             if self.may_pull(&self.sources[number]) && self.sources[number].pull_at <= self.now {
                 self.sources[number].purpose = purpose;
-                self.sources[number].connection.send(&Order::Pull(purpose));
+                self.sources[number].connection.send(&MoverOrder::Pull(purpose));
             }
         }
         for Target { connection, filled, ask_at, .. } in &mut self.targets {
             if ask_at.take_if(|at| *at <= self.now).is_some() {
                 let is_opening = self.step == MoveStep::Opening;
-                connection.send(&if is_opening { Order::Open(*filled) } else { Order::Digest });
+                connection.send(&if is_opening {
+                    MoverOrder::Open(*filled)
+                } else {
+                    MoverOrder::Digest
+                });
             }
         }
     }

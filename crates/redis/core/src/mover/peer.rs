@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_contracts::{NodeId, Time, WireFormat};
 use quorate_keyspace::{MoveFailure, Reply};
 
-use super::protocol::{Answer, Order};
+use super::protocol::{Answer, MoverOrder};
 use crate::router::{bulk_string, split_replies};
 use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Guards, Port, Request, Response};
 
@@ -46,7 +46,7 @@ impl ShardConnection {
         self.inbox.push(request);
     }
 
-    pub(super) fn send(&mut self, order: &Order) {
+    pub(super) fn send(&mut self, order: &MoverOrder) {
         let mut request = Reply::default();
         request.bulks([order.to_bytes()]);
         self.unanswered.push_back(request.bytes.len());

@@ -7,7 +7,7 @@ use quorate_keyspace::MoveFailure;
 
 use crate::store::{Fill, FillPosition};
 
-pub(crate) enum Order {
+pub(crate) enum MoverOrder {
     /// Begins an old shard's feed. It belongs to this connection.
     BeginFeed {
         source: u32,
@@ -51,7 +51,7 @@ pub(crate) struct Pulled {
     pub(crate) digest: Option<Vec<u64>>,
 }
 
-wire_format!(enum Order {
+wire_format!(enum MoverOrder {
     1 => BeginFeed { source, sources, targets }, 2 => Pull(purpose), 3 => Fill(fill), 4 => BeginDigest,
     5 => Digest, 6 => Open(at),
 });

@@ -22,7 +22,7 @@ pub(super) enum Redo {
     /// A reply that had to wait for an earlier request.
     Reply(Vec<u8>),
     Request(Words),
-    /// A request whose reply the client has had, such as `QUEUED`.
+    /// A request that runs again without a reply, because the client has already received one, such as `QUEUED`.
     Replay(Words),
     /// The next `EXEC` must fail, as if a watched key had changed.
     LoseWatch,
@@ -169,7 +169,7 @@ impl Client {
         Ok(())
     }
 
-    /// Answers `EXEC` for a client whose watches were at the old shards.
+    /// Aborts a transaction at `EXEC`, because the new shards cannot tell whether a watched key has changed.
     pub(super) fn refuse_exec(&mut self, at: ShardSet, shards: &mut Shards) {
         self.send(at, &[b"DISCARD"], Merge::Drop, shards);
         self.reply(Reply::null_array);

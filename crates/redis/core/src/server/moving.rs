@@ -10,7 +10,7 @@ use super::executor::{Stop, Turn};
 use super::pipeline::Pending;
 use super::{ConnectionId, Outputs, Server};
 use crate::entry::{Entry, Operation};
-use crate::mover::{Answer, Order, Pulled, Purpose};
+use crate::mover::{Answer, MoverOrder, Pulled, Purpose};
 use crate::store::Transition;
 use crate::{Phase, Store};
 
@@ -73,9 +73,9 @@ impl Server {
 
 impl Turn<'_> {
     pub(super) fn run_order(&mut self, args: Args<'_>) -> Result<(), Stop> {
-        let order = args.first().and_then(|order| Order::from_slice(order).ok());
+        let order = args.first().and_then(|order| MoverOrder::from_slice(order).ok());
         let order = order.ok_or("ERR this replica does not understand the order")?;
-        if let Order::Fill(fill) = order {
+        if let MoverOrder::Fill(fill) = order {
             self.require_writable()?;
             let replay = lookup(&[&b"replay"[..]; 5])?;
             let batch = self.server.pipeline.add(self.connection, Pending::Reply(replay));
@@ -94,19 +94,19 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn answer_order(&mut self, order: Order) -> Result<Answer, MoveFailure> {
+    fn answer_order(&mut self, order: MoverOrder) -> Result<Answer, MoveFailure> {
         let keyspace = self.store.keyspace();
         let owner = Some(self.connection.id);
         let moving = &mut self.server.moving;
         Ok(match order {
-            Order::BeginFeed { source, sources, targets } => {
+            MoverOrder::BeginFeed { source, sources, targets } => {
                 let targets = targets as usize;
                 keyspace.begin_feed(Slots::of_shard(source as usize, sources as usize), targets);
                 *moving =
                     Moving { owner, targets, pulled_at: self.server.now, ..Moving::default() };
                 Answer::Done
             }
-            Order::BeginDigest => {
+            MoverOrder::BeginDigest => {
                 *moving = Moving {
                     owner,
                     digest: Some(KeyDigest::new(keyspace, 1)),
@@ -114,13 +114,15 @@ impl Turn<'_> {
                 };
                 Answer::Unfinished
             }
-            Order::Open(at) if self.store.has_opened(at) => Answer::Done,
-            Order::Open(at) => {
+            MoverOrder::Open(at) if self.store.has_opened(at) => Answer::Done,
+            MoverOrder::Open(at) => {
                 self.server.propose_for_mover(Transition::Open(at), self.out);
                 Answer::Unfinished
             }
-            Order::Pull(purpose) if moving.owner == owner => Answer::Pulled(self.pull(purpose)?),
-            Order::Digest if moving.owner == owner => {
+            MoverOrder::Pull(purpose) if moving.owner == owner => {
+                Answer::Pulled(self.pull(purpose)?)
+            }
+            MoverOrder::Digest if moving.owner == owner => {
                 moving.continue_digest().map_or(Answer::Unfinished, Answer::Digest)
             }
             _ => return Err(MoveFailure::transient("a replica has failed or moved")),

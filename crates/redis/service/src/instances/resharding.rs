@@ -47,16 +47,20 @@ pub(crate) async fn run(mut node: NodeFacts, chains: InstanceChains) {
         let changing =
             Vec::from_iter(state.instances.current().filter(|(_, it)| it.resharding.is_changing));
         for &(name, instance) in &changing {
-            let duty = chains.duty(&state.instances, name, node.dialler.node());
-            let Some(duty) = duty.filter(|_| busy.borrow_mut().insert(name.clone())) else {
+            let Some(duty) = chains.duty(&state.instances, name, node.dialler.node()) else {
                 continue;
             };
+            if !busy.borrow_mut().insert(name.clone()) {
+                continue;
+            }
             let attempt = Attempt {
                 name: name.clone(),
                 id: instance.id,
                 number: instance.resharding.attempts,
             };
-            let (node, chains, busy) = (node.clone(), chains.clone(), busy.clone());
+            let node = node.clone();
+            let chains = chains.clone();
+            let busy = busy.clone();
             spawn_local(async move {
                 carry_out(duty, &attempt, &node, &chains).await;
                 busy.borrow_mut().remove(&attempt.name);
@@ -117,8 +121,11 @@ fn end(
         return;
     }
     if let Err(MoveFailure { cause, is_final }) = outcome {
-        let id = random_u64().ok().filter(|_| !is_final).map(|id| instances.unused_id(id as u32));
-        return instances.fail_attempt(name, cause, id, cluster);
+        let retry_id = match random_u64() {
+            Ok(id) if !is_final => Some(instances.unused_id(id as u32)),
+            _ => None,
+        };
+        return instances.fail_attempt(name, cause, retry_id, cluster);
     }
     // Clients may have been recorded since the change began.
     let client_kinds = Stored::of(name, &instances.live[name]).unwrap_or_default().client_kinds;

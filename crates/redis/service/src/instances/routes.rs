@@ -249,7 +249,7 @@ impl Manager {
         Ok(tried.await?)
     }
 
-    /// Older builds cannot read the record of an instance whose shards change.
+    /// Returns `None` below level 15. During a rolling upgrade, a node of 0.2.0 could not read the new record.
     fn id_for_new_shards(&self) -> Result<Option<u32>, ApiError> {
         let id = random_u64().map_err(ApiError::conflict)? as u32;
         Ok(self.level.has(Feature::SixthRelease).then_some(id))

@@ -224,7 +224,7 @@ struct Run {
 }
 
 impl Run {
-    /// Creates the files, whose chunks the hosts already have.
+    /// Creates the files in the namespace. Their chunks must already be on the hosts' disks.
     fn new(seed: u64, hosts: Vec<Host>, chunks: u64) -> Result<Self, Failure> {
         let Case { cluster, site, .. } = Case::create(seed, hosts, WorldOptions::production());
         let mut run = Self { cluster, site, connections: 0 };
@@ -305,7 +305,7 @@ impl Run {
     }
 }
 
-/// Starts a cluster whose chunks are all coded. The fragments are not real, so it cannot be repaired.
+/// Measures a cluster in which every chunk is a stripe. Its fragments hold dummy bytes, so no repair is run.
 fn measure_stripes(seed: u64, size: Size) -> Result<Cost, Failure> {
     let width = LAYOUT.width() as u64;
     let fragment = |number: u64| ChunkId(size.chunks + 1 + number);

@@ -61,11 +61,15 @@ fn move_beside(source: &mut Session, commands: &[Words], random: &mut Random) ->
 
 #[test]
 fn the_targets_end_with_the_keys_of_the_source() {
-    let (mut moves, mut refusals) = (0, 0);
+    let mut moves = 0;
+    let mut refusals = 0;
     for_workloads(4, |mut source, workload, random| {
         for commands in workload.chunks(8) {
-            *if move_beside(&mut source, commands, random) { &mut moves } else { &mut refusals } +=
-                1;
+            if move_beside(&mut source, commands, random) {
+                moves += 1;
+            } else {
+                refusals += 1;
+            }
         }
     });
     assert!(moves > refusals, "{moves} moves, and {refusals} refusals");

@@ -80,7 +80,7 @@ impl InstancePlanner {
         next
     }
 
-    /// Deletes one record of retired chains whose time is up.
+    /// Deletes retired chains after their grace period, one record in each call.
     fn delete_retired(&mut self, now: Time, instances: &mut Instances) {
         let keys = instances.live.keys().filter(|key| ChainsRole::of(key).1 == ChainsRole::Retired);
         let since = |key: &String| (key.clone(), self.retired_at.get(key).copied().unwrap_or(now));

@@ -165,7 +165,8 @@ impl Instances {
         self.live.get(name).is_some_and(|it| is_it(it) && it.resharding.mover.is_some())
     }
 
-    /// Lets the new chains serve. Call this only for a running attempt whose mover is ready.
+    /// Makes the new chains current, and retires the old ones. The attempt must still be running, and its mover
+    /// must have reached the step `Ready`.
     pub fn switch(&mut self, name: &str) {
         let Some(mut new) = self.live.remove(&next_key(name)) else { return };
         let Some(old) = self.live.remove(name) else { return };

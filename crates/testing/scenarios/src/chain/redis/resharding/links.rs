@@ -14,7 +14,7 @@ use crate::chain::redis::gateways::Direction;
 #[derive(Default)]
 pub(in crate::chain::redis) struct Wire {
     pub(in crate::chain::redis) responses: Vec<Response>,
-    /// The nodes whose replicas have started or ended since the last tick.
+    /// The nodes on which this chain's replica process has started or exited since the last tick.
     pub(super) restarted: BTreeSet<NodeId>,
     pub(in crate::chain::redis) ticks: u64,
 }
@@ -98,7 +98,7 @@ impl Links {
             .for_each(Link::close);
     }
 
-    /// Breaks the links of a replica whose process has started or ended.
+    /// Resets all connections to a replica. Call this when its process starts or exits.
     pub(super) fn break_at(&mut self, chain: usize, node: NodeId) {
         self.all
             .values_mut()
