@@ -58,7 +58,7 @@ def test_seven_hosts_code_by_default_lose_any_two_and_shrink_to_four(pairs):
     expect_error(REMOVED)
     with Cluster(5, 2, config=CONFIG) as cluster:
         photos = Photos(cluster)
-        assert "Coding: 4+2" in eventually(lambda: cluster.quorate("fs health"))
+        wait_until("the layout", lambda: "Coding: 4+2" in cluster.admin.run("quorate fs health").stdout)
         cluster.quorate("config set files.code_after_ms 1s")
         wait_for_layout(cluster, "4+2", 1.7)
         print(cluster.quorate("fs health"))

@@ -67,6 +67,11 @@ impl Namespace {
         self.store.memory_bytes(DATA_TABLES)
     }
 
+    /// The same with all tables. Clients do not control the stripes either, so no limit counts those.
+    pub fn total_bytes(&self) -> u64 {
+        self.store.memory_bytes(usize::MAX)
+    }
+
     pub(crate) fn edit_within(&mut self, edit: &Edit, limit: u64, is_step: bool) -> Outcome {
         let used = if limit == u64::MAX { 0 } else { self.memory_bytes() };
         if used <= limit || used <= threshold(&edit.change, self.adds_marker(edit), limit) {

@@ -13,6 +13,7 @@ use quorate_cli::request::{self, RequestError};
 use quorate_cli::target::{Survey, voter_address};
 use quorate_contracts::StateMachine;
 use quorate_contracts::admin::{Call, Need, Request};
+use quorate_files::Error;
 use quorate_http1::Response;
 use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::unix_ms;
@@ -28,6 +29,8 @@ use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
 const AVOID_FOR: Duration = Duration::from_secs(300);
 /// How long a request is repeated after its first failure.
 const RETRY_FOR: Duration = Duration::from_secs(30);
+/// The same while erasure coding makes room on full disks.
+const WAIT_FOR_SPACE: Duration = Duration::from_secs(600);
 /// A request that still fails after this long says why, once.
 const QUIET_FOR: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -148,7 +151,7 @@ impl Nodes {
         let mut last = None;
         // What a node says explains more than the silence of another one that is tried later.
         let mut explanation = None;
-        let mut deadline = None;
+        let mut failing_since = None;
         let mut quiet_until = Some(Instant::now() + QUIET_FOR);
         loop {
             let (at, node) = self.choose();
@@ -166,7 +169,9 @@ impl Nodes {
             let error = explanation.as_ref().unwrap_or(error).clone().after(Some(error));
             let now = Instant::now();
             lock(&self.all)[at].1 = now + AVOID_FOR;
-            if now >= *deadline.get_or_insert(now + self.retry_for) {
+            let is_freeing = error.to_string().contains(&Error::FreeingSpace.to_string());
+            let patience = if is_freeing { WAIT_FOR_SPACE } else { self.retry_for };
+            if now >= *failing_since.get_or_insert(now) + patience {
                 return Err(fault_of(request, &error));
             }
             if quiet_until.take_if(|until| *until <= now).is_some() {

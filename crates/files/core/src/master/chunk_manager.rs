@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::{Chunk, ChunkId, Command, Layout};
+use quorate_namespace::{Chunk, ChunkId, Command};
 
-use super::blocks::Counts;
 use super::cluster_state::ClusterState;
 use super::compaction::Compaction;
-use super::conversion::{CROWDED_FULLNESS, Step, VoterProgress};
+use super::conversion::{Step, VoterProgress};
 use super::erasure;
 use super::forms::Forms;
 use super::io::Reply;
@@ -21,7 +20,6 @@ use super::server::Server;
 use super::servers::Servers;
 use super::sweep::Sweep;
 use crate::config::{Config, Tuning};
-use crate::error::Error;
 use crate::health::Replicas;
 use crate::heartbeat::{Fence, Heartbeat, Orders, WorkOrder};
 use crate::link::Notice;
@@ -37,7 +35,7 @@ const RETIRED_MAX: usize = 256;
 pub(super) struct ChunkManager {
     pub(super) node: NodeId,
     pub(super) config: Config,
-    random: Random,
+    pub(super) random: Random,
     pub(super) servers: Servers,
     pub(super) sweep: Sweep,
     pub(super) estimates: Estimates,
@@ -135,45 +133,6 @@ impl ChunkManager {
             self.deadline.get_or_insert(now);
             self.servers.refresh(now, state, &self.config);
         }
-    }
-
-    pub(super) fn place(
-        &mut self,
-        now: Time,
-        writer: NodeId,
-        replication: u16,
-        avoid: &[NodeId],
-    ) -> Result<Vec<NodeId>, Error> {
-        if self.is_passive() {
-            return Err(Error::Busy);
-        }
-        let placement = Placement { node: writer, servers: &self.servers, config: &self.config };
-        let Servers { summary, conversion, .. } = &self.servers;
-        let crowded = if conversion.has_stripes_as_target() { &summary.crowded[..] } else { &[] };
-        let mut avoided = Vec::from_iter(crowded.iter().copied().filter(|it| !avoid.contains(it)));
-        avoided.extend(avoid);
-        let chain = placement.chain(replication.max(1).into(), &avoided, &mut self.random);
-        let is_crowded = |it: &Server| it.fullness_with(self.config.chunk_bytes) > CROWDED_FULLNESS;
-        let is_tight = match &chain {
-            Ok(chain) => {
-                conversion.has_stripes_as_target() && self.servers.able(chain).any(is_crowded)
-            }
-            Err(error) => *error == Error::NoSpace,
-        };
-        let is_freeing_space = || {
-            let narrowest = conversion.usual_target().map(|it| Layout { data: 2, ..it });
-            let Counts { census, coding } = self.sweep.found.counts;
-            let has_old_forms = census.surplus > 0 && coding.stripes > 0;
-            (coding.savings_bytes > 0 || has_old_forms)
-                && !conversion.is_paused(now, summary, &self.config)
-                && narrowest.is_some_and(|it| has_old_forms || placement.can_place(it))
-        };
-        if is_tight && is_freeing_space() {
-            return Err(Error::FreeingSpace);
-        }
-        let chain = chain?;
-        self.servers.count_placement(&chain);
-        Ok(chain)
     }
 
     pub(super) fn places(&mut self, state: &State, reader: NodeId, id: ChunkId) -> Places {

@@ -1,6 +1,7 @@
 //! The master service, which runs on each member of the Raft group. Every voter's master accepts all
 //! kinds of requests (GFS-2). A learner's master serves only the namespace.
 
+mod admission;
 mod blocks;
 mod chunk_health;
 mod chunk_manager;
@@ -189,7 +190,7 @@ impl Master {
             }
             Call::Allocate { stream, replication, avoid } => {
                 let command = Command::Allocate { replication };
-                match self.chunk_manager.place(now, from, replication, &avoid) {
+                match self.chunk_manager.place(now, state, from, replication, &avoid) {
                     Ok(chain) => self.propose(now, &command, Waiter::Stream(stream, chain)),
                     Err(error) => return Some(to_data_path(Notice::Allocated(stream, Err(error)))),
                 }

@@ -11,6 +11,7 @@ use super::server::Server;
 use super::servers::Servers;
 use crate::config::Config;
 use crate::error::Error;
+use crate::health::CodingCensus;
 
 /// If the cluster has at least this many more servers than the replication factor, a write must be
 /// fully replicated before it is acknowledged (GFS-11).
@@ -61,13 +62,20 @@ impl Placement<'_> {
     }
 
     /// Chooses a server for each fragment of a new stripe, with no more in one rack than there is parity.
-    pub(super) fn stripe(&self, layout: Layout, random: &mut Random) -> Option<Vec<NodeId>> {
+    /// Each must have room for it beside its other new files. Otherwise conversions could keep failing together.
+    pub(super) fn stripe(
+        &self,
+        layout: Layout,
+        chunk_bytes: u32,
+        random: &mut Random,
+    ) -> Option<Vec<NodeId>> {
+        let bytes = layout.fragment_bytes(chunk_bytes);
+        let fits = |it: &&Server| !it.is_stalled() && it.free_with(bytes) >= bytes.into();
         let summary = &self.servers.summary;
         let rack_max =
             if summary.present_hosts.has_racks() { layout.parity.into() } else { usize::MAX };
         let choose = |nodes: &[NodeId], random: &mut Random| {
-            let mut ranked = self
-                .ranked(self.servers.able(nodes).filter(|it| !it.is_stalled()).collect(), random);
+            let mut ranked = self.ranked(self.servers.able(nodes).filter(fits).collect(), random);
             ranked.sort_by_key(|server| server.fullness() > CROWDED_FULLNESS);
             let mut chosen: Vec<&Server> = Vec::new();
             for server in ranked {
@@ -83,9 +91,10 @@ impl Placement<'_> {
             .or_else(|| choose(&summary.able, random))
     }
 
-    /// Whether the servers could take a new stripe.
-    pub(super) fn can_place(&self, layout: Layout) -> bool {
-        self.stripe(layout, &mut Random::new(0)).is_some()
+    /// Whether the servers could take the stripe of an average chunk of the backlog.
+    pub(super) fn can_place(&self, layout: Layout, census: &CodingCensus) -> bool {
+        let chunk_bytes = census.backlog_bytes / census.backlog.max(1);
+        self.stripe(layout, chunk_bytes as u32, &mut Random::new(0)).is_some()
     }
 
     /// How many more servers accept chunks than a write needs, unless first heartbeats are awaited.

@@ -195,8 +195,10 @@ fn take_conversion(
         let narrower = (2..layout.data).rev().map(|data| Layout { data, ..layout });
         let relieves = |it: &Layout| is_urgent && savings(&forms, Some(*it)) > Some(0);
         let mut layouts = [layout].into_iter().chain(narrower.filter(relieves));
-        let (layout, hosts) = layouts.find_map(|it| Some((it, placement.stripe(it, random)?)))?;
-        return Some(EncodeOrder { chunk: id, length: forms.copies.chunk.length, layout, hosts });
+        let length = forms.copies.chunk.length;
+        let (layout, hosts) =
+            layouts.find_map(|it| Some((it, placement.stripe(it, length, random)?)))?;
+        return Some(EncodeOrder { chunk: id, length, layout, hosts });
     }
     None
 }

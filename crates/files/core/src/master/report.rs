@@ -118,7 +118,8 @@ impl ChunkManager {
         let census = self.sweep.found.counts.coding;
         let layout = conversion.usual_target();
         let can_place = census.backlog == 0
-            || layout.is_none_or(|it| Placement { node: *node, servers, config }.can_place(it));
+            || layout
+                .is_none_or(|it| Placement { node: *node, servers, config }.can_place(it, &census));
         let obstacle = conversion.obstacle(now, &census, (summary, config), can_place);
         let left_ms = |progress: &Progress| Some(progress.estimate(now)?.as_millis() as u64);
         Some(SpaceHealth {

@@ -154,10 +154,19 @@ impl Server {
         self.fullness_with(0)
     }
 
-    /// The fullness once the chunks that no heartbeat has reported yet have reached this size.
+    /// The fullness once the chunks that the server is receiving have reached this size.
     pub(super) fn fullness_with(&self, chunk_bytes: u32) -> f64 {
-        let unreported = self.placed as f64 * f64::from(chunk_bytes);
-        (self.used as f64 + unreported) / self.used.saturating_add(self.free()).max(1) as f64
+        let used = self.used.saturating_add(self.incoming_bytes(chunk_bytes));
+        used as f64 / self.used.saturating_add(self.free()).max(1) as f64
+    }
+
+    /// The free space once the files that the server is receiving have reached this size.
+    pub(super) fn free_with(&self, file_bytes: u32) -> u64 {
+        self.free().saturating_sub(self.incoming_bytes(file_bytes))
+    }
+
+    fn incoming_bytes(&self, file_bytes: u32) -> u64 {
+        (self.placed + self.growing.len()) as u64 * u64::from(file_bytes)
     }
 
     /// The number of chunks that the server is receiving.

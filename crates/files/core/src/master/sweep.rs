@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_contracts::Time;
-use quorate_namespace::{ChunkId, Stripe, StripeState};
+use quorate_namespace::{ChunkId, Namespace, Stripe, StripeState};
 
 use super::blocks::Blocks;
 use super::cluster_state::ClusterState;
@@ -57,6 +57,10 @@ pub(super) struct Sweep {
     /// The first chunk id that was unallocated when the last pass ended. Replicas of newer chunks
     /// may not have been reported yet.
     horizon: Option<ChunkId>,
+    /// The chunks from this id on were too new for the last pass to count their replicas.
+    counted_below: ChunkId,
+    /// When a pass last found other stripes or another backlog than the one before.
+    pub(super) coding_changed_at: Option<Time>,
     /// Whether this pass lists the chunks that are too short to be coded.
     packs: bool,
 }
@@ -64,6 +68,11 @@ pub(super) struct Sweep {
 impl Sweep {
     pub(super) fn is_running(&self) -> bool {
         self.finding.began.is_some()
+    }
+
+    /// The number of chunks and fragments that are newer than [`Self::found`].
+    pub(super) fn uncounted_ids(&self, names: &Namespace) -> u64 {
+        self.horizon.map_or(0, |_| names.next_chunk_id().0.saturating_sub(self.counted_below.0))
     }
 
     /// Renews the leases of open chunks, and the grace periods of freed chunks that are being read.
@@ -153,10 +162,14 @@ impl Sweep {
     }
 
     fn end_pass(&mut self, cluster: &ClusterState<'_>) {
+        if self.found.counts.coding != self.blocks.total().coding {
+            self.coding_changed_at = Some(cluster.now);
+        }
         self.found = std::mem::take(&mut self.finding);
         self.found.counts = self.blocks.total();
         let names = cluster.names;
-        self.horizon = Some(names.next_chunk_id());
+        let next = names.next_chunk_id();
+        self.counted_below = self.horizon.replace(next).unwrap_or(next);
         self.leases.retain(|id, _| match names.chunk(*id) {
             Some(chunk) => !chunk.sealed,
             None => names.stripe_with(*id).is_some_and(|it| it.state == StripeState::Open),

@@ -190,6 +190,8 @@ impl Store {
         if self.locked.insert(chunk) {
             self.set(chunk, None);
             self.has_changes = true;
+            let health = &mut self.disks[replica.disk].health;
+            health.free = health.free.saturating_add(replica.size.into());
             self.submit(cx, replica.disk, Work::Remove { chunk, name: file_name(chunk) });
         }
     }

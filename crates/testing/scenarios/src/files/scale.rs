@@ -243,7 +243,7 @@ impl Run {
             self.cluster.leader().and_then(|it| self.cluster.replica(&self.site.masters, it));
         let leader = leader.expect("it has counted");
         Cost {
-            namespace_bytes: leader.machine().namespace().memory_bytes() / chunks,
+            namespace_bytes: leader.machine().namespace().total_bytes() / chunks,
             location_bytes: leader.service().location_bytes() / chunks,
         }
     }

@@ -157,6 +157,26 @@ fn uploads_that_outrun_the_heartbeats_leave_room_for_coding() {
     }
 }
 
+/// Three copies would take 1.4 times the disks, and seven nodes fill those before a sweep has counted a chunk.
+#[test]
+fn a_burst_of_uploads_that_no_sweep_has_counted_leaves_room_for_coding() {
+    let mut case = Case::with_disks_of(6_000_000, &Config { code_after: HOUR, ..coding_config() });
+    let body = bytes::Bytes::from(vec![7; 400_000]);
+    let mut paths = Vec::from_iter((0..48).map(|number| format!("/{number}")));
+    for _ in 0..30 {
+        let round = paths.split_off(paths.len().saturating_sub(7));
+        let begin = |(node, path): (_, &String)| case.begin(node, path, create(true), body.clone());
+        let mut uploads = Vec::from_iter((1..=7).zip(&round).map(begin));
+        for (path, ending) in round.into_iter().zip(case.drive(&mut uploads, 60_000)) {
+            if ending != DONE {
+                assert_eq!(ending, Ending::Failed(Error::FreeingSpace), "{:?}", case.health());
+                paths.push(path);
+            }
+        }
+    }
+    assert!(paths.is_empty(), "{paths:?}: {:?}", case.health());
+}
+
 #[test]
 fn conversions_that_need_more_space_stop_before_the_disks_are_full() {
     let mut case = Case::with_disks_of(3_000_000, &coding_config());
