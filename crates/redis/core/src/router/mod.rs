@@ -160,9 +160,9 @@ impl Router {
         allowance(self.config.input_bytes, self.clients.len())
     }
 
-    /// How many sessions have been moved to another replica.
+    /// How many sessions have been moved to another replica of the present shards. Only a new map lowers that.
     pub fn resumed(&self) -> u64 {
-        self.gateways().map(Gateway::resumed).sum()
+        self.shards.gateways().map(Gateway::resumed).sum()
     }
 
     /// Whether any client has sent a request that is not answered.

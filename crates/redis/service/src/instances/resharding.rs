@@ -75,15 +75,20 @@ pub(crate) async fn run(mut node: NodeFacts, chains: InstanceChains) {
 
 async fn carry_out(duty: Duty, attempt: &Attempt, node: &NodeFacts, chains: &InstanceChains) {
     let name = &attempt.name;
+    let own = node.dialler.node();
     let outcome = match duty {
-        Duty::Begin => {
-            let own = node.dialler.node();
-            let begin = |instances: &mut Instances, cluster: &Cluster<'_>| {
-                if instances.duty(name, own, cluster) == Some(Duty::Begin) {
-                    instances.begin_attempt(name, own);
+        Duty::Begin | Duty::Replace => {
+            let prepare = |instances: &mut Instances, cluster: &Cluster<'_>| match instances
+                .duty(name, own, cluster)
+            {
+                Some(Duty::Begin) => instances.begin_attempt(name, own),
+                Some(Duty::Replace) => {
+                    let failure = MoveFailure::transient("the node of a new shard has failed");
+                    fail(name, &failure, instances, cluster);
                 }
+                _ => {}
             };
-            _ = chains.change_readable(begin).await;
+            _ = chains.change_readable(prepare).await;
             return;
         }
         Duty::Move(_) => move_on_thread(attempt, node).await,
@@ -92,14 +97,21 @@ async fn carry_out(duty: Duty, attempt: &Attempt, node: &NodeFacts, chains: &Ins
     // The old shards may be frozen until the record has decided.
     while attempt.is_running(&chains.current()) {
         let end = |instances: &mut Instances, cluster: &Cluster<'_>| {
-            end(attempt, &outcome, instances, cluster)
+            let is_running = attempt.is_running(instances);
+            match &outcome {
+                _ if !is_running => {}
+                Ok(()) => switch(name, instances),
+                Err(failure) => fail(name, failure, instances, cluster),
+            }
+            is_running
         };
         match (chains.change_readable(end).await, &outcome) {
             (Err(_), _) => sleep(LOOK_EVERY).await,
-            (Ok(()), Ok(())) => {
+            (Ok(false), _) => return,
+            (Ok(true), Ok(())) => {
                 tracing::info!(name, "has moved the keys of a Redis instance to new shards")
             }
-            (Ok(()), Err(MoveFailure { cause, .. })) => {
+            (Ok(true), Err(MoveFailure { cause, .. })) => {
                 tracing::warn!(
                     name,
                     cause,
@@ -110,23 +122,15 @@ async fn carry_out(duty: Duty, attempt: &Attempt, node: &NodeFacts, chains: &Ins
     }
 }
 
-fn end(
-    attempt: &Attempt,
-    outcome: &Result<(), MoveFailure>,
-    instances: &mut Instances,
-    cluster: &Cluster<'_>,
-) {
-    let name = &attempt.name;
-    if !attempt.is_running(instances) {
-        return;
-    }
-    if let Err(MoveFailure { cause, is_final }) = outcome {
-        let retry_id = match random_u64() {
-            Ok(id) if !is_final => Some(instances.unused_id(id as u32)),
-            _ => None,
-        };
-        return instances.fail_attempt(name, cause, retry_id, cluster);
-    }
+fn fail(name: &str, failure: &MoveFailure, instances: &mut Instances, cluster: &Cluster<'_>) {
+    let retry_id = match random_u64() {
+        Ok(id) if !failure.is_final => Some(instances.unused_id(id as u32)),
+        _ => None,
+    };
+    instances.fail_attempt(name, &failure.cause, retry_id, cluster);
+}
+
+fn switch(name: &str, instances: &mut Instances) {
     // Clients may have been recorded since the change began.
     let client_kinds = Stored::of(name, &instances.live[name]).unwrap_or_default().client_kinds;
     instances.switch(name);

@@ -116,14 +116,14 @@ impl InstanceChains {
     }
 
     /// Like [`Self::change`], for an edit that must not wait until malformed records are repaired.
-    pub(crate) async fn change_readable(
+    pub(crate) async fn change_readable<T>(
         &self,
-        edit: impl Fn(&mut Instances, &Cluster<'_>),
-    ) -> Result<(), RecordError> {
+        edit: impl Fn(&mut Instances, &Cluster<'_>) -> T,
+    ) -> Result<T, RecordError> {
         let plan = |records: &Records| {
             let mut instances = Instances::read(records);
-            self.with_cluster(records, |cluster| edit(&mut instances, cluster));
-            Ok((instances.edits(records), ()))
+            let result = self.with_cluster(records, |cluster| edit(&mut instances, cluster));
+            Ok((instances.edits(records), result))
         };
         self.records.update(plan).await
     }

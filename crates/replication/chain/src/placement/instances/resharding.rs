@@ -71,6 +71,9 @@ pub enum Duty {
     Move(u32),
     /// Fail this attempt, because its mover's node is gone.
     Abandon(u32),
+    /// Call [`Instances::fail_attempt`] before the attempt begins, because a new chain has lost the replicas that
+    /// the others would join. It has no data yet, so another chain can take its place.
+    Replace,
 }
 
 impl Instance {
@@ -140,12 +143,17 @@ impl Instances {
             shard.serving.len() >= shard.writes_min.max(1) as usize
                 && !shard.nodes.iter().any(is_missing)
         };
+        let is_down = |shard: &Shard| {
+            !shard.serving.is_empty()
+                && !shard.serving.iter().any(|it| cluster.reachable.contains(it))
+        };
         let next = self.next(name)?;
         match mover {
             Some(mover) if mover == node => Some(Duty::Move(attempts)),
             _ if cluster.planner() != Some(node) => None,
             Some(mover) if cluster.reachable.contains(&mover) => None,
             Some(_) => Some(Duty::Abandon(attempts)),
+            None if next.shards.iter().any(is_down) => Some(Duty::Replace),
             None => next.shards.iter().all(has_started).then_some(Duty::Begin),
         }
     }

@@ -310,3 +310,24 @@ fn the_first_format_of_a_resharded_instance_opens() {
     assert_eq!(hex(&instance.encode()), include_str!("../../../fixtures/instance-2.hex").trim());
     assert_eq!(Instance::decode(&instance.encode()), Some(instance));
 }
+
+#[test]
+fn a_change_gets_other_chains_if_a_new_one_loses_its_first_replica() {
+    let mut world = World::new(4);
+    world.create("a", 1, 100).unwrap();
+    world.run(2);
+    let next =
+        Instance { id: 7, shards: vec![Shard::default()], ..world.instances.live["a"].clone() };
+    world.with_cluster(|cluster, instances, _| instances.begin_change("a", next, cluster)).unwrap();
+    let duty = |world: &mut World| {
+        world.with_cluster(|cluster, instances, _| instances.duty("a", cluster.planner()?, cluster))
+    };
+    let first = world.shard("a.next").primary;
+    world.instances.live.get_mut("a.next").unwrap().shards[0].serving = vec![first];
+    assert_eq!(duty(&mut world), None);
+    world.up.remove(&first);
+    assert_eq!(duty(&mut world), Some(Duty::Replace));
+    world.with_cluster(|cluster, instances, _| instances.fail_attempt("a", "", Some(8), cluster));
+    world.run(2);
+    assert_eq!(duty(&mut world), Some(Duty::Begin));
+}
