@@ -70,6 +70,9 @@ def manage_redis_instances(console):
     console.act("Change cache", mebibytes="48", policy="allkeys-lru")
     assert cache() == ["cache", 48 << 20, "allkeys-lru", "memory"]
     console.sees("#redis-named", "allkeys-lru")
+    console.act("Change cache", shards="2")
+    wait_until("two shards", lambda: len(console.get("/redis/instances")[0]["shards"]) == 2)
+    assert retry(console.user.redis(instance="cache").get, "key") == b"value"
     console.act("Delete cache", confirmation="cache")
     assert not cache()
 

@@ -1,6 +1,7 @@
 """Variants of the Redis workload, and clients that may get no error."""
 
 import contextlib
+import itertools
 import random
 import threading
 import time
@@ -90,5 +91,16 @@ def counter(client: Any, *keys: str) -> Callable[[], None]:
         for key in keys:
             values[key] += 1
             assert client.incr(key) == values[key], key
+
+    return count
+
+
+def counting(client: Any, prefix: object) -> Callable[[], None]:
+    """The same for 50 new counters, of which each call increments one."""
+    calls = itertools.count()
+
+    def count() -> None:
+        turn, number = divmod(next(calls), 50)
+        assert client.incr(f"{prefix}:{number}") == turn + 1
 
     return count

@@ -8,12 +8,12 @@ import time
 import pytest
 import redis
 
-from tests.harness import QUORATE, User, background, faults, step, tools, wait_until
+from tests.harness import MIB, QUORATE, User, background, faults, step, tools, wait_until
 from tests.moving.traffic import Traffic, check_equal
 
-from .chains import create_instance, instances, receive, settled, subscribe
+from .chains import create_instance, instances, receive, retry, settled, subscribe
 from .dataset import dataset, real_redis, send
-from .loads import repeating
+from .loads import counting, repeating
 
 KEYS = 2000
 
@@ -51,20 +51,6 @@ def reshard(cluster, name, shards, flags=""):
         assert shards_of(cluster.admin.json(f"redis set {name} --shards {shards} {flags}")["instance"]) == shards
 
 
-def counting(client, prefix):
-    """Each call increments one of 50 counters, and notices a lost or doubled write."""
-    calls = itertools.count()
-
-    def count():
-        turn, number = divmod(next(calls), 50)
-        began = time.monotonic()
-        assert client.incr(f"{prefix}:{number}") == turn + 1
-        count.longest_s = max(count.longest_s, time.monotonic() - began)
-
-    count.longest_s = 0
-    return count
-
-
 def test_a_stock_client_writes_from_no_shards_to_some_and_back(cluster):
     user = create(cluster, "growing")
     # The last three commands use another database.
@@ -77,7 +63,6 @@ def test_a_stock_client_writes_from_no_shards_to_some_and_back(cluster):
             reshard(cluster, "growing", shards)
             wait_for_writes()
             assert send(cluster[2], reads, "growing") == expected
-    print(f"the longest write took {max(it.longest_s for it in counters):.2f} s")
     check_keys(user, "growing")
     before = instances(cluster)["growing"]["switches"]
     reshard(cluster, "growing", "none")
@@ -138,6 +123,9 @@ def test_a_change_that_cannot_be_made_is_refused_and_loses_nothing(cluster):
     assert other.getdel("elsewhere") == b"1"
     user.redis(instance="stuck").mset({"a": 1, "b": 2})
     wait_until("a refusal", lambda: "MSET" in cluster.admin.run("quorate redis set stuck --shards 2 --maxmemory 1T").stderr)
+    assert b"MSET" in cluster.admin.request("PATCH", "/redis/instances/stuck", {"shards": 2}).body
+    cluster.admin.shell("printf '[redis.stuck]\\nshards = 2\\n' >stuck.toml")
+    cluster.admin.fails("quorate apply stuck.toml", "line 1", "MSET")
     cluster.admin.fails("quorate redis set stuck --shards 2 --maxmemory 1T --force", "do not fit")
     assert instances(cluster)["stuck"]["switches"] == 0
     reshard(cluster, "stuck", 2, "--force")
@@ -154,6 +142,22 @@ def test_a_change_goes_on_without_its_command_and_can_be_cancelled(cluster):
     cluster.admin.request("PATCH", "/redis/instances/fickle", {"shards": 2}).ok()
     settled(cluster, "fickle", lambda it: shards_of(it) == 2)
     check_keys(user, "fickle")
+
+
+def test_health_names_the_command_that_grows_a_full_instance_and_apply_does_the_same(cluster):
+    user = create_instance(cluster, "tight", "--maxmemory 4M")
+    client = user.redis(instance="tight")
+    for number in itertools.count():
+        retry(client.set, number, bytes(50_000))
+        if client.info("memory")["used_memory"] > 0.92 * 4 * MIB:
+            break
+    advice = "`quorate redis set tight --maxmemory 8M` doubles it; add `--shards 2`"
+    wait_until("the advice", lambda: advice in " ".join(cluster.admin.run("quorate status").stdout.split()))
+    cluster.admin.shell("""printf '[redis.tight]\\nmaxmemory = "8M"\\nshards = 2\\n' >tight.toml""")
+    assert "shards 2" in cluster.quorate("apply tight.toml")
+    assert "shards 2" not in cluster.quorate("apply tight.toml")
+    assert (shards_of(instances(cluster)["tight"]), user.redis(instance="tight").dbsize()) == (2, number + 1)
+    wait_until("the end of the advice", lambda: "doubles it" not in " ".join(cluster.admin.run("quorate status").stdout.split()))
 
 
 def test_a_backup_during_a_change_restores_whole(cluster, tmp_path):

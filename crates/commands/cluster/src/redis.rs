@@ -339,11 +339,9 @@ pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions, is_force
         return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
     }
     check_data_fits(cluster, name, &options)?;
-    if options.shards.is_some_and(|count| count > 0) {
-        redis_resharding::check_clients(cluster, name, is_forced)?;
-    }
+    let query = if is_forced { api::FORCE } else { "" };
     let InstanceReply { mut instance, .. } =
-        ask(cluster, &what, api::CHANGE.at(name).json(&options))?;
+        ask(cluster, &what, api::CHANGE.at(name).query(query).json(&options))?;
     if instance.change.is_some() {
         instance = redis_resharding::follow(cluster, &instance)?;
     }

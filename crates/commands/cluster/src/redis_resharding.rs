@@ -1,13 +1,12 @@
-//! `quorate redis set --shards`: checks what only all replicas together know, and follows the change.
+//! `quorate redis set --shards`: reads the number of shards, and follows the change.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_server::RedisInstance;
 use quorate_server::redis_api as api;
 
-use crate::redis::{Cluster, ask, shards_of};
+use crate::redis::{Cluster, ask};
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -22,29 +21,6 @@ pub(crate) fn parse_shards(text: &str) -> Result<usize, &'static str> {
     count
         .or(text.eq_ignore_ascii_case("none").then_some(0))
         .ok_or("expected a number from 1, or `none`")
-}
-
-/// Fails if the instance's clients use what shards do not support: other databases, or cross-slot commands.
-pub(crate) fn check_clients(cluster: &Cluster, name: &str, is_forced: bool) -> Result<(), Failure> {
-    let refused =
-        |cause, help| Failure::new(Kind::Refused, format!("give {name} shards"), cause, help);
-    let shards = shards_of(cluster, name);
-    let replicas = || shards.iter().flat_map(|shard| shard.serving()).map(|(_, replica)| replica);
-    if replicas().any(|it| it.has_other_databases) {
-        let cause =
-            "it has keys in other databases than 0, and shards have only that one".to_owned();
-        return Err(refused(cause, "move those keys into database 0, or into another instance"));
-    }
-    let crossing =
-        BTreeSet::from_iter(replicas().flat_map(|it| &it.crossing_commands).map(String::as_str));
-    if crossing.is_empty() || is_forced {
-        return Ok(());
-    }
-    let cause = format!(
-        "in the last hour, its clients have sent {} with keys of several slots, which shards refuse",
-        Vec::from_iter(crossing).join(", ")
-    );
-    Err(refused(cause, "give those keys a common {tag}, and pass --force"))
 }
 
 /// Waits until the change that `begun` describes has ended, and returns the instance.

@@ -58,6 +58,7 @@ use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::tls::ClientTls;
+use serde::de::DeserializeOwned;
 
 use access::Access;
 use audit::Audited;
@@ -203,6 +204,13 @@ impl AdminHandle {
             ClusterStatus { workers, ..cluster }
         };
         self.ask(TIMEOUT, gather).await
+    }
+
+    /// The part `N` of the status of each node that answers.
+    pub async fn statuses<N: DeserializeOwned>(&self) -> Result<Vec<N>, ApiError> {
+        let ClusterStatus { nodes, workers, .. } =
+            self.cluster().await?.decode().map_err(ApiError::unavailable)?;
+        Ok(nodes.into_iter().chain(workers.into_values().filter_map(|it| it.status)).collect())
     }
 
     /// Queries a group's state. Returns `None` if the requested item does not exist.

@@ -11,7 +11,7 @@ use quorate_server::redis_api::{self, InstanceReply, Refused, Wanted};
 use super::file::Entry;
 use super::{Change, Declaration};
 use crate::backup::{Cluster, explain};
-use crate::{redis, redis_resharding};
+use crate::redis;
 
 pub(super) fn compare<'a>(
     file: &'a Declaration,
@@ -63,10 +63,6 @@ pub(super) fn compare<'a>(
         let text = Vec::from_iter(parts.into_iter().flatten()).join(", ");
         if !text.is_empty() {
             redis::check_data_fits(&cluster.survey, name, &options)
-                .and_then(|()| match options.shards {
-                    Some(_) => redis_resharding::check_clients(&cluster.survey, name, false),
-                    None => Ok(()),
-                })
                 .map_err(|failure| file.mistake(*line, failure.cause()))?;
             requests.push(Wanted { name: name.clone(), options: options.clone() });
             let set = move || redis::set(&survey()?, name, options, false).map(drop);

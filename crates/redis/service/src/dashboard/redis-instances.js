@@ -5,7 +5,7 @@ import { byId, bytes, fillTable, make } from "./dom.js";
 import { ask, path } from "./requests.js";
 
 /**
- * @typedef {{ name: string, maxmemory: number, policy: string, durability: string, replicas: number, cluster: boolean, shards: unknown[] }} Instance
+ * @typedef {{ name: string, maxmemory: number, policy: string, durability: string, replicas: number, cluster: boolean, shards: unknown[], change: ?{ shards: number }, failure: ?string }} Instance
  * @typedef {import("./actions.js").Action} Action
  * @typedef {import("./actions.js").Values} Values
  */
@@ -15,7 +15,7 @@ const POLICIES = ["noeviction", "allkeys-lru", "allkeys-lfu", "allkeys-random", 
 
 /** @param {Values} values */
 function flagsOf({ mebibytes, policy, replicas, durability, shards }) {
-  return flags({ maxmemory: mebibytes && `${mebibytes}MiB`, policy, replicas, durability, shards });
+  return flags({ maxmemory: mebibytes && `${mebibytes}MiB`, policy, replicas, durability, shards: shards === "0" ? "none" : shards });
 }
 
 /** @param {Values} values */
@@ -32,7 +32,7 @@ const CREATE = {
     { name: "policy", label: "What to evict at that limit", choices: POLICIES },
     { name: "replicas", label: "Replicas", type: "number", optional: true, hint: "By default 3." },
     { name: "durability", label: "Durability", choices: ["always", "everysec", "memory"], hint: "It cannot be changed later." },
-    { name: "shards", label: "Shards", type: "number", optional: true, hint: "With shards, the instance speaks Redis Cluster's protocol. The command quorate redis set can change their number later." },
+    { name: "shards", label: "Shards", type: "number", optional: true, hint: "With shards, the instance speaks Redis Cluster's protocol." },
   ],
   commands: (values) => [["quorate", "redis", "create", values.name || "NAME", ...flagsOf(values)]],
   async run(values) {
@@ -41,10 +41,23 @@ const CREATE = {
   },
 };
 
+/** @param {Instance} instance */
+function shardCount({ cluster, shards }) {
+  return cluster ? shards.length : 0;
+}
+
+/** @param {Instance} instance */
+function describeShards(instance) {
+  const present = String(shardCount(instance) || "none");
+  if (instance.change) return `${present}, changing to ${instance.change.shards || "none"}`;
+  return instance.failure ? `${present}; the change failed: ${instance.failure}` : present;
+}
+
 /** @param {Instance} instance @returns {Action} */
-function change({ name, maxmemory, policy, replicas }) {
+function change(instance) {
+  const { name, maxmemory, policy, replicas } = instance;
   /** @type {Values} */
-  const old = { mebibytes: String(Math.round(maxmemory / MIB)), policy, replicas: String(replicas) };
+  const old = { mebibytes: String(Math.round(maxmemory / MIB)), policy, replicas: String(replicas), shards: String(instance.change?.shards ?? shardCount(instance)) };
   const changed = (/** @type {Values} */ values) => Object.fromEntries(Object.entries(values).filter(([key, value]) => value !== old[key]));
   return {
     title: `Change ${name}`,
@@ -53,6 +66,7 @@ function change({ name, maxmemory, policy, replicas }) {
       { name: "mebibytes", label: "Memory in MiB", type: "number", value: old.mebibytes },
       { name: "policy", label: "What to evict at that limit", choices: POLICIES, value: policy },
       { name: "replicas", label: "Replicas", type: "number", value: old.replicas },
+      { name: "shards", label: "Shards", type: "number", value: old.shards, least: 0, hint: "0 means none. The keys move while the instance serves, and the nodes need memory for the old and the new shards." },
     ],
     commands: (values) => [["quorate", "redis", "set", name, ...flagsOf(changed(values))]],
     run: async (values) => void await ask("PATCH", path`/redis/instances/${name}`, optionsOf(changed(values))),
@@ -78,7 +92,7 @@ const COLUMNS = [
   ["Eviction", ({ policy }) => policy],
   ["Durability", ({ durability }) => durability],
   ["Replicas", ({ replicas }) => String(replicas), "right"],
-  ["Shards", ({ cluster, shards }) => (cluster ? String(shards.length) : "–"), "right"],
+  ["Shards", describeShards, "right"],
   ["", (instance) => buttons(actionButton("Change", "admin", change(instance)), actionButton("Delete", "admin", remove(instance))), "right"],
 ];
 

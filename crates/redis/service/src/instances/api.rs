@@ -15,6 +15,7 @@ quorate_contracts::admin_routes! {
     /// Creates an instance. It takes `maxmemory` in bytes, `policy`, `durability`, `replicas` and `shards`.
     CREATE = POST "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
     /// Changes `maxmemory`, `policy` or `replicas`, or begins a change of `shards`, where 0 means none.
+    /// `?force=true` accepts that commands with keys of several slots will fail.
     CHANGE = PATCH "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
     /// Tries a list of `name` and `options` in order, as creations or changes, and stores nothing. It
     /// answers with the first refusal, or `null`.
@@ -33,6 +34,9 @@ quorate_contracts::admin_routes! {
 
 /// The query that leaves the grants for a deleted instance to the next one of its name.
 pub const KEEP_GRANTS: &str = "keep_grants=true";
+
+/// The query that gives an instance shards although its clients use keys of several slots.
+pub const FORCE: &str = "force=true";
 
 /// The reply to a deletion.
 #[derive(Serialize, Deserialize)]

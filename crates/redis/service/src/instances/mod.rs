@@ -8,6 +8,7 @@
 //! | `grants` | ends the grants for an instance that is deleted |
 //! | `programs` | records which programs are cluster clients |
 //! | `resharding` | runs the attempts of a change of the number of shards |
+//! | `slot_rules` | refuses shards for an instance whose clients cross slots or use other databases |
 //! | `status` | the replicas' status and metrics |
 
 pub mod api;
@@ -16,6 +17,7 @@ mod options;
 pub(crate) mod programs;
 pub(crate) mod resharding;
 mod routes;
+mod slot_rules;
 mod status;
 
 use std::collections::BTreeMap;

@@ -151,6 +151,10 @@ impl Options {
         })
     }
 
+    pub(super) fn has_shards(&self) -> bool {
+        self.shards.is_some_and(|count| count > 0)
+    }
+
     /// Refuses a change that no cluster could make.
     pub(super) fn check_change(&self, name: &str) -> Result<(), String> {
         Self { shards: self.shards.filter(|count| *count > 0), ..self.clone() }.check(name)

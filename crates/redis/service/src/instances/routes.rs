@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::api::{self, Deleted, InstanceReply, Listed, RecoverRequest, Refused, Wanted};
 use super::options::missing;
+use super::slot_rules::Replicas;
 use super::{Described, Options, Stored, grants};
 use crate::process::secret_bytes;
 
@@ -146,9 +147,14 @@ async fn create(
 async fn change(
     State(admin): Admin,
     Path(name): Path<String>,
+    RawQuery(query): RawQuery,
     body: Bytes,
 ) -> Answer<InstanceReply> {
     let options = read_options(&name, &body, Options::check_change)?;
+    if options.has_shards() {
+        let is_forced = query.as_deref() == Some(api::FORCE);
+        Replicas::gather(&admin).await?.check(&name, is_forced).map_err(ApiError::conflict)?;
+    }
     ask(&admin, async move |manager| {
         find(&manager.chains.current(), &name)?;
         let id = manager.id_for_new_shards()?;
@@ -164,6 +170,14 @@ async fn change(
 
 async fn dry_run(State(admin): Admin, body: Bytes) -> Answer<Option<Refused>> {
     let all: Vec<Wanted> = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
+    if all.iter().any(|it| it.options.has_shards()) {
+        let replicas = Replicas::gather(&admin).await?;
+        for Wanted { name, .. } in all.iter().filter(|it| it.options.has_shards()) {
+            if let Err(cause) = replicas.check(name, false) {
+                return Ok(Json(Some(Refused { name: name.clone(), cause })));
+            }
+        }
+    }
     ask(&admin, async move |manager| manager.dry_run(&all).await.map(Json)).await
 }
 

@@ -1,0 +1,46 @@
+//! Refuses shards for an instance whose clients use what Redis Cluster's rules forbid.
+
+use std::collections::BTreeSet;
+
+use quorate_admin::{AdminHandle, ApiError};
+use serde::Deserialize;
+
+use super::InstanceStatus;
+use crate::Status;
+
+/// The replicas of all instances on the nodes that answer. Each knows only its own clients.
+pub(super) struct Replicas(Vec<InstanceStatus>);
+
+impl Replicas {
+    pub(super) async fn gather(admin: &AdminHandle) -> Result<Self, ApiError> {
+        #[derive(Deserialize)]
+        struct Node {
+            #[serde(default)]
+            redis: Status,
+        }
+        let nodes = admin.statuses::<Node>().await?;
+        Ok(Self(nodes.into_iter().flat_map(|node| node.redis.instances).collect()))
+    }
+
+    /// With `is_forced`, the operator accepts that commands with keys of several slots will fail.
+    pub(super) fn check(&self, name: &str, is_forced: bool) -> Result<(), String> {
+        let replicas = || self.0.iter().filter(|it| it.instance == name && !it.standby);
+        if replicas().any(|it| it.has_other_databases) {
+            return Err(
+                "it has keys in other databases than 0, and shards have only that one. Move those \
+                        keys into database 0, or into another instance"
+                    .into(),
+            );
+        }
+        let crossing = replicas().flat_map(|it| &it.crossing_commands).map(String::as_str);
+        let crossing = Vec::from_iter(BTreeSet::from_iter(crossing));
+        if crossing.is_empty() || is_forced {
+            return Ok(());
+        }
+        Err(format!(
+            "in the last hour, its clients have sent {} with keys of several slots, which shards refuse. \
+             Give those keys a common {{tag}}, and run `quorate redis set` with --force",
+            crossing.join(", ")
+        ))
+    }
+}
