@@ -14,7 +14,7 @@
 //! | `register` | a history of reads and writes, for the checker |
 //! | `raft/` | Raft's lessons, which are the schedules in `scripts/` |
 //! | `service` | the lessons that run the example |
-//! | `zookeeper/`, `guests/`, `rpc`, `jobs`, `files`, `chain` | the other lessons |
+//! | `zookeeper/`, `guests/`, `rpc`, `jobs`, `files`, `chain`, `reshard` | the other lessons |
 
 mod chain;
 pub mod counter;
@@ -23,6 +23,7 @@ mod guests;
 mod jobs;
 mod raft;
 mod register;
+mod reshard;
 mod rpc;
 mod service;
 mod stage;
@@ -54,6 +55,7 @@ pub const COURSE: &[(&str, &[Lesson])] = &[
         &[zookeeper::READ_SCALING, zookeeper::SESSION, zookeeper::READY_FILE, zookeeper::COUNTER],
     ),
     ("Chain replication", &[chain::CHAIN_READ]),
+    ("Sharding", &[reshard::RESHARD]),
 ];
 
 /// All lessons, in the order of the course.

@@ -1,7 +1,7 @@
 //! A whole cluster in virtual time: the nodes' real management, with ZooKeeper, etcd, Redis on chains and files.
 //!
 //! It begins with three voters and two workers. An operator who makes mistakes adds, drains, removes, promotes,
-//! restarts and upgrades nodes, and changes users and Redis instances. Meanwhile hosts crash, fall silent, lose their
+//! restarts and upgrades nodes, and changes users, Redis instances and their shards. Meanwhile hosts crash, fall silent, lose their
 //! disks and are cut off. Chunks become stripes, follow the number of hosts, and have damaged blocks.
 //!
 //! No acknowledged write may be lost, and no removed user may get in. Once the faults stop, every operation must end,

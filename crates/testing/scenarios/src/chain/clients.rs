@@ -44,6 +44,11 @@ pub(super) trait ChainClients: Sized + 'static {
     /// Whether the service has writes that a graceful shutdown waits for.
     fn is_busy(service: &Self::Service) -> bool;
 
+    /// See [`quorate_chain::ChainEnvironment::must_sync`].
+    fn must_sync(_command: &[u8]) -> bool {
+        false
+    }
+
     /// Performs a fault that only these clients know. Returns the request that the replica must get for it.
     fn perform(&mut self, _now: Time, _: ChainAction) -> Option<RequestOf<Self>> {
         None

@@ -1,6 +1,6 @@
 //! Redis for a cluster that runs other workloads too, and whose members change: the default instance
 //! and named ones, on placed and supervised chains. An operator creates, resizes and deletes the
-//! named instances in the first 40 seconds.
+//! named instances in the first 40 seconds. One more instance keeps [changing its shards](super::redis::resharding).
 
 use std::time::Duration;
 
@@ -11,19 +11,27 @@ use quorate_views::{LeaseTerms, ViewServer};
 use super::control::Request;
 use super::hosts::{Hosts, add_views};
 use super::redis::Clients;
+use super::redis::resharding::{self, Pace};
 use super::setting::{Layout, Setting};
 use super::workload::Chains;
 use crate::simulation::Workload;
 
 pub(crate) type Handles = Handle<ViewServer>;
 
-const NAMES: &[&str] = &["redis", "a-0-00000001", "a-1-00000001", "b-0-00000002", "b-0-00000003"];
+#[rustfmt::skip]
+const NAMES: &[&str] = &[
+    "redis", "a-0-00000011", "a-1-00000011", "b-0-00000012", "b-0-00000013",
+    "s-0-00000001", "s-1-00000001",
+    "s-0-00000002", "s-1-00000002", "s-2-00000002", "s-0-00000003", "s-1-00000003", "s-2-00000003",
+    "s-0-00000004", "s-0-00000005",
+    "s-0-00000008", "s-1-00000008", "s-0-00000009", "s-1-00000009", "s-0-0000000a", "s-1-0000000a",
+];
 const REQUESTS: [Request; 5] = [
-    Request::Create { name: "a", id: 1, shards: 2 },
-    Request::Create { name: "b", id: 2, shards: 1 },
+    Request::Create { name: "a", id: 0x11, shards: 2 },
+    Request::Create { name: "b", id: 0x12, shards: 1 },
     Request::Resize { name: "a", replicas: 2 },
-    Request::Delete { name: "b", id: 2 },
-    Request::Create { name: "b", id: 3, shards: 1 },
+    Request::Delete { name: "b", id: 0x12 },
+    Request::Create { name: "b", id: 0x13, shards: 1 },
 ];
 /// The lease allows for the largest drift of a fault profile.
 const TERMS: LeaseTerms = LeaseTerms { length: Duration::from_secs(1), drift_ppm: 51_000 };
@@ -59,6 +67,7 @@ fn chains(views: Handles, cluster: &mut Cluster, seed: u64) -> Chains<Clients<fa
         control.plan_every = Duration::from_secs(1);
         control.replace_after = Duration::from_secs(random.between(3, 20));
     }
+    resharding::add(&mut chains, cluster, Pace { pause_ms: 20_000, busy_ppm: 30_000 }, seed);
     chains
 }
 

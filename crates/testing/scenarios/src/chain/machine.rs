@@ -177,6 +177,10 @@ impl<C: ChainClients> ChainEnvironment for Machine<C> {
     type Requests = Vec<RequestOf<C>>;
     type Backup = LogIndex;
 
+    fn must_sync(command: &[u8]) -> bool {
+        C::must_sync(command)
+    }
+
     fn open_directory(&mut self) -> io::Result<LogDirectory<SimDisk>> {
         (self.busy_until, self.completions) = Default::default();
         let mut volume = self.volume.borrow_mut();

@@ -295,6 +295,10 @@ impl<const RELAYS: bool> ChainClients for Clients<RELAYS> {
         server.has_writes_in_flight()
     }
 
+    fn must_sync(command: &[u8]) -> bool {
+        quorate_redis::must_sync(command)
+    }
+
     fn act(&mut self, now: Time, route: Route<'_>) -> Vec<(NodeId, Vec<Request>)> {
         if now >= self.upgrade_at {
             for node in std::mem::take(&mut self.not_upgraded) {

@@ -2,19 +2,21 @@
 //! scenario connect to routers on all nodes, and must see what they would see at one chain.
 //!
 //! An operator begins one change after the other, and cancels some. Besides the plan's faults, a mover that reaches
-//! its next step may lose its host, or be paused, or see a total outage of one chain or of all hosts. Once the faults
+//! its next step may lose its host, or be paused, or see a backup, or a total outage of one chain or of all hosts. Once the faults
 //! have stopped, one more change must succeed. No attempt may find that the new keys differ from the old ones.
 //!
 //! | file | what is in it |
 //! | --- | --- |
 //! | here | the operator, the faults at the steps, and the checks |
-//! | `node` | a node's router and mover |
+//! | `node`, `nodes` | a node's router and mover, and those of all hosts |
 //! | `links` | their links to the replicas |
+//! | `one_key` | a change that a script outside this crate takes step by step |
 
 mod links;
 mod node;
+mod nodes;
+mod one_key;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_chain::{Instance, Instances, Shard as Row};
@@ -27,6 +29,7 @@ use quorate_sim::Cluster;
 use super::{Clients, Role};
 use crate::chain::clients::ChainClients;
 use crate::chain::control::{REPLICA_BYTES, Request, propose};
+use crate::chain::node::Command;
 use crate::chain::run::start;
 use crate::chain::setting::{Layout, Setting};
 use crate::chain::workload::{Chains, Spanning};
@@ -35,8 +38,8 @@ use crate::report::ensure;
 use crate::simulation::{Checked, Phases};
 use crate::{Failure, Report, RunOptions, Summary, check_history, script};
 pub(super) use links::Wire;
-use links::{Links, Owner};
-use node::Node;
+use nodes::Nodes;
+pub use one_key::{OneKey, Side};
 
 /// The scenario's name.
 pub const NAME: &str = "redis-reshard";
@@ -50,17 +53,66 @@ const NAMES: &[&str] = &[
     "s-0-00000004", "s-0-00000005",
     "s-0-00000006", "s-1-00000006", "s-0-00000007", "s-1-00000007",
     "s-0-00000008", "s-1-00000008", "s-2-00000008", "s-0-00000009", "s-1-00000009", "s-2-00000009",
+    "s-0-0000000a", "s-1-0000000a", "s-2-0000000a",
 ];
-/// The id of the change after the faults.
+/// The ids of the change after the faults begin with this one, and end before the other.
 const LAST_CHANGE: u32 = 8;
+const IDS_END: u32 = 0x10;
 const SWITCHED: &str = "switch to new shards";
 const TICK: Duration = Duration::from_millis(10);
 
 /// The chain of one shard, as its clients see it.
 type Shard = Clients<false>;
 
-fn shards_with(id: u32) -> usize {
-    NAMES.iter().filter(|name| Instances::parse_chain(name).is_some_and(|it| it.2 == id)).count()
+/// The names of a run's chains, by their numbers.
+#[derive(Clone, Copy, Default)]
+struct Names(&'static [&'static str]);
+
+impl Names {
+    fn shards_with(self, id: u32) -> usize {
+        let chains = self.0.iter().filter_map(|name| Instances::parse_chain(name));
+        chains.filter(|(name, _, found)| (*name, *found) == (INSTANCE, id)).count()
+    }
+
+    fn chain_of(self, instance: &Instance, shard: usize) -> usize {
+        let name = instance.chain(INSTANCE, shard);
+        self.0.iter().position(|it| *it == name).expect("the operator uses only the listed ids")
+    }
+}
+
+/// How busy the operator and the clients are.
+pub(in crate::chain) struct Pace {
+    /// The longest pause between two changes.
+    pub(in crate::chain) pause_ms: u64,
+    /// The probability that an idle worker sends a pipeline in a tick.
+    pub(in crate::chain) busy_ppm: u32,
+}
+
+/// Adds the instance, its clients and its operator to placed chains. Their names must include the instance's chains.
+pub(in crate::chain) fn add(
+    chains: &mut Chains<Shard>,
+    cluster: &mut Cluster,
+    pace: Pace,
+    seed: u64,
+) {
+    let setting = chains.hosts.setting;
+    cluster.require_counts([SWITCHED]);
+    add_instance(chains);
+    let random = Random::new(seed).derive("resharding");
+    chains.spanning = Some(Box::new(Resharding::new(random, &setting, pace)));
+}
+
+/// Has the instance created, and leaves its chains to routers and movers.
+fn add_instance(chains: &mut Chains<Shard>) {
+    let names = Names(chains.hosts.setting.names);
+    for (name, shard) in names.0.iter().zip(&mut chains.clients) {
+        if Instances::parse_chain(name).is_some_and(|(instance, ..)| instance == INSTANCE) {
+            shard.clients.clear();
+            shard.wire = Some(Wire::default());
+        }
+    }
+    let create = Request::Create { name: INSTANCE, id: 1, shards: names.shards_with(1) };
+    chains.control.iter_mut().for_each(|control| control.requests.push((Time::ZERO, create)));
 }
 
 /// Runs the scenario with one seed.
@@ -91,17 +143,9 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     }
     script::run(setting.script(NAME, seed), options, |script, keep| {
         let mut run = start::<Shard>(setting, script, keep);
-        run.cluster.require_counts([SWITCHED]);
         let chains = &mut run.workload.chains;
-        for shard in &mut chains.clients {
-            shard.clients.clear();
-            shard.wire = Some(Wire::default());
-        }
-        chains.spanning =
-            Some(Box::new(Resharding::new(Random::new(seed).derive("resharding"), &setting)));
+        add(chains, &mut run.cluster, Pace { pause_ms: 1_500, busy_ppm: 300_000 }, seed);
         if let Some(control) = &mut chains.control {
-            control.requests =
-                vec![(Time::ZERO, Request::Create { name: INSTANCE, id: 1, shards: 2 })];
             control.plan_every = 10 * TICK;
             control.replace_after = Duration::from_secs(5);
         }
@@ -112,8 +156,9 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 struct Resharding {
     random: Random,
     clients: Clients<false>,
-    nodes: BTreeMap<NodeId, Node>,
-    links: Links,
+    names: Names,
+    nodes: Nodes,
+    pause_ms: u64,
     /// The probability of a fault when a mover reaches a step, and of a cancellation in a tick.
     fault_ppm: u32,
     cancel_ppm: u32,
@@ -125,15 +170,17 @@ struct Resharding {
 }
 
 impl Resharding {
-    fn new(mut random: Random, setting: &Setting) -> Self {
+    fn new(mut random: Random, setting: &Setting, pace: Pace) -> Self {
         let mut clients = Clients::new(random.derive("clients"), setting);
         let more = [Role::Worker, Role::Worker, Role::Worker, Role::Consumer, Role::Subscriber];
         clients.clients.extend(more.map(|role| (role, None)));
-        (clients.uses_routers, clients.busy_ppm) = (true, 300_000);
+        (clients.uses_routers, clients.busy_ppm) = (true, pace.busy_ppm);
+        let names = Names(setting.names);
         Self {
             clients,
-            nodes: BTreeMap::new(),
-            links: Links::new(random.derive("links")),
+            names,
+            nodes: Nodes::new(names, random.derive("links")),
+            pause_ms: pace.pause_ms,
             fault_ppm: [0, 100_000, 250_000][random.below(3) as usize],
             cancel_ppm: [0, 2_000][random.below(2) as usize],
             change_at: Time::from_millis(2_000),
@@ -141,54 +188,6 @@ impl Resharding {
             newest: Instance::default(),
             random,
         }
-    }
-
-    /// Notices the hosts and the replicas' processes that have started or ended, and moves the links' bytes.
-    fn follow_processes(&mut self, cluster: &Cluster, shards: &mut [Shard]) {
-        for id in cluster.ids() {
-            let generation = cluster.generation(id);
-            if self
-                .nodes
-                .get(&id)
-                .is_some_and(|it| it.generation != generation || !cluster.is_up(id))
-            {
-                self.nodes.remove(&id);
-                self.clients.set_running(id, false);
-                [Owner::Router(id), Owner::Mover(id)]
-                    .into_iter()
-                    .for_each(|it| self.links.forget(it));
-            }
-            if cluster.is_up(id) {
-                self.nodes.entry(id).or_default().generation = generation;
-            }
-        }
-        for (chain, shard) in shards.iter_mut().enumerate() {
-            let Some(wire) = &mut shard.wire else { continue };
-            wire.ticks += 1;
-            wire.responses.drain(..).for_each(|response| _ = self.links.take_response(response));
-            for id in std::mem::take(&mut wire.restarted) {
-                shard.requests.retain(|(to, _)| *to != id);
-                self.links.break_at(chain, id);
-                self.nodes.entry(id).and_modify(|node| _ = node.configs.remove(&chain));
-            }
-        }
-        self.links.deliver(cluster, shards);
-    }
-
-    fn run_router(&mut self, now: Time, id: NodeId, shards: &mut [Shard]) -> Checked {
-        let Some(Node { router: Some(router), linked_chains, .. }) = self.nodes.get_mut(&id) else {
-            return Ok(());
-        };
-        self.clients.running.insert(id);
-        let owner = Owner::Router(id);
-        let mut actions = Vec::new();
-        router.step(now, self.links.inputs.remove(&owner).unwrap_or_default(), &mut actions);
-        for action in actions {
-            let response =
-                self.links.perform(owner, action, |number| linked_chains[&number], shards);
-            response.map_or(Ok(()), |response| self.clients.deliver(now, response))?;
-        }
-        Ok(())
     }
 
     /// The operator's next request, as an edit of a voter's copy of the records.
@@ -200,17 +199,18 @@ impl Resharding {
     ) -> Option<&'static str> {
         let instance = instances.live.get(INSTANCE)?.clone();
         if instance.resharding.is_changing {
-            self.change_at = now + Duration::from_millis(self.random.below(1_500));
+            self.change_at = now + Duration::from_millis(self.random.below(self.pause_ms));
             if self.are_faults_over || !self.random.chance_ppm(self.cancel_ppm) {
                 return None;
             }
             instances.cancel_change(INSTANCE);
             return Some("cancel a change of shards");
         }
-        let mut ids =
-            if self.are_faults_over { LAST_CHANGE..LAST_CHANGE + 1 } else { 2..LAST_CHANGE };
-        let id = ids.find(|id| !instances.has_used(*id)).filter(|_| self.change_at <= now)?;
-        let shards = vec![Row::default(); shards_with(id)];
+        let mut ids = if self.are_faults_over { LAST_CHANGE..IDS_END } else { 2..LAST_CHANGE };
+        let is_free = |id: &u32| !instances.has_used(*id) && self.names.shards_with(*id) > 0;
+        let id =
+            ids.find(is_free).filter(|_| self.change_at <= now && instance.id < LAST_CHANGE)?;
+        let shards = vec![Row::default(); self.names.shards_with(id)];
         let next = Instance { id, shards, replica_bytes: REPLICA_BYTES, ..instance };
         instances.begin_change(INSTANCE, next, facts).ok().map(|()| "begin a change of shards")
     }
@@ -224,14 +224,17 @@ impl Resharding {
         in_use: &[usize],
     ) {
         let ids = cluster.ids();
-        match self.random.below(5) {
+        let chain = in_use[self.random.below(in_use.len() as u64) as usize];
+        match self.random.below(6) {
             0 => cluster.crash(mover, self.random.chance_ppm(500_000)),
             1 => ids.into_iter().for_each(|id| cluster.crash(id, false)),
             2 => cluster.pause(mover, Duration::from_millis(self.random.between(200, 4_000))),
             3 => cluster
                 .pause(ids[self.random.below(ids.len() as u64) as usize], Duration::from_secs(2)),
+            4 => ids
+                .into_iter()
+                .for_each(|id| chains.hosts.command(cluster, id, chain, Command::BackUp)),
             _ => {
-                let chain = in_use[self.random.below(in_use.len() as u64) as usize];
                 let Chains { hosts, control: Some(control), .. } = chains else { return };
                 ids.into_iter()
                     .for_each(|id| control.harm(cluster, hosts, (id, chain), ChainAction::Kill));
@@ -244,21 +247,24 @@ impl Spanning<Shard> for Resharding {
     fn tick(&mut self, cluster: &mut Cluster, chains: &mut Chains<Shard>) -> Checked {
         let now = cluster.now();
         let ids = cluster.ids();
-        self.follow_processes(cluster, &mut chains.clients);
+        for id in self.nodes.follow_processes(cluster, &mut chains.clients) {
+            self.clients.set_running(id, false);
+        }
         let mut route = || ids[self.random.below(ids.len() as u64) as usize];
         for (node, requests) in self.clients.act(now, &mut route) {
             if self.clients.running.contains(&node) {
-                self.links.inputs.entry(Owner::Router(node)).or_default().extend(requests);
+                self.nodes.submit(node, requests);
             }
         }
         let mut harmed = None;
         let Chains { control: Some(control), clients: shards, .. } = chains else { return Ok(()) };
         self.newest = control.instances.live.get(INSTANCE).cloned().unwrap_or_default();
         for id in Vec::from_iter(ids.into_iter().filter(|id| cluster.is_awake(*id))) {
-            let Some(mut node) = self.nodes.remove(&id) else { continue };
-            node.follow_records(cluster, id, control, shards);
+            let Some(mut node) = self.nodes.all.remove(&id) else { continue };
+            node.read_records(cluster, id);
+            node.configure(id, control, shards);
             let before = node.attempt.as_ref().map(|it| it.outcome.clone());
-            node.run_mover(now, id, self.random.next_u64(), &mut self.links, shards);
+            node.run_mover(now, id, self.random.next_u64(), &mut self.nodes.links, shards);
             if let Some(attempt) =
                 node.attempt.as_ref().filter(|it| Some(&it.outcome) != before.as_ref())
             {
@@ -292,8 +298,11 @@ impl Spanning<Shard> for Resharding {
                     propose(cluster, id, edit, name, &node.is_editing)?;
                 }
             }
-            self.nodes.insert(id, node);
-            self.run_router(now, id, shards)?;
+            self.nodes.all.insert(id, node);
+            if let Some(responses) = self.nodes.run_router(now, id, shards) {
+                self.clients.running.insert(id);
+                responses.into_iter().try_for_each(|it| self.clients.deliver(now, it))?;
+            }
         }
         if let Some((mover, in_use)) = harmed {
             self.harm(cluster, chains, mover, &in_use);

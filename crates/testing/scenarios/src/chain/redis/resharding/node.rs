@@ -15,7 +15,7 @@ use quorate_roster::Section;
 use quorate_sim::Cluster;
 
 use super::links::{Links, Owner};
-use super::{INSTANCE, NAMES, Shard, shards_with};
+use super::{INSTANCE, Names, Shard};
 use crate::chain::control::Control;
 
 /// An attempt at its mover's node.
@@ -31,6 +31,7 @@ pub(super) struct Attempt {
 
 #[derive(Default)]
 pub(super) struct Node {
+    pub(super) names: Names,
     pub(super) generation: u64,
     version: u64,
     pub(super) instances: Instances,
@@ -43,30 +44,21 @@ pub(super) struct Node {
     pub(super) is_editing: Rc<Cell<bool>>,
 }
 
-/// The number of a shard's chain in the scenario.
-fn chain_of(instance: &Instance, shard: usize) -> usize {
-    let name = instance.chain(INSTANCE, shard);
-    NAMES.iter().position(|it| *it == name).expect("the operator uses only the listed ids")
-}
-
 impl Node {
-    pub(super) fn follow_records(
-        &mut self,
-        cluster: &Cluster,
-        node: NodeId,
-        control: &Control,
-        shards: &mut [Shard],
-    ) {
+    pub(super) fn read_records(&mut self, cluster: &Cluster, node: NodeId) {
         let records = cluster.records(node);
         let version = records.section_version(Section::INSTANCES);
         if std::mem::replace(&mut self.version, version) != version {
-            self.instances = Instances::read(records);
-            self.set_map(cluster.now(), node);
+            self.learn(cluster.now(), node, Instances::read(records));
         }
+    }
+
+    /// Tells the node's replicas their settings, and its router their routes.
+    pub(super) fn configure(&mut self, node: NodeId, control: &Control, shards: &mut [Shard]) {
         for (key, instance) in self.instances.records_of(INSTANCE) {
             let role = ChainsRole::of(key).1;
             for shard in 0..instance.shards.len() {
-                let chain = chain_of(instance, shard);
+                let chain = self.names.chain_of(instance, shard);
                 let config = InstanceConfig {
                     slots: Some(Slots::of_shard(shard, instance.shards.len())),
                     cancelled_attempts: instance.cancelled_attempts(),
@@ -93,8 +85,9 @@ impl Node {
         }
     }
 
-    /// The map has no addresses, so no client is redirected.
-    fn set_map(&mut self, now: Time, node: NodeId) {
+    /// Takes newer records. The router's map has no addresses, so no client is redirected.
+    pub(super) fn learn(&mut self, now: Time, node: NodeId, instances: Instances) {
+        self.instances = instances;
         let Some(instance) = self.instances.live.get(INSTANCE) else { return };
         let shards = instance
             .shards
@@ -102,8 +95,8 @@ impl Node {
             .map(|it| ShardNodes { primary: it.primary, serving: it.serving.clone() });
         let switches = instance.resharding.switches;
         let map = SlotMap { node, switches, shards: shards.collect(), ..SlotMap::default() };
-        self.linked_chains
-            .extend((0..map.shards.len()).map(|it| (map.link_number(it), chain_of(instance, it))));
+        let link = |shard| (map.link_number(shard), self.names.chain_of(instance, shard));
+        self.linked_chains.extend((0..map.shards.len()).map(link));
         let config =
             GatewayConfig { guards: Guards::default(), input_bytes: 1 << 20, reply_bytes: 1 << 20 };
         self.router.get_or_insert_with(|| Router::new(config, map.clone())).set_map(now, map);
@@ -133,7 +126,7 @@ impl Node {
         if old.resharding.mover != Some(node) {
             return;
         }
-        let attempt = self.attempt.get_or_insert_with(|| Attempt::new(old, new, id));
+        let attempt = self.attempt.get_or_insert_with(|| Attempt::new(self.names, old, new, id));
         if attempt.outcome.as_ref().is_ok_and(|step| *step < MoveStep::Ready) {
             let mut actions = Vec::new();
             attempt.outcome = attempt.mover.step(
@@ -171,16 +164,18 @@ impl Node {
             (Duty::Move(_), Some(Err(failure))) => failure.cause.as_str(),
             (Duty::Move(_), _) => return None,
             (Duty::Abandon(_), _) => "the mover's node has failed",
+            (Duty::Replace, _) => "a new shard's node has failed",
         };
         let failed = instances.next(INSTANCE)?.id;
-        let retry_id = Some(failed + 1).filter(|id| shards_with(*id) == shards_with(failed));
+        let shards = |id| self.names.shards_with(id);
+        let retry_id = Some(failed + 1).filter(|id| shards(*id) == shards(failed));
         instances.fail_attempt(INSTANCE, failure, retry_id, facts);
         Some("fail an attempt to move keys")
     }
 }
 
 impl Attempt {
-    fn new(old: &Instance, new: &Instance, id: u64) -> Self {
+    fn new(names: Names, old: &Instance, new: &Instance, id: u64) -> Self {
         let number = old.resharding.attempts;
         let mut mover = Mover::new(MoverConfig {
             attempt: number,
@@ -198,7 +193,7 @@ impl Attempt {
                     row.primary,
                     &Vec::from_iter(row.nodes.iter().copied()),
                 );
-                chains.push(chain_of(instance, shard));
+                chains.push(names.chain_of(instance, shard));
             }
         }
         Self { id: old.id, number, mover, chains, outcome: Ok(MoveStep::Copying) }
