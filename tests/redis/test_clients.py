@@ -6,14 +6,18 @@ The programs in clients/ fail if a result is wrong. Only the cluster clients tak
 import os
 import subprocess
 import sys
+import time
+import timeit
 from pathlib import Path
 
 import pytest
+import redis
 
 from tests.harness import TARGET, Cluster, LocalCluster, faults, run, tools
 
 from .chains import create_instance, endpoint, has_distinct_primaries, settled, start_chain, url_of
 from .dataset import send
+from .loads import counting, repeating
 
 SOURCES, PLACE = Path(__file__).with_name("clients"), TARGET / "redis-clients"
 PYTHON, NODE = PLACE / "python/bin/python", ["env", f"NODE_PATH={PLACE}/node/node_modules", "node"]
@@ -24,7 +28,7 @@ def java(file):
 
 
 def setup(*names):
-    base = ("go",) if {"go-redis", "go-cluster", "rueidis"} & set(names) else ()
+    base = ("go",) if {"go-redis", "go-cluster", "go-counting", "rueidis"} & set(names) else ()
     return pytest.mark.needs(tools.Script(f"tests/redis/clients/setup {' '.join(names)}", base))
 
 
@@ -92,6 +96,15 @@ CLUSTER_CLIENTS = [
 ]
 
 
+def trust_of(user, programs, folder):
+    """The variables that make these programs trust the cluster's CA."""
+    trust = {"SSL_CERT_FILE": str(user.ca), "NODE_EXTRA_CA_CERTS": str(user.ca)}
+    if any("java" in program for program in programs):
+        run("keytool", "-importcert", "-noprompt", "-file", user.ca, "-keystore", folder / "ca.p12", "-storepass", "public")
+        trust["JDK_JAVA_OPTIONS"] = f"-Djavax.net.ssl.trustStore={folder}/ca.p12 -Djavax.net.ssl.trustStorePassword=public"
+    return trust
+
+
 def check_with_redis_cli(user, node):
     output = user.shell(f"redis-cli --tls --cacert {user.ca} --user {user.name}.shop --cluster check {node.address('redis')} 2>&1")
     assert "All nodes agree about slots" in output and "All 16384 slots covered" in output
@@ -107,13 +120,29 @@ def test_cluster_clients_survive_a_kill_of_the_node_in_their_url(tmp_path, shard
     with Cluster(workers=1) as cluster:
         user = create_instance(cluster, "shop", f"--shards {shards} --maxmemory 96M")
         primary = cluster[settled(cluster, "shop", has_distinct_primaries)["shards"][0]["primary"]]
-        trust = {"SSL_CERT_FILE": str(user.ca), "NODE_EXTRA_CA_CERTS": str(user.ca)}
-        if any("java" in program for program in programs):
-            run("keytool", "-importcert", "-noprompt", "-file", user.ca, "-keystore", tmp_path / "ca.p12", "-storepass", "public")
-            trust["JDK_JAVA_OPTIONS"] = f"-Djavax.net.ssl.trustStore={tmp_path}/ca.p12 -Djavax.net.ssl.trustStorePassword=public"
+        trust = trust_of(user, programs, tmp_path)
         check_with_redis_cli(user, primary)
         processes = [begin(program, url_of(user, "shop", primary), **trust) for program in programs]
         with faults.killed(primary):
             finish(*processes)
         settled(cluster, "shop")
         check_with_redis_cli(user, primary)
+
+
+@pytest.mark.long
+@setup("java-cluster", "go-counting", "bullmq")
+def test_clients_at_half_their_rate_get_no_error_while_the_shards_change(tmp_path):
+    programs = [[PLACE / "go/counting"], java("java-cluster/LettuceCounting.java"), [*NODE, SOURCES / "node/bullmq_cluster.cjs"]]
+    with Cluster(workers=1) as cluster:
+        user = create_instance(cluster, "shop", "--maxmemory 40M")
+        settled(cluster, "shop")
+        count = counting(redis.Redis(**user.redis_options(cluster[4], "shop")), "redis-py")
+        with repeating(count, pause_s=timeit.timeit(count, number=500) / 500):
+            cluster.quorate("redis set shop --shards 2")
+            trust = trust_of(user, programs, tmp_path)
+            processes = [begin(program, url_of(user, "shop"), **trust) for program in programs]
+            for shards in 5, 3:
+                cluster.quorate(f"redis set shop --shards {shards}")
+                time.sleep(2)
+            finish(*processes)
+            cluster.quorate("redis set shop --shards none")

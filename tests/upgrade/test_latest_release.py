@@ -10,6 +10,7 @@ import pytest
 from tests.files.chunks import live_servers, space, wait_for_layout
 from tests.guests.replicas import MODULES, expose_guests
 from tests.harness import MIB, QUORATE, Cluster, eventually, faults, step, tools, wait_until
+from tests.redis.loads import ShardLoad
 from tests.workloads import STORES, FilesLoad, JobsLoad, Loads, RedisLoad, S3Load
 
 from .builds import LATEST
@@ -89,8 +90,10 @@ def levels(cluster, kind):
 def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
     with Cluster(workers=1, binary=install(LATEST.path, tmp_path)) as cluster:
         cluster.quorate("redis create queue --maxmemory 32M")
+        cluster.quorate("redis create big --maxmemory 32M --shards 2")
         [old_level] = levels(cluster, "cluster")
-        with Loads(cluster, [*STORES, JobsLoad, functools.partial(RedisLoad, instance="queue")], roaming=True, pause_s=1) as loads:
+        named = [functools.partial(RedisLoad, instance="queue"), functools.partial(ShardLoad, instance="big")]
+        with Loads(cluster, [*STORES, JobsLoad, *named], roaming=True, pause_s=1) as loads:
             for build, command in (QUORATE, "upgrade --hold"), (LATEST.path, "upgrade"), (QUORATE, "upgrade --hold"):
                 with step(f"`{command}` to {build}"):
                     install(build, tmp_path)
@@ -101,8 +104,10 @@ def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
                     loads.wait_for_progress()
                     for load in loads:
                         load.read_back()
+            cluster.admin.fails("quorate redis set big --shards 4", "from level 15 on")
             cluster.quorate("upgrade --finish")
             wait_until("the new level", lambda: levels(cluster, "cluster") == levels(cluster, "build") != {old_level})
+            cluster.quorate("redis set big --shards 4")
         cluster.wait_until_healthy()
 
 
@@ -151,7 +156,7 @@ def test_an_upgraded_cluster_codes_on_request_and_its_backup_fits_into_less_than
     with Cluster(3, 4, init=f"--from {repository}", prepare=use_small_disk, config=config, healthy=False) as restored:
         wait_until("seven chunkservers", lambda: len(live_servers(restored)) == 7)
         restored.quorate(f"restore --repository {repository} --finish", timeout=600)
-        print(restored.quorate("fs health"))
+        print(eventually(lambda: restored.quorate("fs health")))
         check(restored.admin)
         eventually(lambda: restored.quorate("fs fsck --read"))
 
