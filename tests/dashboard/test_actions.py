@@ -57,7 +57,7 @@ def manage_users(console):
 
 def manage_redis_instances(console):
     def cache():
-        return [it[key] for it in console.get("/redis/instances") for key in ("name", "maxmemory", "policy", "durability")]
+        return [it[key] for it in console.get("/redis/instances") if it["name"] == "cache" for key in ("name", "maxmemory", "policy", "durability")]
 
     console.open("redis")
     console.refused("Create a Redis instance", "name", name=MARKUP)

@@ -124,7 +124,11 @@ def check_reads(node: Node, reads: Any) -> None:
     writer, app = Writer(node), json.loads((node.cluster.admin.home / "app.json").read_text())
     writer.app = writer.admin.but(s3_key=(app["access_key"], app["secret_key"]))
     for kind, request, expected in stable(reads):
-        assert known_part(writer.answer(kind, request), expected) == expected, request
+        answer = writer.answer(kind, request)
+        if request == "redis list":
+            # A later build also lists `default`.
+            answer = [[it for it in answer[0] if it["name"] != "default" or it["name"] in [it["name"] for it in expected[0]]]]
+        assert known_part(answer, expected) == expected, request
 
 
 if __name__ == "__main__":

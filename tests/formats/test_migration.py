@@ -125,7 +125,7 @@ def test_three_nodes_with_different_logs_keep_every_acknowledged_write(first):
             assert all("nothing was changed" in migrate(node) for node in cluster)
             cluster.start()
             check_data(cluster, reads, notes)
-            assert list(instances(cluster)) == ["wide"] and {retry(client.get, number) for number in range(20)} == {b"new"}
+            assert list(instances(cluster)) == ["default", "wide"] and {retry(client.get, number) for number in range(20)} == {b"new"}
 
 
 def test_kills_while_the_namespace_moves_into_page_files_lose_nothing_and_a_new_node_joins():

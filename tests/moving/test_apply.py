@@ -77,7 +77,7 @@ def test_what_the_cluster_would_refuse_is_found_before_any_change(tmp_path):
         with step("instances that fit only one by one"):
             file.write_text("".join(f'[redis.i{number}]\nmaxmemory = "8M"\n' for number in range(200)))
             cluster.admin.fails(f"quorate apply {file}", "line ", "nothing was changed", code=65)
-        assert cluster.admin.request("GET", "/redis/instances").json() == []
+        assert [it["name"] for it in cluster.admin.request("GET", "/redis/instances").json()] == ["default"]
         with step("a late failure says what was made"):
             cluster.admin.webhdfs().put("/taken", b"a file")
             file.write_text(first + "[buckets.taken]")

@@ -5,7 +5,7 @@ import json
 import pytest
 import redis
 
-from tests.harness import Cluster, LocalCluster, step
+from tests.harness import Cluster, LocalCluster, step, wait_until
 from tests.s3.objects import browse
 
 SETTINGS = """[redis.default]
@@ -45,7 +45,7 @@ def test_a_public_bucket_with_cors_and_the_default_instances_policy(kind, tmp_pa
             return done
 
         assert "made 4 changes" in apply(SETTINGS)
-        assert eviction(admin.redis()) == "allkeys-lru"
+        wait_until("the policy", lambda: eviction(admin.redis()) == "allkeys-lru")
         s3.put_object(Bucket="media", Key="logo", Body=b"1")
         assert [browse(admin, *it).status for it in [("/media/logo",), ("/media",), ("/media/logo", "PUT", b"2")]] == [200, 403, 403]
         assert browse(admin, "/media/new", "OPTIONS", headers=PREFLIGHT).status == 200
@@ -93,7 +93,8 @@ def test_an_application_keeps_its_redis_password(tmp_path):
         with step("a password in the environment does not lead the policy to another instance"):
             file.write_text('[redis.default]\npolicy = "allkeys-lru"')
             cluster.admin.shell(f"REDISCLI_AUTH=dev quorate apply {file}")
-            assert [eviction(cluster.admin.redis(password=it)) for it in (None, "dev")] == ["allkeys-lru", "noeviction"]
+            wait_until("the policy", lambda: eviction(cluster.admin.redis()) == "allkeys-lru")
+            assert eviction(cluster.admin.redis(password="dev")) == "noeviction"
         with step("a password that two instances have chooses neither"):
             file.write_text(instance(tmp_path, "early", "dev"))
             cluster.quorate(f"apply {file}")
@@ -109,9 +110,8 @@ def test_a_port_with_a_password_file_takes_only_long_passwords(tmp_path):
         file.write_text(instance(tmp_path, "jobs", "x" * 15))
         cluster.admin.fails(f"quorate apply {file}", "line 1", "at least 16 characters", code=65)
         file.write_text(instance(tmp_path, "jobs", "x" * 16) + '[redis.default]\npolicy = "allkeys-lru"')
-        cluster.admin.fails(f"quorate apply {file}", "set REDISCLI_AUTH", code=1)
-        assert "made 2 changes" in cluster.admin.shell(f"REDISCLI_AUTH=of-default quorate apply {file}")
-        assert eviction(cluster.admin.redis(password="of-default")) == "allkeys-lru"
+        assert "made 2 changes" in cluster.quorate(f"apply {file}")
+        wait_until("the policy", lambda: eviction(cluster.admin.redis(password="of-default")) == "allkeys-lru")
 
 
 def test_scripts_and_libraries_of_valkey_run_and_survive_a_restart():

@@ -1,4 +1,4 @@
-"""Finds and waits for the chain of the instance `default`, and for the shards of named instances."""
+"""Finds and waits for the first chain of the instance `default`, and for the shards of instances."""
 
 import itertools
 import re

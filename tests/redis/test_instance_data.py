@@ -70,7 +70,7 @@ def test_several_files_become_shards(shared, expected):
 ])
 def test_bad_input_creates_nothing(shared, bad_files, command, cause):
     shared.admin.fails(f"quorate {command}", cause)
-    assert set(instances(shared)) == {"big"}
+    assert set(instances(shared)) == {"big", "default"}
 
 
 def test_an_export_changes_the_number_of_shards(shared, admin, expected):

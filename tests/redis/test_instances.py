@@ -34,7 +34,7 @@ def test_the_list_and_the_status_describe_an_instance(cluster, users):
 
 def check_unchanged(cluster):
     listed = instances(cluster)
-    assert set(listed) == {"blog", "shop"} and (listed["shop"]["maxmemory"], listed["shop"]["replicas"]) == (32 * MIB, 3)
+    assert set(listed) == {"blog", "default", "shop"} and (listed["shop"]["maxmemory"], listed["shop"]["replicas"]) == (32 * MIB, 3)
 
 
 @pytest.mark.parametrize(("command", "cause"), [

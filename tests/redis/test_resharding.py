@@ -21,18 +21,22 @@ KEYS = 2000
 @pytest.fixture
 def cluster(four_nodes):
     yield four_nodes
-    for name in instances(four_nodes):
+    for name in instances(four_nodes).keys() - {"default"}:
         four_nodes.quorate(f"redis delete {name} --yes")
 
 
 def create(cluster, name, flags=""):
     user = create_instance(cluster, name, f"--maxmemory 16M {flags}")
     settled(cluster, name)
+    fill(user, name)
+    return user
+
+
+def fill(user, name=""):
     with user.redis(instance=name).pipeline(transaction=False) as pipeline:
         for number in range(KEYS):
             pipeline.set(f"key:{number}", number)
         pipeline.execute()
-    return user
 
 
 def check_keys(user, name):

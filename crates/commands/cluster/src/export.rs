@@ -127,7 +127,7 @@ impl Redis {
         let what = format!("export the Redis instance {name}");
         let cluster = Cluster::find()?;
         let mut read = |call| take(cluster.snapshot(call).map_err(|fault| explain(&what, fault))?);
-        if name == DEFAULT {
+        if name == DEFAULT && !cluster.has_default_moved().map_err(|fault| explain(&what, fault))? {
             return read(api::SNAPSHOT.at(REDIS_CHAIN.name));
         }
         let refused = |cause| {

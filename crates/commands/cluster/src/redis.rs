@@ -17,11 +17,12 @@ use quorate_management::api::users;
 use quorate_runtime::cluster::users::{Grant, check_name};
 use quorate_server::health::{Shard, shards};
 use quorate_server::redis_api::{self as api, Deleted, InstanceReply};
-use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
+use quorate_server::{REDIS_CHAIN, RedisInstance, RedisOptions, RedisState, ServicesStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::instance::DEFAULT;
 use crate::redis_resharding::{self, parse_shards};
 
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
@@ -59,7 +60,7 @@ enum Action {
         #[arg(long, value_name = "N")]
         shards: Option<usize>,
     },
-    /// List the instances besides `default`
+    /// List the instances
     #[command(after_help = "Example:\n  quorate redis list --json")]
     List,
     /// Change an instance while it serves
@@ -88,7 +89,7 @@ enum Action {
   quorate redis recover default                  says what would be lost, and exits with 1
   quorate redis recover default --accept-loss")]
     Recover {
-        /// Instance name, or `default`
+        /// Instance name
         name: String,
         /// Give up the writes that only absent replicas have
         #[arg(long)]
@@ -111,8 +112,15 @@ enum Action {
 #[derive(Args)]
 struct Name {
     /// Instance name
-    #[arg(value_parser = |text: &str| check_name(text).map(|()| text.to_owned()))]
+    #[arg(value_parser = parse_name)]
     name: String,
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    if text != DEFAULT {
+        check_name(text)?;
+    }
+    Ok(text.into())
 }
 
 #[derive(Args)]
@@ -250,6 +258,35 @@ pub(crate) fn shards_of<'a>(cluster: &'a Cluster, name: &str) -> Vec<Shard<'a>> 
     shards(cluster.nodes()).remove(name).unwrap_or_default()
 }
 
+/// The keys and the bytes of a chain, unless it is down.
+pub(crate) fn data_of(cluster: &Cluster, chain: &str) -> Option<(usize, u64)> {
+    if chain != REDIS_CHAIN.name {
+        let shards = shards(cluster.nodes());
+        let found =
+            shards.values().flatten().filter_map(Shard::newest).find(|it| it.chain == chain)?;
+        return Some((found.keys, found.memory_bytes));
+    }
+    let is_used = cluster.nodes().flat_map(|node| &node.views).any(|view| view.name == chain);
+    let replicas = cluster.nodes().map(|node| &node.services.redis);
+    let newest = replicas
+        .filter(|it| !is_used || it.state == RedisState::Serving)
+        .max_by_key(|it| it.applied)?;
+    Some((newest.keys, newest.memory_bytes))
+}
+
+/// The policy of `default` may come from `CONFIG SET` or from a backup, and then only its first chain knows it.
+pub(crate) fn with_live_policy(cluster: &Cluster, mut instance: RedisInstance) -> RedisInstance {
+    let replicas = cluster.nodes().map(|node| &node.services.redis);
+    if instance.policy == "noeviction"
+        && instance.shards.iter().any(|it| it.chain == REDIS_CHAIN.name)
+        && let Some(newest) =
+            replicas.filter(|it| !it.policy.is_empty()).max_by_key(|it| it.applied)
+    {
+        instance.policy.clone_from(&newest.policy);
+    }
+    instance
+}
+
 /// The URL names the node that is best for the first shard, if this machine can reach it.
 fn url(cluster: &Cluster, InstanceReply { instance, password }: &InstanceReply) -> Option<String> {
     let ports = cluster.ports(Api::Redis).ok()?;
@@ -258,8 +295,12 @@ fn url(cluster: &Cluster, InstanceReply { instance, password }: &InstanceReply) 
     let best = primary.and_then(|node| node.ports.get("redis")).filter(|port| ports.contains(port));
     let port = best.or(ports.first().copied())?;
     let scheme = if port.tls { "rediss" } else { "redis" };
-    let password = quorate_s3::encode(password.as_ref()?);
-    Some(format!("{scheme}://{}:{password}@{}", instance.name, port.address))
+    let login = match password {
+        Some(password) => format!("{}:{}@", instance.name, quorate_s3::encode(password)),
+        None if instance.name == DEFAULT => String::new(),
+        None => return None,
+    };
+    Some(format!("{scheme}://{login}{}", port.address))
 }
 
 fn describe(instance: &RedisInstance) -> String {
@@ -287,6 +328,7 @@ struct Usage<'a> {
 
 fn list(cluster: &Cluster) -> Output {
     let instances = ask(cluster, "list the instances", api::LIST)?;
+    let instances = Vec::from_iter(instances.into_iter().map(|it| with_live_policy(cluster, it)));
     let mut table = Table::new([
         left("instance"),
         right("keys"),
@@ -300,11 +342,11 @@ fn list(cluster: &Cluster) -> Output {
     let mut values = Vec::new();
     for instance in &instances {
         // A sum is unknown while a shard is down.
-        let shards = shards_of(cluster, &instance.name);
-        let all = Vec::from_iter(shards.iter().filter_map(Shard::newest));
-        let all = (all.len() == instance.shards.len()).then_some(all);
-        let keys = all.as_ref().map(|all| all.iter().map(|it| it.keys).sum::<usize>());
-        let memory = all.map(|all| all.iter().map(|it| it.memory_bytes).sum::<u64>());
+        let all = Option::<Vec<_>>::from_iter(
+            instance.shards.iter().map(|it| data_of(cluster, &it.chain)),
+        );
+        let keys = all.as_ref().map(|all| all.iter().map(|(keys, _)| keys).sum::<usize>());
+        let memory = all.map(|all| all.iter().map(|(_, bytes)| bytes).sum::<u64>());
         table.row([
             instance.name.as_str().into(),
             keys.map_or("?".into(), |keys| keys.into()),
@@ -325,11 +367,7 @@ fn list(cluster: &Cluster) -> Output {
             shards.map_or("no shards".into(), |it| counted(it as u64, "shard"))
         ))
     });
-    let text = match instances.is_empty() {
-        true => "only `default` exists; `quorate redis create NAME` adds an instance".into(),
-        false => table.text(colours()) + &String::from_iter(changes),
-    };
-    Ok((json!(values), text))
+    Ok((json!(values), table.text(colours()) + &String::from_iter(changes)))
 }
 
 pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions, is_forced: bool) -> Output {
@@ -390,8 +428,10 @@ pub(crate) fn check_data_fits(
 fn show_url(cluster: &Cluster, name: &str) -> Output {
     let what = format!("print the URL of {name}");
     let answer = ask(cluster, &what, api::PASSWORD.at(name))?;
-    if answer.password.is_none() {
-        let help = format!("`quorate user add USER --grant redis@{name}` prints one");
+    // A cluster without users refuses to list them.
+    if answer.password.is_none() && (name != DEFAULT || ask(cluster, &what, users::LIST).is_ok()) {
+        let grant = if name == DEFAULT { "redis".into() } else { format!("redis@{name}") };
+        let help = format!("`quorate user add USER --grant {grant}` prints one");
         return Err(Failure::new(
             Kind::Refused,
             what,

@@ -8,12 +8,10 @@ use quorate_cli::request::{self, WithJson};
 use quorate_cli::target::Survey;
 use quorate_contracts::Feature;
 use quorate_runtime::status::names;
+use quorate_server::ServicesStatus;
 use quorate_server::health::{ChainOutage, IdleReplica};
 use quorate_server::redis_api::{self as api, RecoverRequest};
-use quorate_server::{REDIS_CHAIN, ServicesStatus};
 use serde_json::{Value, json};
-
-use crate::instance::DEFAULT;
 
 /// How long a replica may take to load its data and to serve, and how often the nodes are asked.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,9 +52,6 @@ pub(crate) fn recover(
 }
 
 fn chains_of(cluster: &Cluster, instance: &str, what: &str) -> Result<Vec<String>, Failure> {
-    if instance == DEFAULT {
-        return Ok(vec![REDIS_CHAIN.name.into()]);
-    }
     let instances = request::ask(&cluster.voter(), what, api::LIST, CHECK)?;
     let found = instances.into_iter().find(|it| it.name == instance).ok_or_else(|| {
         Failure::new(Kind::Refused, what, "there is no such instance", "see `quorate redis list`")

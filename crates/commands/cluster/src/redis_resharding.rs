@@ -6,7 +6,7 @@ use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_server::RedisInstance;
 use quorate_server::redis_api as api;
 
-use crate::redis::{Cluster, ask};
+use crate::redis::{Cluster, ask, data_of};
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -81,7 +81,11 @@ fn progress(cluster: &Cluster, instance: &RedisInstance) -> String {
         let replicas = nodes().flat_map(|node| &node.services.redis.instances);
         replicas.filter(|it| it.chain == *chain).map(|it| it.keys).max().unwrap_or(0)
     };
-    let old: usize = instance.shards.iter().map(|shard| keys(&shard.chain)).sum();
+    let old = instance
+        .shards
+        .iter()
+        .filter_map(|it| data_of(latest.as_ref().unwrap_or(cluster), &it.chain));
+    let old: usize = old.map(|(keys, _)| keys).sum();
     let new: usize = instance.change.iter().flat_map(|change| &change.chains).map(keys).sum();
     let retry =
         instance.failure.as_ref().map(|cause| format!("; it has started again, because {cause}"));

@@ -33,15 +33,22 @@ async fn change(
             *value = (settings.parse)(key, text).map_err(ApiError::invalid)?;
         }
     }
-    for (key, value) in changes.clone() {
-        let objection = admin.ask(TIMEOUT, async move |node| {
-            node.services.objection(Intent::Set(&key, &value)).await
-        });
-        objection.await?.map_or(Ok(()), |cause| Err(RecordError::Refused(cause)))?;
-    }
-    let stored = settings.change(admin.records(), &changes).await.map_err(ApiError::from);
-    if stored.is_ok() {
-        tracing::info!(changes = %json!(changes), "changed the cluster's settings");
-    }
+    let stored = admin.configure(&changes).await;
     Ok((AuditDetail::of(json!(changes).to_string()), stored.map(Json)))
+}
+
+impl AdminHandle {
+    /// Changes settings of the cluster, unless a service objects. Returns the values of all.
+    pub async fn configure(&self, changes: &Values) -> Result<Values, ApiError> {
+        for (key, value) in changes.clone() {
+            let objection = self.ask(TIMEOUT, async move |node| {
+                node.services.objection(Intent::Set(&key, &value)).await
+            });
+            objection.await?.map_or(Ok(()), |cause| Err(RecordError::Refused(cause)))?;
+        }
+        let settings = self.ask(TIMEOUT, async |node| node.settings.clone()).await?;
+        let stored = settings.change(self.records(), changes).await?;
+        tracing::info!(changes = %json!(changes), "changed the cluster's settings");
+        Ok(stored)
+    }
 }

@@ -64,7 +64,8 @@ impl AcceptorSetup {
     }
 
     fn must_accept(&self) -> bool {
-        !self.node.route.borrow().is_local || !self.node.instances.borrow().instances.is_empty()
+        !self.node.route.borrow().is_local
+            || !self.node.instances.borrow().instances.has_only_first_chain()
     }
 
     /// Waits until [`Self::must_accept`] may have changed. Returns false once the node stops.
@@ -157,7 +158,7 @@ impl Acceptor {
     async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) -> Option<()> {
         let (channel, peer, slot) = Box::pin(open(accepted, port)).await?;
         let mut greeting = Greeting::default();
-        let has_instances = !self.node.instances.borrow().instances.is_empty();
+        let has_instances = !self.node.instances.borrow().instances.has_only_first_chain();
         let name = {
             let login = self.read_login(&channel, port, &mut greeting);
             match self.users.is_enforced() {
@@ -167,9 +168,10 @@ impl Acceptor {
             }
         };
         let state = self.node.instances.borrow().clone();
-        let served = match name.as_str() {
-            DEFAULT_INSTANCE => None,
-            name => Some(Served::of(name, state.instances.live.get(name)?)?),
+        let served = match state.instances.live.get(&name) {
+            Some(instance) => Served::of(&name, instance, port).ok()?,
+            None if name == DEFAULT_INSTANCE => None,
+            None => return None,
         };
         let start = || GatewayThread::start(self.node.clone(), served.clone());
         let gateway =

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use crate::chains::{ChainRoute, GatewayDialler, InstanceState};
 use quorate_chain::Instance;
 use quorate_contracts::{Feature, NodeId, Time};
-use quorate_redis::{DEFAULT_INSTANCE, GatewayConfig, Guards, Peer, ShardNodes, SlotMap};
+use quorate_redis::{DEFAULT_INSTANCE, GatewayConfig, Guards, Peer, Port, ShardNodes, SlotMap};
+use quorate_roster::MalformedRecord;
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::PlacementWatch;
@@ -58,25 +59,43 @@ pub(super) struct Arrival {
     pub(super) input: Vec<u8>,
 }
 
-/// The named instance that a gateway serves. The default instance has none.
+/// The record that a gateway serves. The first chain's gateway has none.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Served {
     name: String,
-    /// A router follows its instance to new shards. Any other gateway ends with its chain.
-    is_router: bool,
-    /// So this is the instance's identity for a router, and otherwise the id of its chain.
+    kind: Kind,
+    /// The instance's identity for a router, which follows it to new shards. Any other gateway ends with its chains,
+    /// and has their id.
     id: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Plain,
+    Router,
+    /// It takes the Sentinel clients of `default` to the first shard, which knows the masters of all instances.
+    Sentinel,
 }
 
 impl Served {
     /// The gateway that a new client of an instance needs.
-    pub(super) fn of(name: &str, instance: &Instance) -> Option<Self> {
-        let is_router = Stored::of(name, instance).ok()?.has_slots(instance);
-        Some(Self { name: name.into(), is_router, id: Self::id_of(instance, is_router) })
+    pub(super) fn of(
+        name: &str,
+        instance: &Instance,
+        port: Port,
+    ) -> Result<Option<Self>, MalformedRecord> {
+        let has_slots = Stored::of(name, instance)?.has_slots(instance);
+        let kind = match has_slots {
+            false if instance.is_first_chain(name) => return Ok(None),
+            _ if name == DEFAULT_INSTANCE && port == Port::Sentinel => Kind::Sentinel,
+            true => Kind::Router,
+            false => Kind::Plain,
+        };
+        Ok(Some(Self { name: name.into(), kind, id: Self::id_of(instance, kind) }))
     }
 
-    fn id_of(instance: &Instance, is_router: bool) -> u32 {
-        if is_router { instance.identity() } else { instance.id }
+    fn id_of(instance: &Instance, kind: Kind) -> u32 {
+        if kind == Kind::Router { instance.identity() } else { instance.id }
     }
 }
 
@@ -139,7 +158,7 @@ impl GatewayThread {
 struct Settings {
     config: GatewayConfig,
     map: Option<SlotMap>,
-    /// Each shard's route, with the name of its chain if the instance is named.
+    /// Each shard's route, with the name of its chain unless that is the first chain.
     shards: Vec<(Option<String>, ChainRoute)>,
     /// Whether the instance now needs the other kind of gateway.
     is_closing: bool,
@@ -154,33 +173,38 @@ impl NodeFacts {
             input_bytes: (2 * limits.input_bytes as usize).max(INPUT_BYTES_MIN),
             reply_bytes: limits.output_bytes as usize,
         };
-        let Some(Served { name, is_router, id }) = served else {
-            let shards = vec![(None, self.route.borrow().clone())];
+        let state = self.instances.borrow().clone();
+        let first_chain = (None, self.route.borrow().clone());
+        let Some(Served { name, kind, id }) = served else {
+            let record = state.instances.live.get(DEFAULT_INSTANCE);
             return Some(Settings {
                 config: config(self.guards, *self.limits.borrow()),
                 map: None,
-                shards,
-                is_closing: false,
+                shards: vec![first_chain],
+                is_closing: record
+                    .is_some_and(|it| it.resharding.is_changing || it.resharding.switches > 0),
             });
         };
-        let state = self.instances.borrow().clone();
         let instance =
-            state.instances.live.get(name).filter(|it| Served::id_of(it, *is_router) == *id)?;
+            state.instances.live.get(name).filter(|it| Served::id_of(it, *kind) == *id)?;
         let stored = Stored::of(name, instance).ok()?;
         let shard = |number| {
+            if instance.is_first_chain(name) {
+                return first_chain.clone();
+            }
             let chain = instance.chain(name, number);
             let unknown = ChainRoute { is_local: false, replicas: Vec::new() };
             let route = state.routes.get(&chain).cloned().unwrap_or(unknown);
             (Some(chain), route)
         };
+        let is_router = *kind == Kind::Router;
+        let needs_password = self.guards.needs_password && name == DEFAULT_INSTANCE;
+        let shards = if is_router { instance.shards.len() } else { 1 };
         Some(Settings {
-            config: config(
-                Guards { needs_password: false, ..self.guards },
-                stored.limits(instance),
-            ),
-            is_closing: stored.has_slots(instance) != *is_router,
+            config: config(Guards { needs_password, ..self.guards }, stored.limits(instance)),
+            is_closing: *kind != Kind::Sentinel && stored.has_slots(instance) != is_router,
             map: is_router.then(|| self.slot_map(instance, &stored, state.version)),
-            shards: (0..instance.shards.len()).map(shard).collect(),
+            shards: (0..shards).map(shard).collect(),
         })
     }
 

@@ -53,29 +53,34 @@ pub(super) fn choose(
     instances: &Instances,
     users: Option<&Users>,
 ) -> Choice {
-    let (name, password) = match request {
-        FirstRequest::Login { name, password } => (name, password),
+    let (choice, is_loader) = match request {
+        FirstRequest::Login { name, password } => {
+            let choice = match users.map(|users| users.by_token(&String::from_utf8_lossy(password)))
+            {
+                Some(Some(login)) => for_user(&login.user, name),
+                Some(None) => Choice::default_instance(),
+                None => for_password(name, password, instances),
+            };
+            (choice, split_login(name).is_some_and(|(user, _)| user == LOADER.as_bytes()))
+        }
         FirstRequest::Other if users.is_some() && port == Port::Data => {
             return Choice::Refuse("NOAUTH Authentication required.".into());
         }
-        _ => return Choice::default_instance(),
+        _ => (Choice::default_instance(), false),
     };
-    let choice = match users.map(|users| users.by_token(&String::from_utf8_lossy(password))) {
-        Some(Some(login)) => for_user(&login.user, name),
-        Some(None) => Choice::default_instance(),
-        None => for_password(name, password, instances),
-    };
-    let is_loader = split_login(name).is_some_and(|(user, _)| user == LOADER.as_bytes());
-    match &choice {
-        Choice::Instance(chosen) if chosen != DEFAULT_INSTANCE => match stored(instances, chosen) {
-            Err(malformed) => Choice::Refuse(format!("ERR {malformed}")),
-            Ok(None) => Choice::Refuse(format!("ERR there is no Redis instance '{chosen}'")),
-            Ok(Some(stored)) if stored.is_loading && !is_loader => Choice::Refuse(format!(
-                "LOADING the instance '{chosen}' is being imported or restored"
-            )),
-            Ok(Some(_)) => choice,
-        },
-        _ => choice,
+    let Choice::Instance(chosen) = &choice else { return choice };
+    let is_default = chosen == DEFAULT_INSTANCE;
+    match stored(instances, chosen) {
+        Err(malformed) => Choice::Refuse(format!("ERR {malformed}")),
+        Ok(None) if !is_default => {
+            Choice::Refuse(format!("ERR there is no Redis instance '{chosen}'"))
+        }
+        // Its Sentinel clients also ask for the other instances.
+        Ok(_) if is_default && port == Port::Sentinel => choice,
+        Ok(Some(stored)) if stored.is_loading && !is_loader => {
+            Choice::Refuse(format!("LOADING the instance '{chosen}' is being imported or restored"))
+        }
+        Ok(_) => choice,
     }
 }
 

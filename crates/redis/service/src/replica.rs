@@ -48,7 +48,7 @@ pub(super) struct Settings {
 }
 
 /// An [`InstanceConfig`] on its way to the process.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct InstanceSettings {
     pub(super) name: String,
     pub(super) slots: Option<[u16; 2]>,
@@ -95,7 +95,17 @@ impl From<InstanceSettings> for InstanceConfig {
         let master = |KnownMaster { name, primary, replicas }| Master { name, primary, replicas };
         let slots = slots.map(|[first, last]| Slots { first, last });
         let other_masters = other_masters.into_iter().map(master).collect();
-        Self { name, slots, policy, other_masters, has_neighbours, cancelled_attempts, is_retired }
+        let needs_router = slots.is_some();
+        Self {
+            name,
+            slots,
+            policy,
+            other_masters,
+            has_neighbours,
+            cancelled_attempts,
+            is_retired,
+            needs_router,
+        }
     }
 }
 

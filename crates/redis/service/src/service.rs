@@ -1,7 +1,6 @@
 //! Plugs the Redis service into the node: opens its ports and starts its chain.
 
 use std::any::Any;
-use std::cell::RefCell;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +10,6 @@ use std::time::Duration;
 
 use crate::chains::{Chain, ChainSetup, InstanceChains};
 use quorate_admin::{Page, Web};
-use quorate_chain::Instances;
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind, SentinelConfig};
 use quorate_roster::{Replicas, Role};
@@ -27,7 +25,8 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
-    Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Departure, Figure, Holding, Intent, LocalFuture, NodeService, OpenContext, Running, Start,
+    StartContext,
 };
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::threads::Remote;
@@ -37,7 +36,7 @@ use tokio::sync::watch;
 
 use super::acceptor::AcceptorSetup;
 use super::gateway::NodeFacts;
-use super::instances::{self, Manager, Processes};
+use super::instances::{self, FirstChain, Manager, Processes};
 use super::limits::{ProcessLimits, SIZING};
 use super::replica::{PORTS, Settings};
 use super::status::{Observer, meters};
@@ -68,7 +67,9 @@ fn restore(
     snapshot: &mut dyn std::io::Read,
     _: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
-    Ok(Box::new(read_snapshot::<quorate_redis::Store>(snapshot)?))
+    let mut store = read_snapshot::<quorate_redis::Store>(snapshot)?;
+    store.reset_for_new_cluster();
+    Ok(Box::new(store))
 }
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
@@ -158,7 +159,8 @@ impl NodeService for Config {
                     report_while_unused(node.node(), placement, demand),
                 );
             }
-            let (instances, manager) = host_instances(node, &chain, &settings);
+            let default = FirstChain::new(chain.clone(), config, settings.clone());
+            let (instances, manager) = host_instances(node, &default, &settings);
             let limits = watch::Sender::new(settings.limits);
             let is_stopping = watch::Sender::new(false);
             let facts = NodeFacts {
@@ -180,12 +182,10 @@ impl NodeService for Config {
             let users = node.users.clone();
             let acceptor = AcceptorSetup { ports: gateway_ports, tls, users, node: facts };
             spawn_essential("redis acceptor supervisor", acceptor.start_on_demand());
-            let default =
-                Rc::new(DefaultInstance { chain, state: RefCell::new((config, settings)) });
-            let masters = default.clone().follow_masters(instances, node.placement.clone());
-            spawn_essential("Redis' masters", masters);
+            let records = default.clone().follow_records(instances.clone(), node.placement.clone());
+            spawn_essential("Redis' first chain", records);
             let budgets = node.budgets.clone();
-            Ok(Box::new(RunningRedis { default, is_stopping, budgets, limits }))
+            Ok(Box::new(RunningRedis { default, instances, is_stopping, budgets, limits }))
         })))
     }
 
@@ -235,15 +235,16 @@ impl NodeService for Config {
 /// Runs the chains of named instances, and lets the admin port manage them.
 fn host_instances(
     node: &mut StartContext<'_>,
-    chain: &Chain,
+    first_chain: &Rc<FirstChain>,
     default: &Settings,
 ) -> (InstanceChains, Remote<Manager>) {
     let address = default.client_address.clone();
     node.published.send_modify(|all| _ = all.insert(instances::ADDRESS.into(), address));
     let processes = Processes { default: default.clone(), refusals: node.users.refusals().clone() };
-    let chains = chain.host_instances(node, INSTANCE_LANE, processes);
+    let chains = first_chain.chain.host_instances(node, INSTANCE_LANE, processes);
     let manager = Remote::new(Rc::new(Manager {
         chains: chains.clone(),
+        first_chain: first_chain.clone(),
         level: node.level.clone(),
         has_users: default.has_users,
         is_secured: default.password.is_some() || default.needs_tls,
@@ -253,10 +254,11 @@ fn host_instances(
     (chains, manager)
 }
 
-/// Until its first client connects, the chain has no head that could give up its memory. Any
-/// voter makes its first claim. Only one changes that, since voters with different settings would
+/// Until its first client connects, and after `default` has left it, the chain has no head that could give up its
+/// memory. Any voter makes its first claim. Only one changes that, since voters with different settings would
 /// overwrite each other forever.
-async fn report_while_unused(own: NodeId, placement: PlacementWatch, demand: DemandGauge) {
+async fn report_while_unused(own: NodeId, mut placement: PlacementWatch, demand: DemandGauge) {
+    let mut was_used = false;
     loop {
         let cluster = placement.borrow().clone();
         let table = &cluster.table;
@@ -264,8 +266,14 @@ async fn report_while_unused(own: NodeId, placement: PlacementWatch, demand: Dem
             table.groups.get(&CHAIN.group).map(|it| &it.replicas)
             && !nodes.is_empty()
         {
-            demand.set_stands_in(false);
-            return demand.set(demand.get().data_bytes, false);
+            if !std::mem::replace(&mut was_used, true) {
+                demand.set_stands_in(false);
+                demand.set(demand.get().data_bytes, false);
+            }
+            if placement.changed().await.is_err() {
+                return;
+            }
+            continue;
         }
         let rows = table.nodes.iter().filter(|(node, row)| {
             cluster.role(**node) == Some(Role::Voter)
@@ -314,48 +322,9 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
     })
 }
 
-/// The default instance's chain, and what its process is told.
-struct DefaultInstance {
-    chain: Chain,
-    state: RefCell<(Config, Settings)>,
-}
-
-impl DefaultInstance {
-    fn change(&self, change: impl FnOnce(&mut Config, &mut Settings)) {
-        let (config, settings) = &mut *self.state.borrow_mut();
-        change(config, settings);
-        self.chain.set_limits(config.chain_limits(settings));
-    }
-
-    /// Tells the process where the named instances are, for its Sentinel clients, and whether
-    /// there have been any, for its logins.
-    async fn follow_masters(
-        self: Rc<Self>,
-        instances: InstanceChains,
-        mut placement: PlacementWatch,
-    ) {
-        let mut state = instances.watch();
-        loop {
-            let masters = instances::masters(&state.borrow().instances, &placement.borrow());
-            let has_neighbours = state.borrow().instances != Instances::default();
-            let old = self.state.borrow().1.instance.clone();
-            if old.other_masters != masters || old.has_neighbours != has_neighbours {
-                self.change(|_, settings| {
-                    settings.instance.other_masters = masters;
-                    settings.instance.has_neighbours = has_neighbours;
-                });
-            }
-            tokio::select! {
-                Ok(()) = state.changed() => {}
-                Ok(()) = placement.changed() => {}
-                else => return,
-            }
-        }
-    }
-}
-
 struct RunningRedis {
-    default: Rc<DefaultInstance>,
+    default: Rc<FirstChain>,
+    instances: InstanceChains,
     /// Tells the acceptor and the gateways to stop. It closes once the clients have their replies.
     is_stopping: watch::Sender<bool>,
     budgets: Budgets,
@@ -400,7 +369,21 @@ impl Running for RunningRedis {
     }
 
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
-        Box::pin(self.default.chain.back_up(status))
+        Box::pin(async {
+            if self.instances.current().has_default_moved() {
+                let cause = "`default` has changed its shards, and is saved like the other instances; \
+                             use a build from 0.3.0 on";
+                return Err(io::Error::other(cause));
+            }
+            self.default.chain.back_up(status).await
+        })
+    }
+
+    fn objection<'a>(&'a self, intent: Intent<'a>) -> LocalFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let Intent::Set(key, value) = intent else { return None };
+            FirstChain::objection(&self.instances.current(), key, value)
+        })
     }
 
     fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {

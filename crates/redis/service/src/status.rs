@@ -78,6 +78,12 @@ pub struct Status {
     pub keys: usize,
     /// The memory that counts against `maxmemory`.
     pub memory_bytes: u64,
+    /// The eviction policy in force.
+    pub policy: String,
+    /// Whether it has keys in other databases than 0.
+    pub has_other_databases: bool,
+    /// The commands of this node's clients that have used several slots in the last hour.
+    pub crossing_commands: Vec<String>,
     /// The number of clients connected to this node.
     pub connections: usize,
     /// The number of commands from this node's clients.
@@ -135,7 +141,6 @@ pub(super) struct Details {
     /// The `maxmemory` of `CONFIG SET`.
     lowered_bytes: Option<u64>,
     pub(super) evicts: bool,
-    pub(super) crossing_commands: Vec<String>,
     blocked_clients: u64,
     slow_log_len: u64,
     connections_received: u64,
@@ -154,7 +159,7 @@ pub(super) struct Details {
     pub(super) evicted: u64,
     /// For each database: its index, the number of keys, and the number of keys that have an expiry
     /// time.
-    pub(super) databases: Vec<(usize, usize, usize)>,
+    databases: Vec<(usize, usize, usize)>,
     /// For each command: its name, the number of calls, and the total time in microseconds.
     calls: Vec<(String, u64, u64)>,
 }
@@ -188,6 +193,13 @@ impl Report {
             digests: replica.findings().into(),
             keys: stats.databases.iter().map(|(_, keys, _)| keys).sum(),
             memory_bytes: stats.used_memory,
+            policy: keyspace.setting("maxmemory-policy").unwrap_or_default(),
+            has_other_databases: stats.databases.iter().any(|(db, ..)| *db > 0),
+            crossing_commands: replica
+                .service()
+                .crossing_commands(now)
+                .map(str::to_uppercase)
+                .collect(),
             connections: counters.connected_clients,
             commands: counters.commands,
             writes_refused: replica.service().writes_refused(replica.machine()).map(Into::into),
@@ -197,11 +209,6 @@ impl Report {
         let details = Details {
             lowered_bytes: keyspace.lowered_memory_limit(),
             evicts: keyspace.may_evict(),
-            crossing_commands: replica
-                .service()
-                .crossing_commands(now)
-                .map(str::to_uppercase)
-                .collect(),
             leads: chain.head && status.state == State::Serving,
             blocked_clients: counters.blocked_clients as u64,
             slow_log_len: counters.slow_log_len as u64,

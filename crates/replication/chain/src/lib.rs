@@ -92,9 +92,9 @@ pub use driver::{ChainEnvironment, Driver, DriverConfig, Durability, End, LogDir
 pub use message::{Body, Message};
 pub use outline::Outline;
 pub use placement::{
-    Assignment, CHAINS_MAX, ChainKey, ChainsRole, Cluster, Duty, Instance, InstancePlanner,
-    Instances, LENGTH_DEFAULT, LENGTH_MAX, NoRoom, Planner, Published, Resharding, SHARDS_MAX,
-    Shard, StoredReplica,
+    Assignment, CHAINS_MAX, ChainKey, ChainsRole, Cluster, DEFAULT_INSTANCE, Duty, Instance,
+    InstancePlanner, Instances, LENGTH_DEFAULT, LENGTH_MAX, NoRoom, Planner, Published, Resharding,
+    SHARDS_MAX, Shard, StoredReplica,
 };
 pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;

@@ -111,8 +111,6 @@ pub(crate) struct Declaration {
     pub(super) credentials: Option<PathBuf>,
     pub(super) buckets: Vec<Entry<Bucket>>,
     pub(super) instances: Vec<Entry<RedisOptions>>,
-    /// The eviction policy of the instance `default`.
-    pub(super) default_policy: Option<String>,
     pub(super) users: Vec<Entry<User>>,
 }
 
@@ -212,11 +210,10 @@ impl InstanceText {
         options.password = password.transpose().map_err(at(name))?;
         if name.get_ref() != DEFAULT {
             options.check(name.get_ref()).map_err(at(name))?;
-        } else if options != RedisOptions::default() {
-            return Err(at(name)(
-                "`default` takes only `policy`; `quorate config set` changes its limits, and an \
-                 instance with another name can have a password",
-            ));
+        } else if options.password.is_some() {
+            return Err(at(name)("`default` has the password from `password_file` of `[redis]`"));
+        } else {
+            options.check_values().map_err(at(name))?;
         }
         if let Some(policy) = &self.policy {
             options.policy = Some(policy.get_ref().to_lowercase());
@@ -298,10 +295,6 @@ impl Declaration {
         }
         for (name, instance) in text.redis {
             let value = instance.options(&name, directory)?;
-            if name.get_ref() == DEFAULT {
-                self.default_policy = value.policy;
-                continue;
-            }
             self.instances.push(Entry {
                 line: line_at(name.span().start),
                 name: name.into_inner(),
@@ -343,7 +336,7 @@ mod tests {
             ("[buckets.abc]\npolicy = '{}'", "line 3: The policy lacks Statement"),
             ("[[buckets.abc.cors]]\norigins = ['*']", "line 2: missing field `methods`"),
             ("[buckets.abc]\ncors = [{ origins = ['*'], methods = ['GOT'] }]", "line 2: in `cors`"),
-            ("[redis.default]\nreplicas = 1", "line 2: `default` takes only"),
+            ("[redis.default]\nreplicas = 0", "line 2: an instance has 1 to"),
             ("[redis.default]\npolicy = 'lru'", "line 3: there is no policy"),
             ("[redis.a]\nreplicas = 3\npolicy = 'lru'", "line 4: there is no policy"),
             ("[redis.a]\nmaxmemory = 'much'", "line 3: "),

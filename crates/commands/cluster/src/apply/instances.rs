@@ -11,6 +11,7 @@ use quorate_server::redis_api::{self, InstanceReply, Refused, Wanted};
 use super::file::Entry;
 use super::{Change, Declaration};
 use crate::backup::{Cluster, explain};
+use crate::instance::DEFAULT;
 use crate::redis;
 
 pub(super) fn compare<'a>(
@@ -28,7 +29,7 @@ pub(super) fn compare<'a>(
         if has_users && wanted.password.is_some() {
             return Err(file.mistake(*line, "users log in with their tokens; leave out `password`"));
         }
-        if existing.iter().all(|it| it.name != *name) {
+        if name != DEFAULT && existing.iter().all(|it| it.name != *name) {
             requests.push(Wanted { name: name.clone(), options: wanted.clone() });
             let create = move || redis::create(survey()?, name, wanted.clone()).map(drop);
             changes.push(Change::new(format!("redis {name}: create"), create));
@@ -36,6 +37,7 @@ pub(super) fn compare<'a>(
         }
         let found = cluster.members.ask(redis_api::PASSWORD.at(name)).map_err(failed)?;
         let InstanceReply { instance, password } = found;
+        let instance = redis::with_live_policy(&cluster.survey, instance);
         let shards = instance.cluster.then_some(instance.shards.len());
         for (key, differs) in [
             ("durability", wanted.durability.is_some_and(|it| it != instance.durability)),

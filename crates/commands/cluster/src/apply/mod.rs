@@ -6,12 +6,11 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `file` | reads and checks the file |
-//! | `instances`, `default_instance`, `buckets`, `users` | compare one section with the cluster |
+//! | `instances`, `buckets`, `users` | compare one section with the cluster |
 //! | `retrying` | repeats a request to S3 or Redis |
 //! | `key_file` | the users' keys in a cluster from `quorate up`, which has no users |
 
 mod buckets;
-mod default_instance;
 mod file;
 mod instances;
 mod key_file;
@@ -91,7 +90,6 @@ impl Declaration {
         let named = target::absolute_name().map(PathBuf::from);
         let directory = folder.or(named).map_or_else(target::up_directory, Ok)?;
         let mut changes = instances::compare(self, &cluster, has_users)?;
-        changes.extend(default_instance::compare(self, &cluster)?);
         changes.extend(buckets::compare(self, &cluster, &directory)?);
         changes.extend(match has_users {
             true => users::compare(self, &cluster)?,

@@ -22,8 +22,15 @@ impl Restoring {
         let names = self.manifest.parts.iter().filter_map(|part| part.name.strip_prefix(PREFIX));
         let names = Vec::from_iter(names.filter(|name| !name.contains('/')));
         for name in &names {
-            if let Err(Fault::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
-                print_message(&format!("{PREFIX}{name}: {cause}"));
+            if let Err(Fault::Refused(409, cause)) =
+                self.cluster.check_name_is_free(name, Origin::Backup)
+            {
+                if *name == DEFAULT && self.cluster.has_default_moved().is_ok_and(|it| !it) {
+                    let help = "restore it with `--instance default --as NAME`";
+                    report.left_out.push(format!("{PREFIX}{name}: it has keys already; {help}"));
+                } else {
+                    print_message(&format!("{PREFIX}{name}: {cause}"));
+                }
                 continue;
             }
             match self.load_instance(name, name, &Size::default()) {
@@ -61,7 +68,9 @@ impl Restoring {
     }
 
     fn load_instance(&self, from: &str, to: &str, size: &Size) -> Result<Loaded, Failure> {
-        let (mut options, parts) = if from == DEFAULT {
+        let is_first_chain =
+            from == DEFAULT && self.manifest.part(&format!("{PREFIX}{from}")).is_none();
+        let (mut options, parts) = if is_first_chain {
             (RedisOptions::default(), vec!["redis".to_owned()])
         } else {
             let Listed { options, shards, .. } = self.saved_instance(from)?;
@@ -82,14 +91,14 @@ impl Restoring {
             options.policy = first.keyspace().setting("maxmemory-policy");
         }
         // The login to a named instance replaces that to the default one.
-        if from == DEFAULT {
+        if from == DEFAULT && to != DEFAULT {
             settings.retain(|(name, _)| *name != "requirepass");
             users.retain(|(name, _)| name != DEFAULT);
         }
         // These have no effect, and an instance with the durability `memory` refuses them.
         settings.retain(|(name, _)| !["appendonly", "save"].contains(name));
         // A client's limit applies to each shard, so it would evict keys at another size.
-        if from == DEFAULT || size.is_given() {
+        if is_first_chain || size.is_given() {
             settings.retain(|(name, _)| *name != "maxmemory");
         }
         let mut inputs = vec![Input::of_keyspace(parts[0].clone(), first.keyspace())];

@@ -11,6 +11,7 @@ use quorate_files_service::{LoadError, load_snapshot};
 use quorate_http1::{Client, Head};
 use quorate_management::api;
 use quorate_namespace::{ChunkId, Extent, Namespace};
+use quorate_server::REDIS_CHAIN;
 use quorate_server::{WEB, files_api, find_route};
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -37,7 +38,13 @@ impl LiveCluster for Cluster {
     ) -> Result<(), Fault> {
         let call =
             if part.contains('/') { call_for(Method::GET, part)? } else { api::SNAPSHOT.at(part) };
-        self.members.download(call, |mut response| {
+        // Once `default` has left its first chain, it is saved among the instances.
+        let is_obsolete =
+            || part == REDIS_CHAIN.name && self.has_default_moved().is_ok_and(|it| it);
+        if is_obsolete() {
+            return Ok(());
+        }
+        let downloaded = self.members.download(call, |mut response| {
             let received = if response.status == 204 { Ok(()) } else { receive(&mut response) };
             if let Err(Fault::Unavailable(cause)) = received {
                 return Err(io::Error::other(cause));
@@ -46,7 +53,8 @@ impl LiveCluster for Cluster {
                 print_message(&format!("{part}: {text}"));
             }
             Ok(received)
-        })?
+        });
+        if downloaded.is_err() && is_obsolete() { Ok(()) } else { downloaded? }
     }
 
     fn item_names(&self, service: &str) -> Result<Vec<String>, Fault> {

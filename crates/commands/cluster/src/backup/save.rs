@@ -63,13 +63,14 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
 /// Everything but the files.
 fn steps(records: Option<&[u8]>) -> Vec<Step<'_>> {
     let mut steps = Vec::from_iter(records.map(|bytes| Step::Bytes(RECORDS, bytes)));
-    steps.push(Step::Instances);
     for service in CATALOG.services().filter(|service| service.name != FILES) {
         steps.push(match service.backup {
             Method::Items => Step::Items(service.name),
             Method::Group(..) | Method::Chain(..) => Step::Snapshot(service.name),
         });
     }
+    // These come after Redis' own snapshot, because `default` can become one of them in between.
+    steps.push(Step::Instances);
     steps
 }
 

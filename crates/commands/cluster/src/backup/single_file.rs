@@ -141,7 +141,8 @@ impl Contents {
         store.jump_revision(jump.unix_ms, jump.revisions_min);
         let mut states: Vec<(_, Box<dyn FirstState>)> =
             vec![("zookeeper", Box::new(self.tree)), ("etcd", Box::new(store))];
-        if let Some(redis) = self.redis {
+        if let Some(mut redis) = self.redis {
+            redis.reset_for_new_cluster();
             states.push((REDIS_CHAIN.name, Box::new(redis)));
         }
         let of_service = |(name, state)| (service(name).expect("it is in the catalog"), state);

@@ -27,11 +27,13 @@ use quorate_cli::terminal::bytes;
 use quorate_contracts::Feature;
 use quorate_keyspace::rdb::{Record, rewrite};
 use quorate_keyspace::{Keyspace, Replayed};
+use quorate_server::redis_api::InstanceReply;
 use quorate_server::{RedisInstance, RedisOptions, redis_api, unix_ms};
 use serde_json::{Value, json};
 
 use crate::backup::{Cluster, explain};
 use crate::import::{Destination, summary};
+use crate::redis_resharding;
 use batches::Batches;
 use census::Census;
 use loader::{Loader, PAUSE, TIMEOUT};
@@ -125,7 +127,7 @@ impl Load<'_> {
             return Err(Failure::new(Kind::Refused, what, "the cluster is below level 15", help));
         }
         let batches = Batches::new(random_id(&what)? >> 1, self.options.shards);
-        cluster.check_name_is_free(self.name).map_err(failed)?;
+        cluster.check_name_is_free(self.name, self.origin).map_err(failed)?;
         let mut loader = Loader::new(cluster, self.name)?;
         let census = Census::take(&self, cluster.time_ms().cast_signed())?;
         let needed = census.memory_needed(self.shards().unwrap_or(1));
@@ -134,10 +136,7 @@ impl Load<'_> {
         // Nothing may be evicted, so the policy comes last.
         let policy = self.options.policy.take();
         self.options.loading = Some(true);
-        if let Some(unfinished) = cluster.delete_unfinished(self.name).map_err(failed)? {
-            loader.wait_until_deleted(unfinished.options.password.as_deref())?;
-        }
-        let created = cluster.create_instance(self.name, &self.options).map_err(failed)?;
+        let created = self.create(cluster, &mut loader)?;
         let loaded = Loaded {
             name: self.name.into(),
             census,
@@ -151,6 +150,29 @@ impl Load<'_> {
         self.fill(&mut filled)?;
         filled.loaded.left_out = self.configure(&mut filled.loader)?;
         Ok(filled)
+    }
+
+    /// Returns an empty instance that is marked as loading.
+    fn create(&self, cluster: &Cluster, loader: &mut Loader) -> Result<InstanceReply, Failure> {
+        let failed = |fault| explain(&self.what(), fault);
+        if self.name != DEFAULT {
+            if let Some(unfinished) = cluster.delete_unfinished(self.name).map_err(failed)? {
+                loader.wait_until_deleted(unfinished.options.password.as_deref())?;
+            }
+            return cluster.create_instance(self.name, &self.options).map_err(failed);
+        }
+        // `default` cannot be deleted, so what an unfinished load has left is flushed.
+        let is_unfinished = cluster.has_default_moved().map_err(failed)?;
+        let mut moved = cluster.move_default(&self.options).map_err(failed)?;
+        if moved.instance.change.is_some() {
+            moved.instance = redis_resharding::follow(&cluster.survey, &moved.instance)?;
+        }
+        if is_unfinished {
+            loader.log_in(moved.password.as_deref())?;
+            loader.call("the keys of the last try", &["FLUSHALL"])?;
+            loader.call("the libraries of the last try", &["FUNCTION", "FLUSH"])?;
+        }
+        Ok(moved)
     }
 
     fn what(&self) -> String {
@@ -336,6 +358,7 @@ impl Loaded {
         );
         let login = match &self.password {
             Some(password) => format!("log in as {name}, with the password {password}"),
+            None if name == DEFAULT => "users need the grant redis".into(),
             None => format!("users need the grant redis@{name}"),
         };
         let memory = bytes(self.instance.maxmemory);

@@ -5,7 +5,7 @@ use quorate_cli::request::WithJson;
 use quorate_server::RedisOptions;
 use quorate_server::redis_api::{self as api, InstanceReply, Listed};
 
-use super::DEFAULT;
+use super::{DEFAULT, Origin};
 use crate::backup::Cluster;
 
 /// Parses the value of `--instance`, which becomes a part of URLs.
@@ -16,15 +16,22 @@ pub(crate) fn instance_name(text: &str) -> Result<String, &'static str> {
 }
 
 impl Cluster {
-    /// The named instances.
+    /// The instances that have chains of their own. That leaves out `default` until it changes its shards.
     pub(crate) fn instances(&self) -> Result<Vec<Listed>, Fault> {
         self.members.ask(api::BACKUP_LIST)
     }
 
-    /// Fails with status 409 if the name belongs to anything but an unfinished load.
-    pub(crate) fn check_name_is_free(&self, name: &str) -> Result<(), Fault> {
+    pub(crate) fn has_default_moved(&self) -> Result<bool, Fault> {
+        Ok(self.instances()?.iter().any(|it| it.name == DEFAULT))
+    }
+
+    /// Fails with status 409 if the name belongs to anything but an unfinished load. A restore may take `default`
+    /// while that is still on its first chain, and has no keys.
+    pub(crate) fn check_name_is_free(&self, name: &str, origin: Origin) -> Result<(), Fault> {
         let is_taken = |it: &Listed| it.name == name && !it.is_loading();
-        if name == DEFAULT || self.instances()?.iter().any(is_taken) {
+        let has_keys = self.survey.nodes().any(|node| node.services.redis.keys > 0);
+        let is_in_use = name == DEFAULT && (origin != Origin::Backup || has_keys);
+        if is_in_use || self.instances()?.iter().any(is_taken) {
             return Err(Fault::Refused(409, "an instance with this name exists".into()));
         }
         Ok(())
@@ -40,6 +47,13 @@ impl Cluster {
             Err(Fault::Unknown(_)) if is_gone() => Ok(Some(instance)),
             Err(fault) => Err(fault),
         }
+    }
+
+    /// Moves `default` to chains with these options, which mark it as loading. They may be there already.
+    pub(super) fn move_default(&self, options: &RedisOptions) -> Result<InstanceReply, Fault> {
+        let shards = Some(options.shards.unwrap_or(0));
+        let options = RedisOptions { shards, durability: None, ..options.clone() };
+        self.members.ask(api::CHANGE.at(DEFAULT).query(api::FORCE).json(&options))
     }
 
     /// Creates an instance that is marked as loading. If the reply is lost, it looks for that.

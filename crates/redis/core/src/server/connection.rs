@@ -212,6 +212,11 @@ impl Connection {
         Origin { client: self.id.0, db: self.db, protocol: self.reply.protocol, user: &self.user }
     }
 
+    /// Whether this is a client of the data port that no gateway relays.
+    pub(super) fn is_direct_client(&self) -> bool {
+        self.relay.is_none() && self.peer.port == Port::Data
+    }
+
     pub(super) fn is_subscribed(&self) -> bool {
         self.subscriptions.iter().any(|names| !names.is_empty())
     }

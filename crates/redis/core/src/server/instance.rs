@@ -3,7 +3,7 @@
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Command, SLOTS, Slots, lookup};
 
-use super::connection::{Access, DEFAULT_USER, borrow};
+use super::connection::{Access, Connection, DEFAULT_USER, borrow};
 use super::executor::{Stop, Turn};
 use super::local::{Handled, is, number};
 use super::transaction::Transaction;
@@ -33,6 +33,8 @@ pub struct InstanceConfig {
     pub cancelled_attempts: u32,
     /// Whether new shards have replaced this one.
     pub is_retired: bool,
+    /// Whether all clients must come through routers. Those that are connected to this process must reconnect.
+    pub needs_router: bool,
 }
 
 impl Default for InstanceConfig {
@@ -45,6 +47,7 @@ impl Default for InstanceConfig {
             has_neighbours: false,
             cancelled_attempts: 0,
             is_retired: false,
+            needs_router: false,
         }
     }
 }
@@ -71,8 +74,9 @@ impl Server {
     pub(super) fn user_of<'a>(&self, name: &'a [u8]) -> &'a [u8] {
         let instance = self.config.instance.name.as_bytes();
         let has_accounts = self.config.accounts.is_some();
-        // The ACL users of the default instance may have any name.
-        if instance == DEFAULT_INSTANCE.as_bytes() && !has_accounts {
+        // The ACL users of the default instance may have any name but the loader's.
+        let is_loader = split_login(name) == Some((LOADER.as_bytes(), instance));
+        if instance == DEFAULT_INSTANCE.as_bytes() && !has_accounts && !is_loader {
             return name;
         }
         match split_login(name).filter(|(_, named)| *named == instance) {
@@ -110,6 +114,16 @@ impl Server {
         self.scripts.engine.slots = instance.slots;
         let old = std::mem::replace(&mut self.config.instance, instance);
         self.announce_other_masters(&old.other_masters, store);
+        self.end_direct_clients();
+    }
+
+    /// If clients need a router, closes each direct one once its requests have been answered.
+    pub(super) fn end_direct_clients(&mut self) {
+        if self.config.instance.needs_router {
+            for id in self.select(Connection::is_direct_client) {
+                self.update(id, |connection| connection.has_ended = true);
+            }
+        }
     }
 }
 

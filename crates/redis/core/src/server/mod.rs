@@ -251,7 +251,10 @@ impl Server {
             Request::Ended(id) | Request::Closed(id) if self.gateways.is_link(id) => {
                 self.close_link(id, out);
             }
-            Request::Connected(id, peer) => self.accept(id, *peer),
+            Request::Connected(id, peer) => {
+                self.accept(id, *peer);
+                self.end_direct_clients();
+            }
             Request::Received(id, bytes) => {
                 self.statistics.counters.input_bytes += bytes.len() as u64;
                 self.update(id, |connection| connection.requests.push(&bytes));

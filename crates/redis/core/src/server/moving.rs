@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_contracts::{Time, WireFormat};
 use quorate_keyspace::{Args, KeyDigest, MoveFailure, Slots, lookup};
 
+use super::connection::Connection;
 use super::executor::{Stop, Turn};
 use super::pipeline::Pending;
 use super::{ConnectionId, Outputs, Server};
@@ -56,7 +57,9 @@ impl Server {
         match transition {
             Transition::Open(_) => self.gateways.backlog.begin(),
             Transition::Retire => self.retry_all_waiters(),
-            Transition::Freeze(_) | Transition::Thaw(_) => {}
+            // Only a router understands a request that is handed back.
+            Transition::Freeze(_) => self.close_where(Connection::is_direct_client),
+            Transition::Thaw(_) => {}
         }
         // The head has dropped the batches that it got while the shard was frozen.
         self.pipeline.repeat_now();

@@ -94,6 +94,11 @@ impl Store {
         self.handover.phase
     }
 
+    /// Prepares a saved state for a new cluster, whose records know nothing of its changes of shards.
+    pub fn reset_for_new_cluster(&mut self) {
+        self.handover = Handover::default();
+    }
+
     /// Whether newer shards may have taken writes, so that this one must answer nothing from its keys.
     pub(crate) fn is_fenced(&self) -> bool {
         matches!(self.phase(), Phase::Frozen | Phase::Retired)

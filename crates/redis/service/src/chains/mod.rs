@@ -233,7 +233,15 @@ impl Chain {
         chain.add_proxy(node);
         chain.connect(node);
         chain.follow_route();
-        spawn_essential("chain supervisor", chain.supervisor.clone().supervise());
+        let supervisor = chain.supervisor.clone();
+        spawn_essential("chain supervisor", async move {
+            supervisor.clone().supervise().await;
+            if supervisor.is_abandoned() {
+                supervisor.views.forget(&supervisor.chain);
+                instances::delete_files(supervisor.chain.clone(), supervisor.directory.clone())
+                    .await;
+            }
+        });
         Ok(chain)
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_chain::ViewKnowledge;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
 use quorate_node::{Event, Hosted};
-use quorate_roster::{Placement, Replicas, TableEdit};
+use quorate_roster::{GroupRow, Placement, Replicas, TableEdit};
 
 use super::notices::Notices;
 use super::protocol::MemberNotice;
@@ -62,6 +62,9 @@ impl Proxy {
     fn refresh(&mut self, now: Time, shared: &Shared) {
         let placement = self.placement.borrow().clone();
         self.follow_table(now, &placement, shared);
+        if self.supervisor.is_abandoned() {
+            return self.clear_row(&placement);
+        }
         if self.is_stopping() {
             return;
         }
@@ -87,7 +90,26 @@ impl Proxy {
         let views = ViewKnowledge { view: view.as_ref(), is_current: views.is_current() };
         let connected = || shared.known.heard().into_iter().chain(self.link.peers()).collect();
         let Some(edit) = placer.borrow_mut().plan(now, placement, views, connected) else { return };
-        let chain = name.name;
+        self.edit_table(edit);
+    }
+
+    /// Takes all nodes out of the row of a chain that has been deleted. It then counts as unused.
+    fn clear_row(&self, placement: &Placement) {
+        let group = self.id();
+        let Some(row) = placement.table.groups.get(&group) else { return };
+        if let Replicas::Chain { length, nodes } = &row.replicas
+            && !nodes.is_empty()
+            && !self.supervisor.is_worker
+            && !self.is_editing.get()
+        {
+            let replicas = Replicas::Chain { length: *length, nodes: Default::default() };
+            let to = GroupRow { replicas, ..row.clone() };
+            self.edit_table(TableEdit::PlaceGroup { group, from: Some(row.clone()), to });
+        }
+    }
+
+    fn edit_table(&self, edit: TableEdit) {
+        let chain = self.supervisor.name.name;
         let membership = self.membership.clone();
         let is_editing = self.is_editing.clone();
         is_editing.set(true);

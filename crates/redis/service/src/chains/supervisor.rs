@@ -276,9 +276,14 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.state.borrow().is_abandoned
+    }
+
     /// Ends the process at once, and starts no other.
     pub(super) fn abandon(&self) {
         self.state.borrow_mut().is_abandoned = true;
+        self.state.borrow_mut().process.last_end = None;
         self.stop();
         // The id is known only until the process has been reaped, so no other process can have it.
         let pid = self.state.borrow().process.pid.and_then(|pid| Pid::from_raw(pid.cast_signed()));

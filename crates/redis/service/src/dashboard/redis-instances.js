@@ -1,4 +1,4 @@
-// The list of named instances, and the actions on them.
+// The list of instances, and the actions on them.
 
 import { actionButton, buttons, copyable, flags, loader, numberOf } from "./actions.js";
 import { byId, bytes, fillTable, make } from "./dom.js";
@@ -93,7 +93,7 @@ const COLUMNS = [
   ["Durability", ({ durability }) => durability],
   ["Replicas", ({ replicas }) => String(replicas), "right"],
   ["Shards", describeShards, "right"],
-  ["", (instance) => buttons(actionButton("Change", "admin", change(instance)), actionButton("Delete", "admin", remove(instance))), "right"],
+  ["", (instance) => buttons(actionButton("Change", "admin", change(instance)), ...(instance.name === "default" ? [] : [actionButton("Delete", "admin", remove(instance))])), "right"],
 ];
 
 byId("redis-named-actions")?.replaceChildren(actionButton("Create instance", "admin", CREATE));

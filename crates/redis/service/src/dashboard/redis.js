@@ -106,6 +106,7 @@ function summarizeUse(cluster) {
 function summary(nodes, view) {
   const replica = nodes.find(({ redis }) => redis && redis.state !== "off")?.redis;
   if (!replica) return "Redis is off. To turn it on, set listen in the [redis] table of each node.";
+  if (nodes.some(({ redis }) => redis?.instance_chains?.some((it) => it.startsWith("default-"))) && !view) return "It has changed its shards, and its chains are listed below.";
   if (!view) return `The chain forms when the first client connects, for example to ${replica.address}.`;
   const gateways = nodes.filter(({ redis }) => redis?.state === "gateway").length;
   const others = gateways ? ` Nodes without a replica, which pass their clients on: ${gateways}.` : "";

@@ -10,7 +10,7 @@ use super::{Described, Options};
 
 quorate_contracts::admin_routes! {
     pub const ROUTES;
-    /// The named Redis instances and their shards.
+    /// The Redis instances and their shards.
     LIST = GET "/redis/instances", Grant(STATUS), Status, () => Vec<Described>;
     /// Creates an instance. It takes `maxmemory` in bytes, `policy`, `durability`, `replicas` and `shards`.
     CREATE = POST "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;

@@ -1,10 +1,11 @@
-//! Named instances. `quorate_chain::Instances` holds their records, and the runtime runs their chains.
+//! The instances. `quorate_chain::Instances` holds their records, and `chains` runs their chains.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | here | an instance's stored settings, its memory, and the settings of its processes |
 //! | `options` | checks what an operator asks for, and creates or changes an instance |
 //! | `api`, `routes` | the admin port's routes, and their handlers |
+//! | `first_chain` | the instance `default`, until its first change of shards |
 //! | `grants` | ends the grants for an instance that is deleted |
 //! | `programs` | records which programs are cluster clients |
 //! | `resharding` | runs the attempts of a change of the number of shards |
@@ -12,6 +13,7 @@
 //! | `status` | the replicas' status and metrics |
 
 pub mod api;
+mod first_chain;
 mod grants;
 mod options;
 pub(crate) mod programs;
@@ -23,7 +25,7 @@ mod status;
 use std::collections::BTreeMap;
 
 use crate::chains::{ChainObserver, ReplicaSettings};
-use quorate_chain::{ChainsRole, Instance, Instances};
+use quorate_chain::{ChainsRole, DEFAULT_INSTANCE, Instance, Instances};
 use quorate_contracts::NodeId;
 use quorate_redis::{ClientKind, Program, Slots};
 use quorate_roster::{MalformedRecord, Placement, Section};
@@ -32,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::ProcessLimits;
 use crate::replica::{InstanceSettings, KnownMaster, Settings};
+pub(crate) use first_chain::FirstChain;
 pub use options::{Described, DescribedChange, DescribedShard, Options};
 pub(crate) use routes::{Manager, backup_routes, routes};
 pub use status::InstanceStatus;
@@ -71,6 +74,13 @@ impl Stored {
         self.is_cluster || instance.resharding.is_changing
     }
 
+    fn set_policy(&mut self, policy: Option<&String>) {
+        if let Some(policy) = policy {
+            self.policy = Some(policy.clone());
+            self.policy_version += 1;
+        }
+    }
+
     /// The limits of each replica's process.
     pub(crate) fn limits(&self, instance: &Instance) -> ProcessLimits {
         ProcessLimits::for_data(self.maxmemory / instance.shards.len().max(1) as u64)
@@ -80,7 +90,7 @@ impl Stored {
 /// The name of the grant for an instance.
 pub(crate) fn grant_name(instance: &str) -> String {
     match instance {
-        quorate_redis::DEFAULT_INSTANCE => crate::CHAIN.name.into(),
+        DEFAULT_INSTANCE => crate::CHAIN.name.into(),
         _ => format!("{}@{instance}", crate::CHAIN.name),
     }
 }
@@ -93,7 +103,7 @@ pub(crate) fn client_addresses(placement: &Placement) -> BTreeMap<NodeId, String
 }
 
 /// The instances, for the Sentinel clients of the default one.
-pub(crate) fn masters(instances: &Instances, placement: &Placement) -> Vec<KnownMaster> {
+fn masters(instances: &Instances, placement: &Placement) -> Vec<KnownMaster> {
     let addresses = client_addresses(placement);
     let located = |node: &NodeId| Some((*node, addresses.get(node)?.clone()));
     let master = |(name, instance): (&String, &Instance)| {
@@ -102,7 +112,35 @@ pub(crate) fn masters(instances: &Instances, placement: &Placement) -> Vec<Known
         let replicas = others.filter_map(located).collect();
         Some(KnownMaster { name: name.clone(), primary: located(&shard.primary)?, replicas })
     };
-    instances.current().filter_map(master).collect()
+    instances.current().filter(|(name, _)| *name != DEFAULT_INSTANCE).filter_map(master).collect()
+}
+
+/// What the processes of `default` are told about the other instances.
+fn neighbours(instances: &Instances, placement: &Placement) -> InstanceSettings {
+    InstanceSettings {
+        other_masters: masters(instances, placement),
+        has_neighbours: instances.has_had_other_chains(),
+        ..InstanceSettings::default()
+    }
+}
+
+/// Adds what a record tells the process of one of its shards.
+fn with_record(
+    base: InstanceSettings,
+    (key, instance): (&str, &Instance),
+    shard: usize,
+) -> Result<InstanceSettings, MalformedRecord> {
+    let (name, role) = ChainsRole::of(key);
+    let stored = Stored::of(key, instance)?;
+    let Slots { first, last } = Slots::of_shard(shard, instance.shards.len());
+    Ok(InstanceSettings {
+        name: name.into(),
+        slots: stored.has_slots(instance).then_some([first, last]),
+        cancelled_attempts: instance.cancelled_attempts(),
+        is_retired: role == ChainsRole::Retired,
+        policy: stored.policy.map(|policy| (stored.policy_version, policy)),
+        ..base
+    })
 }
 
 /// Derives the processes of instances from that of the default one.
@@ -115,29 +153,23 @@ impl Processes {
     /// The settings of a shard's process. They are asked for again whenever the record with this key changes.
     pub(crate) fn settings(
         &self,
-        key: &str,
-        instance: &Instance,
+        (key, instance): (&str, &Instance),
         shard: usize,
+        all: &Instances,
+        placement: &Placement,
     ) -> Result<ReplicaSettings, MalformedRecord> {
-        let (name, role) = ChainsRole::of(key);
+        let (name, _) = ChainsRole::of(key);
         let stored = Stored::of(key, instance)?;
         let limits = stored.limits(instance);
-        let Slots { first, last } = Slots::of_shard(shard, instance.shards.len());
-        let settings = Settings {
-            instance: InstanceSettings {
-                name: name.into(),
-                slots: stored.has_slots(instance).then_some([first, last]),
-                cancelled_attempts: instance.cancelled_attempts(),
-                is_retired: role == ChainsRole::Retired,
-                policy: stored.policy.map(|policy| (stored.policy_version, policy)),
-                ..InstanceSettings::default()
-            },
-            master_name: Some(name.into()),
-            password: stored.password.map(String::into_bytes),
-            durability: instance.durability,
-            limits,
-            ..self.default.clone()
-        };
+        let mut settings =
+            Settings { durability: instance.durability, limits, ..self.default.clone() };
+        if name == DEFAULT_INSTANCE {
+            settings.instance = neighbours(all, placement);
+        } else {
+            settings.master_name = Some(name.into());
+            settings.password = stored.password.map(String::into_bytes);
+        }
+        settings.instance = with_record(settings.instance, (key, instance), shard)?;
         let service = serde_json::to_vec(&settings).unwrap_or_default();
         Ok(ReplicaSettings { memory_bytes: limits.memory_bytes, service })
     }

@@ -1,8 +1,8 @@
 //! Checks what an operator asks for, and creates or changes an instance.
 
 use quorate_chain::{
-    CHAINS_MAX, Cluster, Durability, Instance, Instances, LENGTH_DEFAULT, LENGTH_MAX, NoRoom,
-    SHARDS_MAX, Shard,
+    CHAINS_MAX, Cluster, DEFAULT_INSTANCE, Durability, Instance, Instances, LENGTH_DEFAULT,
+    LENGTH_MAX, NoRoom, SHARDS_MAX, Shard,
 };
 use quorate_contracts::NodeId;
 use quorate_redis::{POLICIES, Slots};
@@ -112,7 +112,10 @@ impl Described {
         let describe = |(number, shard): (usize, &Shard)| {
             let Slots { first, last } = Slots::of_shard(number, instance.shards.len());
             DescribedShard {
-                chain: instance.chain(name, number),
+                chain: match instance.is_first_chain(name) {
+                    true => crate::CHAIN.name.into(),
+                    false => instance.chain(name, number),
+                },
                 slots: [first, last],
                 placed: shard.nodes.iter().copied().collect(),
                 serving: shard.serving.clone(),
@@ -155,13 +158,25 @@ impl Options {
         self.shards.is_some_and(|count| count > 0)
     }
 
+    /// Whether this takes `default` off its first chain. A restore does that even without shards, because only
+    /// other chains can keep the applications out.
+    pub(super) fn moves_default(&self) -> bool {
+        self.has_shards() || (self.shards.is_some() && self.loading == Some(true))
+    }
+
     /// Refuses a change that no cluster could make.
     pub(super) fn check_change(&self, name: &str) -> Result<(), String> {
-        Self { shards: self.shards.filter(|count| *count > 0), ..self.clone() }.check(name)
+        let options = Self { shards: self.shards.filter(|count| *count > 0), ..self.clone() };
+        if name == DEFAULT_INSTANCE { options.check_values() } else { options.check(name) }
     }
 
     /// Refuses what no cluster could do.
     pub fn check(&self, name: &str) -> Result<(), String> {
+        if name == DEFAULT_INSTANCE {
+            return Err(
+                "every cluster has the instance `default`; `quorate redis set` changes it".into()
+            );
+        }
         check_name(name).and_then(|()| self.check_values())
     }
 
@@ -254,7 +269,16 @@ impl Options {
             instance.resharding.failure.clear();
         }
         let mut stored = Stored::of(name, &instance).map_err(|it| it.to_string())?;
-        let Some(shards) = self.shards.filter(|count| *count != present) else {
+        let is_first_chain = instance.is_first_chain(name);
+        let is_new = |count: &usize| *count != present || (is_first_chain && self.moves_default());
+        let Some(shards) = self.shards.filter(is_new) else {
+            if is_first_chain {
+                id.ok_or("the policy of `default` can be set from level 15 on, which starts when all nodes are upgraded")?;
+                stored.set_policy(self.policy.as_ref());
+                instance.settings = serde_json::json!(stored).to_string();
+                instances.live.insert(name.into(), instance);
+                return Ok(());
+            }
             self.apply(stored, &mut instance, cluster)?;
             return admit(name, instance, instances, cluster);
         };
@@ -305,10 +329,7 @@ impl Options {
             return Err("maxmemory must give each shard from 1 MiB to 16 TiB".into());
         }
         stored.is_loading = self.loading.unwrap_or(stored.is_loading);
-        if let Some(policy) = &self.policy {
-            stored.policy = Some(policy.clone());
-            stored.policy_version += 1;
-        }
+        stored.set_policy(self.policy.as_ref());
         instance.replica_bytes = stored.limits(instance).reserved_bytes();
         instance.settings = serde_json::json!(stored).to_string();
         Ok(())

@@ -172,7 +172,9 @@ async fn move_keys(attempt: &Attempt, node: &NodeFacts) -> Result<(), MoveFailur
     let shards =
         [old, new].into_iter().flat_map(|it| (0..it.shards.len()).map(move |shard| (it, shard)));
     for (number, (instance, shard)) in shards.enumerate() {
-        links.chains.insert(number, instance.chain(name, shard));
+        if number > 0 || !old.is_first_chain(name) {
+            links.chains.insert(number, instance.chain(name, shard));
+        }
         let row = &instance.shards[shard];
         mover.set_replicas(number, row.primary, &Vec::from_iter(row.nodes.iter().copied()));
     }

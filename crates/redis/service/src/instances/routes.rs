@@ -10,10 +10,9 @@ use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
-use quorate_chain::{ChainsRole, Instance, Instances, Recovery};
+use quorate_chain::{ChainsRole, Cluster, DEFAULT_INSTANCE, Instance, Instances, Recovery};
 use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::{Feature, hex};
-use quorate_redis::DEFAULT_INSTANCE;
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
@@ -23,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::api::{self, Deleted, InstanceReply, Listed, RecoverRequest, Refused, Wanted};
 use super::options::missing;
 use super::slot_rules::Replicas;
-use super::{Described, Options, Stored, grants};
+use super::{Described, FirstChain, Options, Stored, grants};
 use crate::process::secret_bytes;
 
 /// A cluster that has just started needs a moment to divide its memory.
@@ -37,6 +36,7 @@ type Admin = State<AdminHandle>;
 /// Manages the instances on the control thread.
 pub(crate) struct Manager {
     pub(crate) chains: InstanceChains,
+    pub(crate) first_chain: Rc<FirstChain>,
     pub(crate) level: ClusterLevel,
     pub(crate) has_users: bool,
     /// Whether the port has a password file or TLS, so that it is not one for development.
@@ -95,22 +95,21 @@ fn find(instances: &Instances, name: &str) -> Result<Instance, ApiError> {
 /// How options are checked: as those of a new instance, or of a change.
 type Check = fn(&Options, &str) -> Result<(), String>;
 
-fn check_options(name: &str, options: &Options, check: Check) -> Result<(), String> {
-    if name == DEFAULT_INSTANCE {
-        return Err("every cluster has the instance `default`; `quorate config` changes it".into());
-    }
-    check(options, name)
-}
-
 fn read_options(name: &str, body: &[u8], check: Check) -> Result<Options, ApiError> {
     let options =
         if body.is_empty() { Ok(Options::default()) } else { serde_json::from_slice(body) };
     let options = options.map_err(ApiError::invalid)?;
-    check_options(name, &options, check).map(|()| options).map_err(ApiError::invalid)
+    check(&options, name).map(|()| options).map_err(ApiError::invalid)
+}
+
+/// Adds the record of `default`. A node without Redis does not know its options.
+async fn with_default(admin: &AdminHandle, instances: Instances) -> Instances {
+    let copy = instances.clone();
+    ask(admin, async move |manager| Ok(manager.with_default(copy))).await.unwrap_or(instances)
 }
 
 async fn list(State(admin): Admin) -> Answer<Vec<Described>> {
-    let instances = Instances::read_all(&admin.records().current())?;
+    let instances = with_default(&admin, Instances::read_all(&admin.records().current())?).await;
     let all = instances
         .current()
         .map(|(name, instance)| Described::new(name, instance, instances.next(name)));
@@ -123,7 +122,9 @@ async fn list_for_backup(State(admin): Admin) -> Answer<Vec<Listed>> {
         admin.records().commit(Vec::new()).await?;
     }
     let mut all = Vec::new();
-    for (name, instance) in Instances::read_all(&admin.records().current())?.current() {
+    let instances = Instances::read_all(&admin.records().current())?;
+    // The first chain has the service's own snapshot.
+    for (name, instance) in instances.current().filter(|(name, it)| !it.is_first_chain(name)) {
         let options = Options::of(name, instance)?;
         let (shards, switches) = (instance.shards.len() as u64, instance.resharding.switches);
         all.push(Listed { name: name.clone(), options, shards, switches });
@@ -132,6 +133,9 @@ async fn list_for_backup(State(admin): Admin) -> Answer<Vec<Listed>> {
 }
 
 async fn password(State(admin): Admin, Path(name): Path<String>) -> Answer<InstanceReply> {
+    if name == DEFAULT_INSTANCE {
+        return ask(&admin, async move |manager| manager.describe(&name)).await;
+    }
     describe(&Instances::read(&admin.records().current()), &name)
 }
 
@@ -155,17 +159,25 @@ async fn change(
         let is_forced = query.as_deref() == Some(api::FORCE);
         Replicas::gather(&admin).await?.check(&name, is_forced).map_err(ApiError::conflict)?;
     }
-    ask(&admin, async move |manager| {
-        find(&manager.chains.current(), &name)?;
-        let id = manager.id_for_new_shards()?;
-        manager
-            .chains
-            .change(|instances, cluster| options.change(&name, id, instances, cluster))
-            .await?;
-        tracing::info!(name, "changed a Redis instance");
-        describe(&manager.chains.current(), &name)
+    let has_moved = Instances::read(&admin.records().current()).has_default_moved();
+    let keeps_first_chain = name == DEFAULT_INSTANCE && !has_moved && !options.moves_default();
+    if !keeps_first_chain {
+        return ask(&admin, async move |manager| manager.change(&name, &options).await).await;
+    }
+    let rest = Options { maxmemory: None, replicas: None, ..options.clone() };
+    let Json(mut reply) = ask(&admin, async move |manager| match rest == Options::default() {
+        true => manager.describe(&name),
+        false => manager.change(&name, &rest).await,
     })
-    .await
+    .await?;
+    let settings = FromIterator::from_iter(FirstChain::settings_for(&options));
+    if options.maxmemory.is_some() || options.replicas.is_some() {
+        admin.configure(&settings).await?;
+    }
+    // The node takes a moment to follow the settings.
+    reply.instance.maxmemory = options.maxmemory.unwrap_or(reply.instance.maxmemory);
+    reply.instance.replicas = options.replicas.unwrap_or(reply.instance.replicas);
+    Ok(Json(reply))
 }
 
 async fn dry_run(State(admin): Admin, body: Bytes) -> Answer<Option<Refused>> {
@@ -227,7 +239,7 @@ async fn back_up(
         find(&instances, &name)?;
         let query = query.unwrap_or_default();
         let is_asked = |(key, instance): &(&String, &Instance)| {
-            ChainsRole::of(key).1 != ChainsRole::Next && api::switches_query(instance.resharding.switches) == query
+            ChainsRole::of(key).1 != ChainsRole::Next && !instance.is_first_chain(key) && api::switches_query(instance.resharding.switches) == query
         };
         let (_, instance) = instances.records_of(&name).find(is_asked).ok_or_else(|| {
             ApiError::conflict(format!(
@@ -243,6 +255,48 @@ async fn back_up(
 }
 
 impl Manager {
+    fn with_default(&self, mut instances: Instances) -> Instances {
+        self.chains.with_current_cluster(|it| self.first_chain.add_record(0, &mut instances, it));
+        instances
+    }
+
+    fn describe(&self, name: &str) -> Answer<InstanceReply> {
+        let Json(mut reply) = describe(&self.with_default(self.chains.current()), name)?;
+        if name == DEFAULT_INSTANCE {
+            reply.password = self.first_chain.password();
+        }
+        Ok(Json(reply))
+    }
+
+    async fn change(&self, name: &str, options: &Options) -> Answer<InstanceReply> {
+        find(&self.with_default(self.chains.current()), name)?;
+        let id = self.id_for_new_shards()?;
+        self.wait_for_start().await;
+        self.chains
+            .change(|instances, cluster| self.edit(name, options, id, instances, cluster))
+            .await?;
+        tracing::info!(name, "changed a Redis instance");
+        self.describe(name)
+    }
+
+    /// Changes an instance that exists. See [`Options::change`].
+    fn edit(
+        &self,
+        name: &str,
+        options: &Options,
+        id: Option<u32>,
+        instances: &mut Instances,
+        cluster: &Cluster<'_>,
+    ) -> Result<(), String> {
+        if name == DEFAULT_INSTANCE && !instances.has_default_moved() {
+            if options.moves_default() && instances.next(name).is_none() {
+                self.first_chain.check_move(options)?;
+            }
+            self.first_chain.add_record(id.unwrap_or_default(), instances, cluster);
+        }
+        options.change(name, id, instances, cluster)
+    }
+
     /// Makes the changes on a copy of the instances, so that each one counts those before it.
     async fn dry_run(&self, all: &[Wanted]) -> Result<Option<Refused>, ApiError> {
         self.wait_for_start().await;
@@ -250,13 +304,14 @@ impl Manager {
         let tried = self.chains.change(|instances, cluster| {
             let mut copy = instances.clone();
             Ok(all.iter().find_map(|Wanted { name, options }| {
-                let outcome = check_options(name, options, Options::check).and_then(|()| {
-                    if copy.live.contains_key(name) {
-                        return options.change(name, id, &mut copy, cluster);
-                    }
-                    self.check_new(name, options)?;
-                    options.create(name, 0, &mut copy, cluster)
-                });
+                let outcome = if name == DEFAULT_INSTANCE || copy.live.contains_key(name) {
+                    options
+                        .check_change(name)
+                        .and_then(|()| self.edit(name, options, id, &mut copy, cluster))
+                } else {
+                    let checked = options.check(name).and_then(|()| self.check_new(name, options));
+                    checked.and_then(|()| options.create(name, 0, &mut copy, cluster))
+                };
                 outcome.err().map(|cause| Refused { name: name.clone(), cause })
             }))
         });

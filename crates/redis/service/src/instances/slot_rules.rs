@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_admin::{AdminHandle, ApiError};
+use quorate_chain::DEFAULT_INSTANCE;
 use serde::Deserialize;
 
 use super::InstanceStatus;
@@ -19,7 +20,16 @@ impl Replicas {
             redis: Status,
         }
         let nodes = admin.statuses::<Node>().await?;
-        Ok(Self(nodes.into_iter().flat_map(|node| node.redis.instances).collect()))
+        let replicas = |Node { redis }| {
+            let first_chain = InstanceStatus {
+                instance: DEFAULT_INSTANCE.into(),
+                has_other_databases: redis.has_other_databases,
+                crossing_commands: redis.crossing_commands,
+                ..InstanceStatus::default()
+            };
+            redis.instances.into_iter().chain([first_chain])
+        };
+        Ok(Self(nodes.into_iter().flat_map(replicas).collect()))
     }
 
     /// With `is_forced`, the operator accepts that commands with keys of several slots will fail.

@@ -34,8 +34,8 @@ use quorate_contracts::{GroupId, NodeId, wire_format};
 use quorate_roster::{Placement, Replicas};
 
 pub use instances::{
-    CHAINS_MAX, ChainsRole, Cluster, Duty, Instance, InstancePlanner, Instances, NoRoom,
-    Resharding, SHARDS_MAX, Shard,
+    CHAINS_MAX, ChainsRole, Cluster, DEFAULT_INSTANCE, Duty, Instance, InstancePlanner, Instances,
+    NoRoom, Resharding, SHARDS_MAX, Shard,
 };
 pub use planner::Planner;
 

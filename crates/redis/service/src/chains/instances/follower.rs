@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_chain::{ChainsRole, Instance, InstancePlanner, Instances};
+use quorate_chain::{ChainsRole, DEFAULT_INSTANCE, Instance, InstancePlanner, Instances};
 use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
 use quorate_node::{Event, Hosted};
 use quorate_roster::{Placement, Role};
@@ -151,7 +151,7 @@ impl Follower {
         }
         if std::mem::replace(&mut self.version, version) != version {
             self.instances = Instances::read(&records);
-            self.follow_records();
+            self.follow_records(&placement);
         }
         self.follow_rows(&placement, shared);
         if !self.own().is_worker && self.own().views.is_current() && !self.is_editing.get() {
@@ -170,14 +170,28 @@ impl Follower {
         connected.chain(unseen).chain([self.node]).collect()
     }
 
+    fn follow_first_chain(&self) {
+        self.own().set_shares_ports(!self.instances.has_only_first_chain());
+        if self.instances.is_first_chain_deleted() {
+            self.own().abandon();
+        } else if self.instances.next(DEFAULT_INSTANCE).is_some() {
+            // Even an unused chain must run, or it could take writes that its successor would lack.
+            self.own().tasks.push(Task::MarkUsed);
+        }
+    }
+
     /// Starts and ends supervisors, and passes changed settings to the processes.
-    fn follow_records(&mut self) {
-        self.own().set_shares_ports(!self.instances.is_empty());
+    fn follow_records(&mut self, placement: &Placement) {
+        self.follow_first_chain();
         let mut earlier = self.chains.chain.named.take();
         let mut malformed = Vec::new();
-        for (name, instance) in &self.instances.live {
+        for (name, instance) in
+            self.instances.live.iter().filter(|(key, it)| !it.is_first_chain(key))
+        {
             for (number, shard) in instance.shards.iter().enumerate() {
-                let Ok(settings) = self.service.settings(name, instance, number) else {
+                let Ok(settings) =
+                    self.service.settings((name, instance), number, &self.instances, placement)
+                else {
                     malformed.push(name.clone());
                     break;
                 };
@@ -259,8 +273,11 @@ impl Follower {
             if cluster.planner() != Some(*node) {
                 return None;
             }
-            let deleted = cluster.views.keys().filter(|chain| instances.is_deleted(chain));
             let own = &chains.chain.supervisor;
+            let is_deleted = |chain: &&String| {
+                instances.is_deleted(chain) || (**chain == own.chain && own.is_abandoned())
+            };
+            let deleted = cluster.views.keys().filter(is_deleted);
             deleted.for_each(|chain| own.views.remove(chain, own.level()));
             Some(planned).filter(|planned| planned != instances)
         });
@@ -289,7 +306,7 @@ fn log_moves(before: &Instances, after: &Instances) {
     }
 }
 
-async fn delete_files(chain: String, directory: Directory) {
+pub(in crate::chains) async fn delete_files(chain: String, directory: Directory) {
     if let Ok(Err(error)) = spawn_blocking(move || directory.delete_all()).await {
         tracing::error!(chain, %error, "cannot delete the files of a deleted instance; a restart tries again");
     }

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use super::Chain;
 use crate::instances::Processes;
 use follower::Follower;
+pub(super) use follower::delete_files;
 pub(super) use lane::Purpose;
 use quorate_runtime::budget::{Budgets, InstanceCapacity};
 use quorate_runtime::cluster::records::{ClusterRecords, RecordError, Records};
@@ -71,7 +72,7 @@ impl Chain {
         service: Processes,
     ) -> InstanceChains {
         let instances = Instances::read(&node.records.current());
-        self.supervisor.set_shares_ports(!instances.is_empty());
+        self.supervisor.set_shares_ports(!instances.has_only_first_chain());
         let chains = InstanceChains {
             chain: self.clone(),
             connector: lane::open(node, lane, self.clone()),
@@ -130,7 +131,12 @@ impl InstanceChains {
 
     /// What a node must do about an instance's change of shards.
     pub(crate) fn duty(&self, instances: &Instances, name: &str, node: NodeId) -> Option<Duty> {
-        self.with_cluster(&self.records.current(), |cluster| instances.duty(name, node, cluster))
+        self.with_current_cluster(|cluster| instances.duty(name, node, cluster))
+    }
+
+    /// Calls `work` with what this node knows about the cluster.
+    pub(crate) fn with_current_cluster<T>(&self, work: impl FnOnce(&Cluster<'_>) -> T) -> T {
+        self.with_cluster(&self.records.current(), work)
     }
 
     /// Returns a snapshot of a chain that contains every acknowledged write.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_contracts::NodeId;
 
 use super::admission::Memory;
-use super::{Cluster, Instance, Instances, Shard};
+use super::{ChainsRole, Cluster, Instance, Instances, Shard};
 use crate::Planner;
 
 /// A replica moves only if its new node is then emptier than the old one was, by this fraction. The
@@ -18,6 +18,15 @@ const MARGIN: u64 = 9;
 fn is_whole(shard: &Shard, cluster: &Cluster<'_>) -> bool {
     shard.nodes == BTreeSet::from_iter(shard.serving.iter().copied())
         && shard.nodes.is_subset(cluster.reachable)
+}
+
+/// The instances that may be balanced. A move during a change of shards would fail its attempt, and the next one's too.
+fn movable(instances: &mut Instances) -> impl Iterator<Item = (&String, &mut Instance)> {
+    instances.live.iter_mut().filter(|(key, it)| {
+        ChainsRole::of(key).1 == ChainsRole::Current
+            && !it.resharding.is_changing
+            && !it.is_first_chain(key)
+    })
 }
 
 /// Begins to move one replica off each node that is too full.
@@ -31,7 +40,7 @@ pub(super) fn move_replicas(
     let mut fullest = Vec::from_iter(instances.reserved().into_keys());
     fullest.sort_by_key(|node| Reverse(memory.load(*node, 0)));
     for from in fullest {
-        for (name, instance) in &mut instances.live {
+        for (name, instance) in movable(instances) {
             for number in 0..instance.shards.len() {
                 let chain = instance.chain(name, number);
                 let shard = &instance.shards[number];
@@ -78,7 +87,7 @@ pub(super) fn move_heads(instances: &mut Instances, cluster: &Cluster<'_>) {
     let counts = instances.primaries();
     let heads = |node: &NodeId| counts.get(node).copied().unwrap_or(0);
     let mut busy = BTreeSet::new();
-    for (name, instance) in &mut instances.live {
+    for (name, instance) in movable(instances) {
         for number in 0..instance.shards.len() {
             let view = cluster.views.get(&instance.chain(name, number));
             let shard = &mut instance.shards[number];

@@ -15,9 +15,11 @@
 //! | `planner` | keeps the rows: records the views, and replaces failed and draining nodes |
 //! | `balancing` | evens out the nodes' memory and heads |
 //! | `resharding` | replaces an instance's chains |
+//! | `first_chain` | the record of the instance `default`, while the placement table has its chain |
 
 mod admission;
 mod balancing;
+mod first_chain;
 mod planner;
 mod resharding;
 #[cfg(test)]
@@ -31,6 +33,7 @@ use quorate_views::Epoch;
 
 use crate::Durability;
 pub use admission::{Cluster, NoRoom};
+pub use first_chain::DEFAULT_INSTANCE;
 pub use planner::InstancePlanner;
 pub use resharding::{ChainsRole, Duty, Resharding};
 
@@ -266,9 +269,9 @@ impl Instances {
         Some((name, shard.parse().ok()?, u32::from_str_radix(id, 16).ok()?))
     }
 
-    /// Each chain's name, with its instance and its row.
+    /// Each chain's name, with its instance and its row. The first chain of `default` is left out.
     pub fn chains(&self) -> impl Iterator<Item = (String, &Instance, &Shard)> {
-        self.live.iter().flat_map(|(name, instance)| {
+        self.live.iter().filter(|(key, it)| !it.is_first_chain(key)).flat_map(|(name, instance)| {
             let shards = instance.shards.iter().enumerate();
             shards.map(move |(number, shard)| (instance.chain(name, number), instance, shard))
         })

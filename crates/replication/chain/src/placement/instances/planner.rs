@@ -56,6 +56,10 @@ impl InstancePlanner {
         let mut memory = Memory::new(cluster, instances);
         let mut earlier = std::mem::take(&mut self.chains);
         for (name, instance) in &mut next.live {
+            if instance.is_first_chain(name) {
+                instance.mirror_first_chain(cluster);
+                continue;
+            }
             for number in 0..instance.shards.len() {
                 let chain = instance.chain(name, number);
                 let new = || Planner::new(cluster.key, replace_after);
@@ -133,7 +137,12 @@ fn keep_placed(
 }
 
 /// Copies what the nodes without the view must know into the row.
-fn record_view(shard: &mut Shard, replicas: u32, facts: Facts<'_>, cluster: &Cluster<'_>) {
+pub(super) fn record_view(
+    shard: &mut Shard,
+    replicas: u32,
+    facts: Facts<'_>,
+    cluster: &Cluster<'_>,
+) {
     if let Some(view) = facts.view {
         shard.serving = view.serving().map(|member| member.node).collect();
     }

@@ -136,7 +136,8 @@ impl Instances {
 
     /// What a node must do about an instance's change, if anything.
     pub fn duty(&self, name: &str, node: NodeId, cluster: &Cluster<'_>) -> Option<Duty> {
-        let Resharding { attempts, mover, .. } = self.live.get(name)?.resharding;
+        let old = self.live.get(name)?;
+        let Resharding { attempts, mover, .. } = old.resharding;
         let has_started = |shard: &Shard| {
             let is_missing =
                 |it: &NodeId| cluster.reachable.contains(it) && !shard.serving.contains(it);
@@ -154,6 +155,7 @@ impl Instances {
             Some(mover) if cluster.reachable.contains(&mover) => None,
             Some(_) => Some(Duty::Abandon(attempts)),
             None if next.shards.iter().any(is_down) => Some(Duty::Replace),
+            None if old.shards.iter().any(|it| it.serving.is_empty()) => None,
             None => next.shards.iter().all(has_started).then_some(Duty::Begin),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, Incarnation, Time, hex};
-use quorate_roster::{NodeRow, Placement};
+use quorate_roster::{GroupRow, NodeRow, Placement, Replicas};
 use quorate_views::{Member, Role, View};
 
 use super::*;
@@ -312,6 +312,22 @@ fn the_first_format_of_a_resharded_instance_opens() {
 }
 
 #[test]
+fn an_instance_is_balanced_only_after_its_change_of_shards() {
+    let mut world = World::new(3);
+    world.create("a", 2, 200).unwrap();
+    let next =
+        Instance { id: 7, shards: vec![Shard::default(); 2], ..world.instances.live["a"].clone() };
+    world.with_cluster(|cluster, instances, _| instances.begin_change("a", next, cluster)).unwrap();
+    world.run(5);
+    world.add_node(4, "");
+    world.run(60);
+    assert_eq!(world.counts().0, [4, 4, 4, 0]);
+    world.instances.cancel_change("a");
+    world.run(60);
+    assert_eq!(world.counts().0[3], 1);
+}
+
+#[test]
 fn a_change_gets_other_chains_if_a_new_one_loses_its_first_replica() {
     let mut world = World::new(4);
     world.create("a", 1, 100).unwrap();
@@ -330,4 +346,32 @@ fn a_change_gets_other_chains_if_a_new_one_loses_its_first_replica() {
     world.with_cluster(|cluster, instances, _| instances.fail_attempt("a", "", Some(8), cluster));
     world.run(2);
     assert_eq!(duty(&mut world), Some(Duty::Begin));
+}
+
+#[test]
+fn the_first_chain_is_mirrored_and_kept_until_its_retired_record_is_deleted() {
+    let mut world = World::new(4);
+    let nodes = BTreeSet::from([NodeId(2), NodeId(4)]);
+    let replicas = Replicas::Chain { length: 2, nodes: nodes.clone() };
+    let row = GroupRow { service: KEY.service.into(), shard: 0, replicas };
+    Arc::make_mut(&mut world.placement.table).groups.insert(KEY.group, row);
+    world.instances.live.insert(DEFAULT_INSTANCE.into(), Instance::default());
+    world.run(60);
+    assert_eq!(world.shard(DEFAULT_INSTANCE).nodes, nodes);
+    assert!(world.instances.has_only_first_chain() && world.views.is_empty());
+    let shards = vec![Shard::default(); 2];
+    let next = Instance { id: 7, replicas: 3, replica_bytes: 100, shards, ..Instance::default() };
+    world
+        .with_cluster(|cluster, all, _| all.begin_change(DEFAULT_INSTANCE, next, cluster))
+        .unwrap();
+    let stage = |it: &Instances| {
+        [it.has_only_first_chain(), it.has_default_moved(), it.is_first_chain_deleted()]
+    };
+    world.run(60);
+    assert_eq!(stage(&world.instances), [false, false, false]);
+    world.instances.switch(DEFAULT_INSTANCE);
+    world.run(20);
+    assert_eq!(stage(&world.instances), [false, true, false]);
+    world.run(20);
+    assert_eq!(stage(&world.instances), [false, true, true]);
 }
