@@ -138,17 +138,20 @@ impl Instances {
     pub fn duty(&self, name: &str, node: NodeId, cluster: &Cluster<'_>) -> Option<Duty> {
         let old = self.live.get(name)?;
         let Resharding { attempts, mover, .. } = old.resharding;
+        let next = self.next(name)?;
+        // The keys must not end up on fewer replicas than a write needs now.
+        let needed = old.shards.iter().map(|it| it.writes_min as usize).max().unwrap_or(0);
         let has_started = |shard: &Shard| {
             let is_missing =
                 |it: &NodeId| cluster.reachable.contains(it) && !shard.serving.contains(it);
             shard.serving.len() >= shard.writes_min.max(1) as usize
+                && shard.serving.len() >= needed.min(next.replicas as usize)
                 && !shard.nodes.iter().any(is_missing)
         };
         let is_down = |shard: &Shard| {
             !shard.serving.is_empty()
                 && !shard.serving.iter().any(|it| cluster.reachable.contains(it))
         };
-        let next = self.next(name)?;
         match mover {
             Some(mover) if mover == node => Some(Duty::Move(attempts)),
             _ if cluster.planner() != Some(node) => None,

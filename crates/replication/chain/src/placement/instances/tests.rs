@@ -341,6 +341,8 @@ fn a_change_gets_other_chains_if_a_new_one_loses_its_first_replica() {
     let first = world.shard("a.next").primary;
     world.instances.live.get_mut("a.next").unwrap().shards[0].serving = vec![first];
     assert_eq!(duty(&mut world), None);
+    world.instances.live.get_mut("a.next").unwrap().shards[0].nodes = [first].into();
+    assert_eq!(duty(&mut world), None, "a single replica would be the keys' only copy");
     world.up.remove(&first);
     assert_eq!(duty(&mut world), Some(Duty::Replace));
     world.with_cluster(|cluster, instances, _| instances.fail_attempt("a", "", Some(8), cluster));
