@@ -19,7 +19,7 @@ Cluster      up                            try one on this machine
              status, top, dashboard, view  see how it is doing
              node, address, member         change or remove nodes
              config, upgrade, migrate      change its settings or its version
-             user, apply, authority        grant access, also by file; new CA
+             user, apply, audit, authority grant access; see its use; new CA
              serve, format, certs, token   set one up by hand
 
 Data         zk, kv, redis                 znodes, etcd keys, Redis instances

@@ -110,6 +110,8 @@ enum Verb {
     View(cluster::View),
     /// Monitor request rates, latencies and the busiest clients on each node
     Top(cluster::Top),
+    /// Show who did what: the requests to S3, WebHDFS and the admin port, and all logins
+    Audit(cluster::Audit),
     /// Check a node's configuration and host for problems and suggest fixes
     Doctor(cluster::Doctor),
     /// Read and write znodes on any ZooKeeper-compatible server
@@ -266,6 +268,7 @@ fn main() -> ExitCode {
         Verb::Dashboard(dashboard) => dashboard.run(),
         Verb::Upgrade(upgrade) => upgrade.run(),
         Verb::Top(top) => top.run(),
+        Verb::Audit(audit) => audit.run(),
         Verb::Doctor(doctor) => doctor.run(),
         Verb::Zk(zk) => zk.run(),
         Verb::Kv(kv) => kv.run(),

@@ -1,6 +1,7 @@
 //! Commands that set up, run, show, change and back up a cluster.
 
 mod apply;
+mod audit;
 mod backup;
 mod certs;
 mod clock;
@@ -35,6 +36,7 @@ mod user;
 mod view;
 
 pub use apply::Apply;
+pub use audit::Audit;
 pub use backup::{Backup, Restore};
 pub use certs::Certs;
 pub use clock::Clock;

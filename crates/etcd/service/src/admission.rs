@@ -9,11 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_contracts::Usage;
 use quorate_etcd::Refusal;
 use quorate_etcd::methods::decode_request;
 use quorate_etcd::server::{Context, Request, Rights, Token};
+use quorate_runtime::cluster::access::Clients;
 use quorate_runtime::cluster::users::{
-    ADMIN, BACKUP, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users,
+    ADMIN, BACKUP, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users, WRONG_TOKEN,
 };
 use quorate_runtime::cluster::users_lease::Reach;
 use quorate_runtime::threads::sync::lock;
@@ -44,6 +46,8 @@ struct State {
     logins: Vec<(Login, Arc<Rights>)>,
     /// The connection's place among those that have served no user.
     seat: Option<Seat>,
+    /// The connection and its calls count for the user of its latest call.
+    client: Option<Clients>,
 }
 
 fn rights(Login { user, .. }: &Login) -> Arc<Rights> {
@@ -96,7 +100,9 @@ impl Admission {
             Entry::Anonymous(seat, eviction) => (Vec::new(), Some((seat, eviction))),
         };
         let (seat, eviction) = waiting.unzip();
-        let state = State { logins, seat };
+        let meter_of = |login: &Login| users.access().meters().of(GRANT.name, &login.user.name);
+        let client = logins.first().map(|(login, _)| meter_of(login).connect(1));
+        let state = State { logins, seat, client };
         let by_certificate = state.logins.first().map(|(_, rights)| rights.clone());
         (Self { users, peer, by_certificate, state: Mutex::new(state) }, eviction)
     }
@@ -123,7 +129,10 @@ impl Admission {
             _ if method == AUTHENTICATE => {
                 Arc::new(Rights { prefixes: Some(Vec::new()), ..Rights::default() })
             }
-            _ if context.token.is_some() => return Err(Refusal::InvalidAuthToken),
+            _ if context.token.is_some() => {
+                self.users.refuse_login(GRANT.name, self.peer.ip(), "", WRONG_TOKEN);
+                return Err(Refusal::InvalidAuthToken);
+            }
             _ => return Err(Refusal::UserEmpty),
         };
         Ok(Context { rights: Some(rights), ..context })
@@ -131,17 +140,40 @@ impl Admission {
 
     /// Makes the connection end with a login, unless its user lacks the grant.
     fn serve(&self, login: Login) -> Option<Arc<Rights>> {
-        let login = self.users.admit_login(Some(login), GRANT.name, self.peer)?;
-        let mut state = lock(&self.state);
-        state.seat = None;
         let rights = rights(&login);
+        let mut state = lock(&self.state);
+        let meter = self.users.access().meters().of(GRANT.name, &login.user.name);
         let is_known = |(known, had): &(Login, Arc<Rights>)| {
             known.credential().id == login.credential().id && *had == rights
         };
         if !state.logins.iter().any(is_known) {
+            let login = self.users.admit_login(login, GRANT.name, self.peer)?;
             state.logins.push((login, rights.clone()));
         }
+        state.seat = None;
+        if !state.client.as_ref().is_some_and(|it| it.are_of(&meter)) {
+            state.client = Some(meter.connect(1));
+        }
         Some(rights)
+    }
+
+    /// Records the login of a call of `Authenticate`. A client with a certificate may mean a user of the store.
+    pub(super) fn note_login(&self, method: &str, message: Option<&Bytes>) {
+        let message = message.filter(|_| method == AUTHENTICATE);
+        let request = message.and_then(|message| decode_request(method, message.clone()));
+        let Some(Ok(Request::Authenticate(request))) = request else { return };
+        match self.users.current().by_password(&request.name, &request.password) {
+            Some(login) => _ = self.serve(login),
+            None if self.by_certificate.is_some() => {}
+            None => self.users.refuse_login(GRANT.name, self.peer.ip(), &request.name, WRONG_TOKEN),
+        }
+    }
+
+    /// Changes the counters of the connection's user.
+    pub(super) fn count(&self, change: impl FnOnce(&mut Usage)) {
+        if let Some(client) = &lock(&self.state).client {
+            client.meter.update(change);
+        }
     }
 
     /// Whether a call can go on without [`Self::confirm`].

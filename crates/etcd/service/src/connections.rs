@@ -127,6 +127,13 @@ impl Client {
         request
     }
 
+    /// Changes the counters of the connection's user, if it has one.
+    pub(super) fn meter(&self, change: impl FnOnce(&mut quorate_contracts::Usage)) {
+        if let Some(admission) = &*self.admission.borrow() {
+            admission.count(change);
+        }
+    }
+
     /// Resets the idle time.
     pub(super) fn record_activity(&self) {
         self.heard.set(Instant::now());
@@ -152,7 +159,9 @@ impl Client {
     pub(super) fn begin_call(self: &Rc<Self>, method: &'static str, is_stream: bool) -> CallGuard {
         self.asked.set(self.asked.get() + 1);
         self.last.set(method);
-        let under_way = CallGuard { client: self.clone(), is_stream };
+        let began = self.heard.get();
+        let under_way =
+            CallGuard { client: self.clone(), is_stream, began, has_failed: Cell::new(false) };
         under_way.count().set(under_way.count().get() + 1);
         under_way
     }
@@ -174,6 +183,8 @@ impl Client {
 pub(super) struct CallGuard {
     client: Rc<Client>,
     is_stream: bool,
+    began: Instant,
+    pub(super) has_failed: Cell<bool>,
 }
 
 impl CallGuard {
@@ -185,6 +196,10 @@ impl CallGuard {
 impl Drop for CallGuard {
     fn drop(&mut self) {
         self.count().set(self.count().get() - 1);
+        self.client.meter(|usage| {
+            let took_us = (!self.is_stream).then(|| self.began.elapsed().as_micros() as u64);
+            usage.count(took_us, self.has_failed.get());
+        });
     }
 }
 

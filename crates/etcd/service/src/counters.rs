@@ -163,6 +163,8 @@ impl CallInFlight {
     pub(super) fn finish(&self, code: Option<Code>) {
         if let Some(method) = self.method.take() {
             method.count_outcome(code, 1);
+            let has_failed = code.is_some_and(|it| it != Code::Canceled);
+            self.under_way.iter().for_each(|call| call.has_failed.set(has_failed));
         }
     }
 }

@@ -110,6 +110,7 @@ async fn call(
     let message = requests.hold(0).attach(parse(&text, &described.input(), requests)?);
     drop(text);
     if let Some(admission) = admission {
+        admission.note_login(method, Some(&message));
         admission.confirm(method, Some(&message), &context).await?;
     }
     let reply = api.unary(method, &context, message);

@@ -48,6 +48,7 @@ pub(super) async fn answer(
         },
         false => None,
     };
+    admission.iter().for_each(|admission| admission.note_login(method, message.as_ref()));
     if let Some(admission) = admission.filter(|it| !it.is_confirmed()) {
         let confirmed = tokio::select! {
             biased;

@@ -116,6 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                     self.liveness.heard = true; // the peer is still reading
                     http.wrote(bytes);
                     add(&self.calls.counts().sent, bytes);
+                    self.calls.client().meter(|usage| usage.sent_bytes += bytes as u64);
                 }
             }
         }
@@ -139,6 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     fn take(&mut self, bytes: &[u8]) {
         add(&self.calls.counts().received, bytes.len());
+        self.calls.client().meter(|usage| usage.received_bytes += bytes.len() as u64);
         self.calls.client().record_activity();
         self.wire.state().receive(bytes);
         self.dispatch_events();

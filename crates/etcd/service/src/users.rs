@@ -41,7 +41,6 @@ impl Api {
             return if is_anonymous(context) { Err(Refusal::AuthFailed.into()) } else { Ok(None) };
         };
         if !login.user.may_enter(GRANT.name) {
-            users.refusals().record(&login.user.name, GRANT.name, "log in", GRANT.name.into());
             return Err(Refusal::PermissionDenied.into());
         }
         let (node, group) = self.node_status().await?;

@@ -14,7 +14,7 @@ use quorate_namespace::{Done, Edit, QueryKind};
 use crate::access::BucketRules;
 use crate::auth::{Identity, Verifier};
 use crate::error::{Code, Error, Result, ensure};
-use crate::host::{self, Exchange, answer};
+use crate::host::{self, Exchange, Step, answer};
 use crate::lookup::{VERSION_ID, parse_version};
 use crate::payload::Payload;
 use crate::request::Request;
@@ -69,6 +69,7 @@ pub async fn serve(exchange: &mut impl Exchange, head: Parts) -> (Response, Serv
         cors: None,
     };
     let result = call.run(head).await;
+    call.exchange.note_request(call.step(result.as_ref().err()));
     let served = call.served(result.as_ref().err());
     let response = result.unwrap_or_else(|error| xml_bytes(error.code.status(), error.to_xml(&id)));
     let response =
@@ -114,8 +115,20 @@ impl<E: Exchange> Call<'_, E> {
         self.operation = operation.name();
         let version = self.request.parameter("versionId").filter(|_| operation.takes_version());
         self.version = version.map(parse_version).transpose()?;
+        self.exchange.note_request(self.step(None));
         self.authorize(operation).await?;
         self.execute(operation).await
+    }
+
+    pub(crate) fn step<'a>(&'a self, error: Option<&'a Error>) -> Step<'a> {
+        let Request { bucket, key, .. } = &self.request;
+        Step {
+            operation: self.operation,
+            user: self.identity.key.as_ref().map(|key| &*key.user),
+            bucket,
+            key: self.request.parameter("prefix").filter(|_| key.is_empty()).unwrap_or(key),
+            error,
+        }
     }
 
     fn served(&self, error: Option<&Error>) -> Served {

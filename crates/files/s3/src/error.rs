@@ -62,6 +62,12 @@ impl Error {
         quorate_namespace::Error::malformed(name).into()
     }
 
+    /// Whether the request's credential was refused.
+    pub fn is_failed_login(&self) -> bool {
+        use Code::{InvalidAccessKeyId, RequestTimeTooSkewed, SignatureDoesNotMatch};
+        matches!(self.code, InvalidAccessKeyId | RequestTimeTooSkewed | SignatureDoesNotMatch)
+    }
+
     /// Whether the cluster could not answer, so that other requests would fail too.
     pub fn is_outage(&self) -> bool {
         matches!(self.code.status(), 500 | 503)

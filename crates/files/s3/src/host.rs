@@ -73,6 +73,21 @@ pub struct Refusal<'a> {
     pub is_final: bool,
 }
 
+/// What a request does, for the access log.
+#[derive(Clone, Copy, Debug)]
+pub struct Step<'a> {
+    /// S3's name for the operation.
+    pub operation: &'static str,
+    /// The user whose signature is right.
+    pub user: Option<&'a str>,
+    /// The bucket.
+    pub bucket: &'a str,
+    /// The object's key, or the prefix of a listing.
+    pub key: &'a str,
+    /// Why it has failed, if it has.
+    pub error: Option<&'a crate::Error>,
+}
+
 /// The namespace and the clock.
 pub trait ObjectStore {
     /// The wall-clock time.
@@ -100,6 +115,10 @@ pub trait Exchange: ObjectStore {
     fn has_tls(&self) -> bool;
     /// Hears that the request's key, whose signature is right, has been refused.
     fn note_refusal(&self, refusal: Refusal<'_>);
+    /// Hears what the request is, before it runs and again once it has.
+    fn note_request(&self, _: Step<'_>) {}
+    /// Hears of a further object that the request has read or deleted.
+    fn note_part(&self, _: Step<'_>) {}
     /// A random number.
     fn random(&self) -> u64;
     /// The next bytes of the request's body, or `None` at its end.

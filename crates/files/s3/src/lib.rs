@@ -66,7 +66,7 @@ pub use checksums::Digests;
 pub use cors::cors_document;
 pub use dates::parse_zoned;
 pub use error::{Code, Error, Result};
-pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings};
+pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings, Step};
 pub use lifecycle::{advance_clocks, expire};
 pub use moving::{Exposure, PublicAccess, bucket_of, check_move};
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};

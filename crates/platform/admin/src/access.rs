@@ -15,10 +15,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use quorate_contracts::admin::{Effect, Need};
 use quorate_runtime::cluster::records::ClusterRecords;
-use quorate_runtime::cluster::users::{Login, UserWatch};
+use quorate_runtime::cluster::users::{Login, UserWatch, WRONG_CERTIFICATE, WRONG_TOKEN};
 use quorate_runtime::config::{AdminAccess, Caller, ConfigError, NodeConfig, Role, Tokens};
 use quorate_runtime::net::http::token_of;
 
+use crate::access_log::Entry;
 use crate::audit::{self, until_revoked};
 use crate::connections::Origin;
 use crate::rules::{self, is_read};
@@ -182,8 +183,21 @@ pub(crate) async fn authorize(
         .or_else(|| access.scheduled_backup(request.headers()))
         .or_else(|| access.caller(request.headers(), peer));
     if !access.is_guarded() {
-        caller = Some(access.local_caller(origin, &path).await);
+        caller = Some(access.local_caller(origin.clone(), &path).await);
     }
+    Entry::update(&request, |entry| match (&login, &caller) {
+        (Some(login), _) => entry.line.set_login(login),
+        (_, Some(Caller { name, .. })) if name != ANONYMOUS => {
+            entry.line.user = name.clone().into()
+        }
+        (_, None) if token_of(request.headers()).is_some() => {
+            (entry.is_failed_login, entry.line.detail) = (true, WRONG_TOKEN.into());
+        }
+        (_, None) if origin.as_ref().is_some_and(|it| it.certificate.is_some()) => {
+            (entry.is_failed_login, entry.line.detail) = (true, WRONG_CERTIFICATE.into());
+        }
+        _ => {}
+    });
     let Some(caller) = caller else {
         let text = if users.is_some() {
             "authentication required: show a user's certificate, or send the user's token as a bearer token or as the password"

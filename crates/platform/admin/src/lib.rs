@@ -6,12 +6,13 @@
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
-//! the client's Unix user, and `audit` records them. `bodies` reads their bodies, and
+//! the client's Unix user, and `audit` and `access_log` record them. `bodies` reads their bodies, and
 //! `replies` answers them.
 //!
 //! Out of scope: the services' own pages and routes.
 
 mod access;
+mod access_log;
 mod audit;
 mod backup;
 mod backup_schedule;
@@ -149,6 +150,7 @@ pub fn open(
     // authentication.
     let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
     let budgets = node.budgets.clone();
+    let access_log = node.users.access().clone();
     let options = move |port, tls| PortOptions {
         tls,
         limit: Some(Limit::evicting(budgets.own_port(port))),
@@ -167,7 +169,8 @@ pub fn open(
             let port = port.with(options(OwnPort::Metrics, metrics_tls));
             spawn_essential("metrics port", serve_router(port, router));
         }
-        let router = router(admin, &config, web, access);
+        let router = router(admin, &config, web, access)
+            .layer(middleware::from_fn_with_state(access_log, access_log::record));
         spawn_essential(
             "admin port",
             serve_router(port.with(options(OwnPort::Admin, tls)), router),
@@ -271,6 +274,7 @@ fn router(
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
         .merge(health::routes())
+        .merge(access_log::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(web, admin.may_back_up))
         .merge(backup_schedule::routes(config, admin.may_back_up))
@@ -302,6 +306,7 @@ async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, ApiE
     let metrics = admin.ask(TIMEOUT, async move |node| {
         let mut metrics = node.services.metrics(&status).await;
         metrics.add_expiries(&node.reporter.client().expiries());
+        node.reporter.client().users.access().add_metrics(&mut metrics);
         metrics
     });
     let mut metrics = metrics.await?;

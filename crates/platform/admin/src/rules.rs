@@ -8,8 +8,13 @@ use quorate_runtime::cluster::users_lease::Reach;
 
 use crate::{Web, dashboard};
 
-const OWN: &[&[&Route]] =
-    &[api::ROUTES, api::users::ROUTES, enrolment::api::ROUTES, dashboard::api::ROUTES];
+const OWN: &[&[&Route]] = &[
+    api::ROUTES,
+    api::users::ROUTES,
+    api::access::ROUTES,
+    enrolment::api::ROUTES,
+    dashboard::api::ROUTES,
+];
 
 /// All routes of the admin port.
 pub fn all_routes(web: &[&Web]) -> impl Iterator<Item = &'static Route> {

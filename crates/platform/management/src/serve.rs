@@ -166,7 +166,11 @@ async fn run(
     let records = opened.records.0.clone();
     let placement = opened.known.watch();
     let grants = opened.budgets.watch_grants();
+    let access = opened.users.access().clone();
     let (mut host, services) = start(setup, data_dir, opened, &waker)?;
+    host.access = Some(access.clone());
+    let written = access.clone();
+    keep_running("access log", move || written.clone().keep_writing());
     host.ports = client_ports(setup);
     setup.cluster_settings.follow(
         &records,
@@ -212,6 +216,7 @@ async fn run(
     if stop == Stop::Graceful {
         shut_down(&services, &mut host, EventLoop::new(waker)).await;
     }
+    access.finish().await;
     if let Some(ended) = restarts {
         return Ok(ended);
     }

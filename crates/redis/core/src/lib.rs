@@ -53,8 +53,8 @@ pub use quorate_keyspace::{
 pub use router::{ClientKind, Program, ProgramRecord, Router, ShardNodes, SlotMap};
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,
-    LOADER, LOW_PERCENT, Limits, Master, Message, Peer, Port, Position, ProcessUsage, Request,
-    Response, SentinelAccess, SentinelConfig, Server, split_login,
+    LOADER, LOW_PERCENT, Limits, LoginAttempt, Master, Message, Peer, Port, Position, ProcessUsage,
+    Request, Response, SentinelAccess, SentinelConfig, Server, split_login,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
 pub use store::{Applied, FillPosition, Phase, Store, Transition};

@@ -14,7 +14,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, Greeting, Port as PortKind};
 use quorate_runtime::budget::{Meter, Unit};
-use quorate_runtime::cluster::users::UserWatch;
+use quorate_runtime::cluster::access::Access;
+use quorate_runtime::cluster::users::{LACKS_GRANT, UserWatch};
 use quorate_runtime::net::{Accepted, Channel, Limit, Port, PortOptions};
 use quorate_runtime::threads::event_loop::RestartableThread;
 use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
@@ -24,6 +25,7 @@ use tokio::time::timeout;
 
 use super::CHAIN;
 use super::gateway::{Arrival, GatewayThread, NodeFacts, Served};
+use super::instances::{Stored, grant_name};
 use super::logins::{Choice, choose};
 use super::replica::PORTS;
 use super::sockets::{KEEPALIVE, open};
@@ -160,7 +162,7 @@ impl Acceptor {
         let mut greeting = Greeting::default();
         let has_instances = !self.node.instances.borrow().instances.has_only_first_chain();
         let name = {
-            let login = self.read_login(&channel, port, &mut greeting);
+            let login = self.read_login(&channel, &peer, &mut greeting);
             match self.users.is_enforced() {
                 _ if !has_instances => DEFAULT_INSTANCE.into(),
                 true => timeout(LOGIN_TIMEOUT, login).await.ok()?.ok()??,
@@ -192,11 +194,44 @@ impl Acceptor {
         Some(())
     }
 
+    /// Records the logins that no replica records: those that end here, and the first one of a client of
+    /// shards, which its router repeats at each of them.
+    fn record_login(&self, request: &FirstRequest, choice: &Choice, from: std::net::IpAddr) {
+        let FirstRequest::Login { name, password } = request else { return };
+        let name = quorate_redis::split_login(name).map_or(&name[..], |(user, _)| user);
+        let name = String::from_utf8_lossy(name);
+        match choice {
+            Choice::Forbid { user, grant } => {
+                self.users.refusals().record(user, CHAIN.name, "log in", grant.as_str().into());
+                self.users.refuse_login(CHAIN.name, from, user, LACKS_GRANT);
+            }
+            Choice::Refuse(_) => {
+                self.users.refuse_login(CHAIN.name, from, &name, "the login reaches no instance");
+            }
+            Choice::Instance(chosen) => {
+                let state = self.node.instances.borrow();
+                let has_slots =
+                    |it| Stored::of(chosen, it).is_ok_and(|stored| stored.has_slots(it));
+                let grant = grant_name(chosen);
+                if state.instances.live.get(chosen).is_some_and(has_slots)
+                    && let Some(login) =
+                        self.users.current().by_token(&String::from_utf8_lossy(password))
+                    && [&login.user.name, "default"].contains(&&*name)
+                    && login.user.may_enter(&grant)
+                {
+                    let mut line = Access::login(&grant, from);
+                    line.set_login(&login);
+                    self.users.access().record(&mut line);
+                }
+            }
+        }
+    }
+
     /// Returns the name of the client's instance, or `None` if the connection must end.
     async fn read_login(
         &self,
         channel: &Channel,
-        port: PortKind,
+        peer: &quorate_redis::Peer,
         greeting: &mut Greeting,
     ) -> io::Result<Option<String>> {
         loop {
@@ -208,11 +243,13 @@ impl Acceptor {
                 return channel.write_all(b"+OK\r\n").await.map(|()| None);
             }
             let users = self.users.is_enforced().then(|| self.users.current());
-            let choice =
-                choose(&request, port, &self.node.instances.borrow().instances, users.as_deref());
-            if let Choice::Forbid { user, grant } = &choice {
-                self.users.refusals().record(user, CHAIN.name, "log in", grant.as_str().into());
-            }
+            let choice = choose(
+                &request,
+                peer.port,
+                &self.node.instances.borrow().instances,
+                users.as_deref(),
+            );
+            self.record_login(&request, &choice, peer.remote.ip());
             let reply = choice.error().map(|error| format!("-{error}\r\n")).unwrap_or_default();
             if let Choice::Instance(name) = choice {
                 return Ok(Some(name));

@@ -25,6 +25,7 @@ pub(super) struct RedisAdapter {
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
     denials: Reported,
+    reported: std::cell::RefCell<super::access::Reported>,
     pass: Defragmentation,
     /// What the server has last been told about its memory.
     memory_percent: u64,
@@ -32,8 +33,17 @@ pub(super) struct RedisAdapter {
 
 impl RedisAdapter {
     pub(super) fn new(config: Config, connections: Connections) -> Self {
-        let (catching_up, denials, pass, memory_percent) = Default::default();
-        Self { config, connections, catching_up, has_started: false, denials, pass, memory_percent }
+        let (catching_up, denials, reported, pass, memory_percent) = Default::default();
+        Self {
+            config,
+            connections,
+            catching_up,
+            has_started: false,
+            denials,
+            reported,
+            pass,
+            memory_percent,
+        }
     }
 
     /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
@@ -46,7 +56,7 @@ impl RedisAdapter {
                 .values()
                 .for_each(|socket| socket.outbox.abort());
             self.catching_up.clear();
-            (self.denials, self.memory_percent) = Default::default();
+            (self.denials, self.reported, self.memory_percent) = Default::default();
         }
         self.connections.output.report_room(&self.connections.sockets);
         Server::new(self.config.clone(), seed)
@@ -184,6 +194,7 @@ impl RedisAdapter {
         let has_users = self.config.accounts.is_some();
         let denials =
             if has_users { self.denials.unreported(replica.service()) } else { Vec::new() };
-        serde_json::to_vec(&report.with(denials)).unwrap_or_default()
+        let activity = self.reported.borrow_mut().activity(replica.service());
+        serde_json::to_vec(&report.with(denials, activity)).unwrap_or_default()
     }
 }

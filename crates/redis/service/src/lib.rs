@@ -16,6 +16,7 @@
 //! | `links` | the connections from a gateway or a mover to replicas |
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
+//! | `access` | tells the node about logins, and the load by user |
 //! | `refusals` | tells the node what its users were denied |
 //! | `scopes` | the patterns of a user's grants |
 //! | `status` | status and metrics |
@@ -25,6 +26,7 @@
 //! Out of scope: commands.
 
 mod acceptor;
+mod access;
 mod adapter;
 mod chains;
 mod config;

@@ -134,12 +134,8 @@ impl NodeService for Config {
         let settings = settings(node, &config)?;
         Ok(Some(Box::new(move |node| {
             let gateway_ports = ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?;
-            let observer = Observer::new(
-                &settings,
-                config.durability,
-                node.budgets,
-                node.users.refusals().clone(),
-            );
+            let observer =
+                Observer::new(&settings, config.durability, node.budgets, node.users.clone());
             let setup = ChainSetup {
                 name: CHAIN,
                 command: "redis-replica",
@@ -240,7 +236,7 @@ fn host_instances(
 ) -> (InstanceChains, Remote<Manager>) {
     let address = default.client_address.clone();
     node.published.send_modify(|all| _ = all.insert(instances::ADDRESS.into(), address));
-    let processes = Processes { default: default.clone(), refusals: node.users.refusals().clone() };
+    let processes = Processes { default: default.clone(), users: node.users.clone() };
     let chains = first_chain.chain.host_instances(node, INSTANCE_LANE, processes);
     let manager = Remote::new(Rc::new(Manager {
         chains: chains.clone(),

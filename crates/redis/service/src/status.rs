@@ -8,11 +8,12 @@ use quorate_chain::Replica;
 use quorate_contracts::{NodeId, Time};
 use quorate_redis::Server;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Unit};
-use quorate_runtime::cluster::users::Refusals;
+use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;
+use super::access::{Activity, Recorder};
 use super::instances::{self, InstanceStatus};
 use super::limits::ProcessLimits;
 use super::refusals::Denied;
@@ -166,7 +167,12 @@ pub(super) struct Details {
 
 /// What the replica's process tells its node.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Report(Status, Details, #[serde(default)] Vec<Denied>);
+pub(super) struct Report(
+    Status,
+    Details,
+    #[serde(default)] Vec<Denied>,
+    #[serde(default)] Activity,
+);
 
 impl Report {
     pub(super) fn new(
@@ -231,18 +237,19 @@ impl Report {
             databases: stats.databases,
             calls: calls.collect(),
         };
-        Self(status, details, Vec::new())
+        Self(status, details, Vec::new(), Activity::default())
     }
 
-    /// Reads a report, and records its denials. `grant` names the instance's grant.
-    pub(super) fn read(report: &[u8], grant: &str, refusals: &Refusals) -> Option<Status> {
-        let Self(status, details, denials) = serde_json::from_slice(report).ok()?;
-        denials.iter().for_each(|denied| denied.record(grant, refusals));
+    /// Reads a report, and records its denials, logins and load.
+    pub(super) fn read(report: &[u8], recorder: &Recorder) -> Option<Status> {
+        let Self(status, details, denials, activity) = serde_json::from_slice(report).ok()?;
+        denials.iter().for_each(|denied| denied.record(&recorder.grant, recorder.users.refusals()));
+        recorder.record(activity);
         Some(Status { details, ..status })
     }
 
-    pub(super) fn with(self, denials: Vec<Denied>) -> Self {
-        Self(self.0, self.1, denials)
+    pub(super) fn with(self, denials: Vec<Denied>, activity: Activity) -> Self {
+        Self(self.0, self.1, denials, activity)
     }
 }
 
@@ -271,8 +278,7 @@ pub(super) struct Observer {
     output: Meter,
     /// The refusals of `clients` and `output` in processes that have ended.
     earlier_refusals: Cell<[u64; 2]>,
-    /// Where the denials of the cluster's users go.
-    denials: Refusals,
+    recorder: Recorder,
 }
 
 impl Observer {
@@ -280,7 +286,7 @@ impl Observer {
         settings: &Settings,
         durability: Durability,
         budgets: &Budgets,
-        denials: Refusals,
+        users: UserWatch,
     ) -> Self {
         let [data, clients, input, output] = meters(budgets, &settings.limits);
         Self {
@@ -294,7 +300,7 @@ impl Observer {
             input,
             output,
             earlier_refusals: Cell::default(),
-            denials,
+            recorder: Recorder::new(users, CHAIN.name.into()),
         }
     }
 
@@ -314,7 +320,7 @@ impl Observer {
 
 impl ChainObserver for Observer {
     fn receive(&self, report: &[u8]) {
-        let Some(status) = Report::read(report, CHAIN.name, &self.denials) else { return };
+        let Some(status) = Report::read(report, &self.recorder) else { return };
         self.feed_meters(&status);
         self.last.replace(Some(status));
     }
@@ -327,6 +333,7 @@ impl ChainObserver for Observer {
         self.earlier_refusals.set([&self.clients, &self.output].map(|it| it.status().refusals));
         self.feed_meters(&Status::default());
         self.last.take();
+        self.recorder.reset();
     }
 
     fn report(&self, process: &ProcessStatus, row: &RowStatus, node: &mut NodeStatus) {

@@ -11,10 +11,30 @@ use std::time::Duration;
 const BUCKETS: usize = 100;
 
 /// Counts of durations, in microseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(from = "Sparse", into = "Sparse")]
 pub struct Histogram {
     counts: [u64; BUCKETS],
     sum_us: u64,
+}
+
+/// The form in JSON, which has only the [buckets that are in use](Histogram::counts).
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Sparse {
+    counts: Vec<(u64, u64)>,
+    sum_us: u64,
+}
+
+impl From<Histogram> for Sparse {
+    fn from(histogram: Histogram) -> Self {
+        Self { counts: histogram.counts().collect(), sum_us: histogram.sum_us }
+    }
+}
+
+impl From<Sparse> for Histogram {
+    fn from(Sparse { counts, sum_us }: Sparse) -> Self {
+        Self::of_counts(&counts, sum_us)
+    }
 }
 
 impl Default for Histogram {
@@ -24,11 +44,31 @@ impl Default for Histogram {
 }
 
 impl Histogram {
+    /// The histogram with these [`Self::counts`].
+    pub fn of_counts(counts: &[(u64, u64)], sum_us: u64) -> Self {
+        let mut histogram = Self { sum_us, ..Self::default() };
+        for (end, count) in counts {
+            histogram.counts[bucket(end.saturating_sub(1))] = *count;
+        }
+        histogram
+    }
+
     /// Records a duration.
     pub fn add(&mut self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.add_us(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    /// Records a duration in microseconds.
+    #[inline]
+    pub fn add_us(&mut self, us: u64) {
         self.counts[bucket(us)] += 1;
         self.sum_us = self.sum_us.saturating_add(us);
+    }
+
+    /// Combines each count, and the sum, with that of another histogram.
+    pub(crate) fn combine(mut self, other: &Self, by: fn(u64, u64) -> u64) -> Self {
+        self.counts.iter_mut().zip(other.counts).for_each(|(own, other)| *own = by(*own, other));
+        Self { sum_us: by(self.sum_us, other.sum_us), ..self }
     }
 
     /// The number of samples.
@@ -63,6 +103,7 @@ impl Histogram {
 
 /// Returns the bucket index for a duration. Below 4 us, each microsecond has its own bucket. For
 /// longer durations, the three most significant bits select the bucket.
+#[inline]
 fn bucket(us: u64) -> usize {
     if us < 4 {
         return us as usize;

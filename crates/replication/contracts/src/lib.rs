@@ -35,6 +35,7 @@ mod retry;
 mod service;
 mod snapshot_window;
 mod time;
+mod usage;
 mod wire;
 
 pub use checkpoint::{Checkpoint, DiskState, Export};
@@ -61,4 +62,5 @@ pub use service::{
 };
 pub use snapshot_window::{SnapshotWindow, Window};
 pub use time::Time;
+pub use usage::Usage;
 pub use wire::{Malformed, WireReader, WireWriter};

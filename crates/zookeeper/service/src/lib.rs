@@ -8,6 +8,7 @@
 //! | `adapter` | passes requests to the group and routes its replies |
 //! | `listening`, `clients` | accepts clients; their connections |
 //! | `users` | the logins and refusals of the cluster's users |
+//! | `metering` | counts the requests of each user |
 //! | `sockets`, `relay` | writing replies to connections, also across threads |
 //! | `status`, `metrics` | `/status` and Prometheus metrics |
 //! | `admin`, `commands` | the commands of ZooKeeper's AdminServer |
@@ -27,6 +28,7 @@ mod conf;
 mod config;
 mod dashboard;
 mod listening;
+mod metering;
 mod metrics;
 mod relay;
 mod service;

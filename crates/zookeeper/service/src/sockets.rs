@@ -58,6 +58,9 @@ impl Sockets {
         match reply {
             ClientReply::Write { bytes, .. } => {
                 client.outbox.push(&bytes);
+                if let Some(metering) = client.visitor.as_ref().and_then(|it| it.metering()) {
+                    metering.send(&bytes);
+                }
                 self.written.insert(connection);
             }
             ClientReply::NotifyWhenSent { .. } => {

@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_runtime::cluster::users::{
-    AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
+    AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch, WRONG_TOKEN,
 };
 use quorate_runtime::cluster::users_lease::Reach;
 use quorate_zk::server::{ClientRequest, ConnectionId, Rights, Ungranted};
 use quorate_zk::wire::{Request, opcode};
 use tokio::sync::Notify;
+
+use super::metering::Metering;
 
 /// The grant that admits a user of the cluster.
 pub(crate) const GRANT: &str = "zookeeper";
@@ -44,6 +46,7 @@ pub(crate) struct Visitor {
     users: UserWatch,
     peer: SocketAddr,
     login: OnceCell<Login>,
+    metering: OnceCell<Metering>,
     logged_in: Notify,
     /// Its place among the connections that have not logged in.
     seat: Cell<Option<Seat>>,
@@ -83,6 +86,7 @@ impl Visitor {
             users,
             peer,
             login,
+            metering: OnceCell::new(),
             logged_in,
             seat: seat.into(),
             eviction: eviction.into(),
@@ -92,6 +96,15 @@ impl Visitor {
 
     pub(super) fn is_anonymous(&self) -> bool {
         self.login.get().is_none()
+    }
+
+    /// Counts the connection for its user, once it has one.
+    pub(super) fn metering(&self) -> Option<&Metering> {
+        let name = &self.login.get()?.user.name;
+        Some(
+            self.metering
+                .get_or_init(|| Metering::new(&self.users.access().meters().of(GRANT, name))),
+        )
     }
 
     /// Tells the server what a new connection may do.
@@ -126,6 +139,7 @@ impl Visitor {
 
     /// Looks at a packet before the server does. Returns what the server must be told first.
     pub(super) fn inspect(&self, connection: ConnectionId, packet: &[u8]) -> Option<ClientRequest> {
+        self.metering().into_iter().for_each(|metering| metering.receive(packet));
         let opcode = opcode_of(packet)?;
         match self.login.get() {
             None if opcode == opcode::AUTH => return self.log_in(connection, packet),
@@ -147,7 +161,11 @@ impl Visitor {
             return None;
         };
         let shown = str::from_utf8(data).ok().and_then(|text| text.split_once(':'));
-        let login = shown.and_then(|(name, token)| self.users.current().by_password(name, token));
+        let (name, token) = shown.unwrap_or_default();
+        let Some(login) = self.users.current().by_password(name, token) else {
+            self.users.refuse_login(GRANT, self.peer.ip(), name, WRONG_TOKEN);
+            return None;
+        };
         let login = self.users.admit_login(login, GRANT, self.peer)?;
         let login = self.login.get_or_init(|| login);
         self.seat.take();

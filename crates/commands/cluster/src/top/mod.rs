@@ -2,6 +2,7 @@
 //! ports for counters. The `rates` module turns two samples into rates, and `view` draws them.
 
 mod rates;
+mod users;
 mod view;
 mod workers;
 
@@ -9,8 +10,10 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure};
+use quorate_cli::nodes::admin_addresses;
 use quorate_cli::nodes::ask_nodes;
 use quorate_cli::request;
+use quorate_cli::target::Survey;
 use quorate_cli::terminal::{Pace, View as _, watch};
 use quorate_management::api;
 use quorate_server::ServicesStatus;
@@ -23,12 +26,17 @@ use view::Samples;
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate top                       press q to quit; other keys change the sort order
+  quorate top --users               who causes the load?
   quorate top --cluster 10.0.0.1
   quorate top --rounds 5 | cat      print five updates in sequence
   quorate top --rounds 1 --json
 
-The requests/s column counts completed ZooKeeper and etcd requests. p50 and p99 are their latency percentiles.")]
+The requests/s column counts the answered requests of all services. p50 and p99 are their latency percentiles.")]
 pub struct Top {
+    /// Show the load of each user on each service
+    #[arg(long)]
+    users: bool,
+
     /// Print each update as a line of JSON
     #[arg(long)]
     json: bool,
@@ -46,6 +54,13 @@ const FIRST: Duration = Duration::from_millis(300);
 impl Top {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
+        if self.users {
+            let cluster: Survey = Survey::take(&admin_addresses()?)?;
+            let now = Ok(users::look(&cluster.via)?);
+            std::thread::sleep(FIRST);
+            let view = users::Users { now, before: Default::default(), json: self.json };
+            return watch(view, self.pace, move || users::look(&cluster.via)).map(|_| Done::Yes);
+        }
         let mut view = Samples::new(self.json);
         view.take(look());
         if let Some(failure) = view.failure() {

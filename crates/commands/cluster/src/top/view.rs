@@ -205,13 +205,13 @@ fn table_of(clients: &[ClientRates]) -> Table<9> {
     table
 }
 
-fn rate(per_s: f64) -> Cell {
+pub(super) fn rate(per_s: f64) -> Cell {
     let tone = if per_s == 0.0 { Tone::Faint } else { Tone::Plain };
     Cell::new(format!("{per_s:.0}"), tone)
 }
 
 /// Formats microseconds as milliseconds.
-fn time(us: Option<u64>) -> Cell {
+pub(super) fn time(us: Option<u64>) -> Cell {
     match us {
         None => Cell::new("-", Tone::Faint),
         Some(us) if us < 10_000 => format!("{:.2} ms", us as f64 / 1_000.0).into(),

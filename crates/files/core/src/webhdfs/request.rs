@@ -44,6 +44,13 @@ impl<'a> Request<'a> {
         self.text("delegation")
     }
 
+    /// The operation, the path and any destination, as the client has named them.
+    pub fn describe(&self) -> [String; 3] {
+        let operation = self.text("op").unwrap_or(self.method).to_uppercase();
+        let path = self.path().map_or_else(|_| self.encoded_path.into(), |it| normalized(&it));
+        [operation, path, self.owned("destination").unwrap_or_default()]
+    }
+
     /// The path in the file system.
     pub(crate) fn path(&self) -> Result<String> {
         match self.encoded_path.strip_prefix(PREFIX) {

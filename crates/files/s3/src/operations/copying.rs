@@ -156,7 +156,15 @@ impl<E: Exchange> Call<'_, E> {
 
     async fn open_source(&self, span: Span) -> Result<Source> {
         let (bucket, key, version) = source_of(&self.request)?;
-        let (found, policy) = self.look_up_readable(&bucket, &key, version, span).await?;
+        let found = self.look_up_readable(&bucket, &key, version, span).await;
+        let step = self.step(found.as_ref().err());
+        self.exchange.note_part(crate::Step {
+            operation: "Copy.Source",
+            bucket: &bucket,
+            key: &key,
+            ..step
+        });
+        let (found, policy) = found?;
         found.id().into_iter().for_each(|id| self.add_header("x-amz-copy-source-version-id", id));
         let (opened, _) = found.into_object(version).map_err(|error| match error.code {
             Code::MethodNotAllowed => error!(InvalidRequest, "The source is a delete marker"),

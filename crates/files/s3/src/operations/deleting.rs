@@ -113,6 +113,10 @@ impl<E: Exchange> Call<'_, E> {
         for batch in deletions.chunks(BATCH_KEYS) {
             results.extend(join_all(batch.iter().map(|it| self.delete_one_of_many(it))).await);
         }
+        for (Deletion { key, .. }, result) in deletions.iter().zip(&results) {
+            let step = self.step(result.as_ref().err());
+            self.exchange.note_part(crate::Step { operation: "DeleteObjects.Key", key, ..step });
+        }
         let reported =
             deletions.iter().zip(&results).filter(|(_, result)| !is_quiet || result.is_err());
         Ok(document("DeleteResult", |xml| {

@@ -11,12 +11,14 @@ use hyper::Method;
 use hyper::http::request::Parts;
 use quorate_files::webhdfs::{ANONYMOUS, Request};
 use quorate_namespace::Caller;
+use quorate_runtime::cluster::access::{AccessLog, Clients, HttpAccess, Recorded};
 use quorate_runtime::cluster::users::{Login, Mode, Scope, User, UserWatch, Users};
 use quorate_runtime::cluster::users_lease::{Reach, Unconfirmed};
 use quorate_runtime::config::{ConfigError, Role, Tokens};
 use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
 use quorate_runtime::tls::ClientCertificate;
 
+use super::content::{Content, Reply};
 use super::scope::{GRANT, SERVICE};
 use crate::config::Config;
 
@@ -30,6 +32,7 @@ pub(crate) struct Access {
     tokens: Option<Arc<Tokens>>,
     /// The cluster's users, if they are enforced.
     pub(super) users: Option<UserWatch>,
+    pub(super) log: Option<AccessLog>,
     authenticates: bool,
     allows_anonymous: bool,
     superusers: Vec<String>,
@@ -55,6 +58,39 @@ pub(super) struct Peer {
     pub(super) login: RefCell<Option<Login>>,
     /// The S3 key of an administrator at the dashboard, who has none of their own.
     pub(super) stand_in: Option<quorate_s3::AccessKey>,
+    /// The entry of the request that is under way, for the access log.
+    pub(super) entry: RefCell<Option<HttpAccess>>,
+    /// The connection counts for the user of its latest request.
+    pub(super) client: RefCell<Option<Clients>>,
+}
+
+impl Peer {
+    /// Begins a request's entry. It is recorded also if the client leaves.
+    pub(super) fn begin_entry(&self, access: &Access, service: &'static str, head: &Parts) {
+        let log = access.log.as_ref().expect("a port serves only once it has the users");
+        let mut entry = HttpAccess::begin(log, service, self.address, &head.method);
+        entry.line.action = "Unknown".into();
+        self.entry.replace(Some(entry));
+    }
+
+    pub(super) fn update_entry(&self, change: impl FnOnce(&mut HttpAccess)) {
+        self.entry.borrow_mut().as_mut().map(change);
+    }
+
+    /// Lets a response complete the entry.
+    pub(super) fn answer(
+        &self,
+        reply: Reply,
+        received_bytes: u64,
+    ) -> hyper::Response<Recorded<Content>> {
+        let mut entry = self.entry.take().expect("a connection has one request at a time");
+        entry.line.received_bytes = received_bytes;
+        let meter = entry.meter();
+        if !self.client.borrow().as_ref().is_some_and(|it| it.are_of(&meter)) {
+            self.client.replace(Some(meter.connect(1)));
+        }
+        entry.answer(reply)
+    }
 }
 
 /// Whether a login's credential has ended, or its grant covers less. A wider grant ends no transfer.
@@ -87,6 +123,7 @@ impl Access {
         Ok(Self {
             tokens: config.tokens.as_deref().map(Tokens::open).transpose()?.map(Arc::new),
             users: None,
+            log: None,
             authenticates: certifies || config.tokens.is_some(),
             allows_anonymous: config.allow_anonymous,
             superusers: config.superusers.clone(),
@@ -98,8 +135,9 @@ impl Access {
 
     /// Admits only the cluster's users, if they are enforced.
     pub(crate) fn with_users(self, users: &UserWatch) -> Self {
+        let log = Some(users.access().clone());
         let users = users.is_enforced().then(|| users.clone());
-        Self { authenticates: self.authenticates || users.is_some(), users, ..self }
+        Self { authenticates: self.authenticates || users.is_some(), users, log, ..self }
     }
 
     /// Waits until this node knows the current users, if the cluster has any.
@@ -129,6 +167,10 @@ impl Access {
             login.map(|login| login.user)
         };
         let user = user.ok_or("the token or the certificate of a current user is required")?;
+        peer.update_entry(|entry| match &*peer.login.borrow() {
+            Some(login) => entry.line.set_login(login),
+            None => entry.line.user = user.name.clone().into(),
+        });
         if !user.may_enter(GRANT.name) {
             refusals.record(&user.name, SERVICE, "log in", GRANT.name.into());
             return Err("the user does not have the grant `files`");

@@ -10,7 +10,8 @@ use hyper::header;
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use quorate_files::webhdfs::{Context, Operation, Request, Response};
-use quorate_runtime::net::http::{self, HttpOptions};
+use quorate_runtime::cluster::access::Recorded;
+use quorate_runtime::net::http::{self, HttpOptions, token_of};
 use quorate_runtime::net::{Accepted, Eviction, Port, Progress, Stream, TRANSFERS};
 use quorate_runtime::os::{unix_ms, wait_for_voters};
 use quorate_runtime::threads::bulk::BULK_BYTES;
@@ -22,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::access::Peer;
 use super::api::Api;
-use super::content::{Reply, buffered};
+use super::content::{Content, Reply, buffered};
 use super::headers;
 use super::redirects::{self, Reach};
 use super::request_body::RequestBody;
@@ -160,10 +161,15 @@ impl Connection {
         self.api.access.revoked(&self.peer, grant.name).await;
     }
 
-    async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
+    async fn respond(
+        &self,
+        request: hyper::Request<Incoming>,
+    ) -> Result<hyper::Response<Recorded<Content>>, Infallible> {
         self.request_began.notify_one();
-        wait_for_voters().await;
         let (head, body) = request.into_parts();
+        let service = if matches!(self.protocol, Protocol::S3(_)) { "s3" } else { "webhdfs" };
+        self.peer.begin_entry(&self.api.access, service, &head);
+        wait_for_voters().await;
         let mut body = RequestBody::new(body, self.eviction.clone());
         let is_small = body.length().is_some_and(|length| length < BULK_BYTES as u64);
         let expects = head.headers.contains_key(header::EXPECT);
@@ -188,6 +194,7 @@ impl Connection {
             let close = header::HeaderValue::from_static("close");
             reply.headers_mut().insert(header::CONNECTION, close);
         }
+        let reply = self.peer.answer(reply, body.received);
         if has_rest {
             spawn_local(body.discard());
         }
@@ -225,7 +232,21 @@ impl Connection {
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let request = Request::parse(head.method.as_str(), target);
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        let as_caller = |caller| {
+        let [action, path, destination] = request.describe().map(Into::into);
+        self.peer.update_entry(|entry| {
+            (entry.line.action, entry.line.path, entry.line.detail) = (action, path, destination);
+        });
+        let as_caller = |caller: quorate_namespace::Caller| {
+            self.peer.update_entry(|entry| match &*entry.line.user {
+                "" => entry.line.user = caller.user.clone().into(),
+                own if own != caller.user => {
+                    entry.line.detail = format!("{} as {}", entry.line.detail, caller.user)
+                        .trim()
+                        .to_owned()
+                        .into();
+                }
+                _ => {}
+            });
             request.operation(Context {
                 caller,
                 unix_ms: unix_ms().cast_signed(),
@@ -243,8 +264,14 @@ impl Connection {
             }
             None => access.identify(&self.peer, head, &request).map(as_caller),
         };
-        let mut operation = operation
-            .unwrap_or_else(|reason| Operation::Respond(Response::unauthenticated(reason)));
+        let mut operation = operation.unwrap_or_else(|reason| {
+            let has_token = request.token().is_some() || token_of(&head.headers).is_some();
+            self.peer.update_entry(|entry| {
+                entry.is_failed_login = has_token || self.peer.certificate_name.is_some();
+                entry.line.detail = reason.into();
+            });
+            Operation::Respond(Response::unauthenticated(reason))
+        });
         headers::apply(&head.headers, &mut operation)
             .map_or_else(Operation::Respond, |()| operation)
     }

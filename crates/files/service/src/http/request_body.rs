@@ -63,6 +63,8 @@ pub(super) struct RequestBody {
     /// Without a minimum rate, only the length of a pause is limited.
     credit: Option<TimeCredit>,
     pub(super) is_broken: bool,
+    /// The bytes that have arrived so far.
+    pub(super) received: u64,
 }
 
 impl RequestBody {
@@ -73,6 +75,7 @@ impl RequestBody {
             client,
             credit: None,
             is_broken: false,
+            received: 0,
         }
     }
 
@@ -81,7 +84,14 @@ impl RequestBody {
     }
 
     pub(super) fn whole(ready: Bytes) -> Self {
-        Self { ready, rest: None, client: Eviction::default(), credit: None, is_broken: false }
+        Self {
+            ready,
+            rest: None,
+            client: Eviction::default(),
+            credit: None,
+            is_broken: false,
+            received: 0,
+        }
     }
 
     /// Makes the body fail if it arrives too slowly. WebHDFS has no such limit, because programs
@@ -108,6 +118,7 @@ impl RequestBody {
             match credit.wait(poll_fn(|context| rest.poll(context))).await {
                 Some(Some(Ok(frame))) => {
                     self.ready = frame.into_data().unwrap_or_default();
+                    self.received += self.ready.len() as u64;
                     credit.earn(self.ready.len() as u64);
                 }
                 Some(None) => self.rest = None,

@@ -1,7 +1,8 @@
-//! The admin port's routes for the cluster as a whole. `users`, `enrolment::api` and the services
+//! The admin port's routes for the cluster as a whole. `users`, `access`, `enrolment::api` and the services
 //! declare the others.
 #![expect(missing_docs, reason = "the routes describe their bodies")]
 
+pub mod access;
 pub mod users;
 
 use std::collections::BTreeSet;

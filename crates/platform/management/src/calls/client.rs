@@ -109,7 +109,8 @@ pub struct MemberClient {
     /// This node's own groups.
     pub inbox: Inbox,
     pub(crate) certificates: Certificates,
-    pub(crate) users: UserWatch,
+    /// The users, and the access log.
+    pub users: UserWatch,
     pub(crate) malformed: Rc<crate::malformed::Scan>,
     pub(crate) calls: RequestQueue<calls::CallInput>,
     /// A connected voter, unless this node is one.

@@ -4,6 +4,7 @@
 //! These calls are used for operations that do not go through the log, such as fetching a member's
 //! status or dashboard data and transferring leadership.
 
+mod access;
 mod backups;
 mod client;
 mod everyone;
@@ -80,6 +81,10 @@ pub(crate) enum MemberRequest {
     Audit { through_ms: u64, text: String },
     /// Returns the receiver's figures, as JSON.
     History(Range),
+    /// Searches the access log. The search and the answer are JSON.
+    Access(Bytes),
+    /// Returns the load by user, as JSON.
+    Usage,
 }
 
 /// Answers the requests of another module.
@@ -126,6 +131,8 @@ wire_format!(enum MemberRequest {
     32 => FileCredentials(user),
     50 => Audit { through_ms, text },
     51 => History(range),
+    52 => Access(search),
+    53 => Usage,
 });
 wire_format!(struct Cursor { incarnation, through_ms });
 
@@ -167,6 +174,15 @@ impl MemberRequest {
                     Err(error) => Outcome::Failed(error.to_string()),
                 }
             }
+            Self::Access(search) => {
+                let found = async {
+                    reporter.client().search_own_access(serde_json::from_slice(&search)?).await
+                };
+                found
+                    .await
+                    .map_or_else(|error| Outcome::Failed(error.to_string()), |it| in_json(Some(it)))
+            }
+            Self::Usage => in_json(reporter.client().own_usage().await),
             Self::History(range) => in_json(reporter.history(range).await),
             Self::Roles(_) | Self::Records(_) | Self::AddressOf(_) | Self::Prepare(_) => {
                 Outcome::Failed("only another node can ask this".into())

@@ -7,8 +7,10 @@
 //! | `views` | views and their leases |
 //! | `records` | the handle to replicated users and settings |
 //! | `users` | logins, and the audit log |
+//! | `access` | the record of requests and logins, and the load by user |
 //! | `users_lease` | whether this node's users are recent enough to judge a request by |
 
+pub mod access;
 pub mod level;
 pub mod membership;
 pub mod records;

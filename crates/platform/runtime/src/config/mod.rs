@@ -116,6 +116,10 @@ pub struct NodeConfig {
     /// knows, who may have been removed meanwhile. The default is a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale_users_max_ms: Option<u64>,
+    /// The size of the access log, beyond which its oldest lines are deleted. The default is 2% of the
+    /// disk, and at most 4 GiB. With 0, the node writes none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_log_bytes: Option<u64>,
     /// The number of threads for ZooKeeper's connections, and as many for etcd's.
     /// The default is half the cores, up to 8, or 0 with fewer than four cores. With 0,
     /// the thread of the service's group serves them, which is fastest for few clients.
@@ -181,6 +185,7 @@ crate::settings!(NodeConfig {
     snapshot_log_bytes: Setting::bytes(4 * KIB).at_restart(),
     shutdown_grace_ms: Setting::ms(1_000).or_zero(),
     stale_users_max_ms: Setting::ms(1_000).or_zero(),
+    access_log_bytes: Setting::bytes(1024 * KIB).or_zero().at_restart(),
     segment_bytes: Setting::bytes(64 * KIB),
     log_reserve_bytes: Setting::bytes(RESERVE_BYTES_MIN),
     disk_free_bytes_min: Setting::bytes(64 * KIB).or_zero(),
@@ -252,6 +257,7 @@ impl Default for NodeConfig {
             digest_interval_ms: None,
             shutdown_grace_ms: None,
             stale_users_max_ms: None,
+            access_log_bytes: None,
             segment_bytes: 64 << 20,
             log_reserve_bytes: 8 << 20,
             disk_free_bytes_min: 64 << 20,

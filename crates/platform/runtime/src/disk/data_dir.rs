@@ -2,6 +2,7 @@
 //! Only one process can use it at a time, and only its owner can enter it.
 //!
 //! ```text
+//! DIR/access/         the access log
 //! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster; its role
 //! DIR/level           the formats that the directory may hold
 //! DIR/lock            held while a process uses the directory; holds its pid

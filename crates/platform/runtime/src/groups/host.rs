@@ -62,6 +62,8 @@ pub struct Host {
     budgets: Budgets,
     /// Where the node serves clients.
     pub ports: BTreeMap<String, ClientPort>,
+    /// Counts the load of the clients.
+    pub access: Option<crate::cluster::access::AccessLog>,
     /// The values that the node runs with.
     pub settings: watch::Sender<SettingsStatus>,
     now: Time,
@@ -160,6 +162,7 @@ impl Host {
             status_requests: Vec::new(),
             reporting: None,
             ports: BTreeMap::new(),
+            access: None,
             settings: watch::Sender::default(),
             bulk_waits: Vec::new(),
             cluster_level: 0,
@@ -390,6 +393,7 @@ impl Host {
             member_packets_sent: self.shared.members.packets_sent(),
             member_traffic: self.shared.members.traffic(),
             bulk_waits: self.bulk_waits.clone(),
+            usage: self.access.as_ref().map(|it| it.meters().totals()).unwrap_or_default(),
             services: self.catalog.empty_status(),
             ..NodeStatus::default()
         };

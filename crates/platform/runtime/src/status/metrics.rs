@@ -13,7 +13,7 @@ use crate::traces::SpanCounts;
 fn clients(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
     let name = "quorate_clients";
     metrics.head(name, "clients connected to this node", "gauge");
-    for (service, clients) in status.clients() {
+    for (service, clients) in status.all_clients() {
         metrics.labelled(name, "service", service, clients.connections);
     }
 }
@@ -26,7 +26,7 @@ const BOUNDS_US: std::ops::Range<u32> = 6..25;
 fn durations(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
     let name = "quorate_answer_seconds";
     metrics.head(name, "how long clients waited for their answers", "histogram");
-    for (service, clients) in status.clients() {
+    for (service, clients) in status.all_clients() {
         metrics.buckets(name, ("service", service), &clients.answers_us, clients.answers_sum_us);
     }
     let name = "quorate_log_fdatasync_seconds";

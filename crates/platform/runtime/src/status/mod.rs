@@ -130,6 +130,9 @@ pub struct NodeStatus<S = Sections> {
     /// Counters of the traffic exchanged with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
+    /// The clients of each service, as the meters by user have counted them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub usage: BTreeMap<String, ClientsStatus>,
     /// How long bulk work has waited for each resource.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bulk_waits: Vec<BulkWaits>,
@@ -304,6 +307,13 @@ impl<S: ServiceStatuses> NodeStatus<S> {
     pub fn clients(&self) -> impl Iterator<Item = (&'static str, &ClientsStatus)> {
         let services = self.services.all().into_iter().filter(|_| !self.is_worker());
         services.filter_map(ServiceStatus::clients)
+    }
+
+    /// Like [`Self::clients`], with the services that need no local replica.
+    pub fn all_clients(&self) -> impl Iterator<Item = (&str, &ClientsStatus)> {
+        let metered = self.usage.iter().map(|(name, clients)| (name.as_str(), clients));
+        let others = metered.filter(|(name, _)| self.clients().all(|(own, _)| own != *name));
+        others.chain(self.clients().map(|(name, clients)| (name, clients) as (&str, _)))
     }
 
     /// Each service that fails writes on this node, with the cause.

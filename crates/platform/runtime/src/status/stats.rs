@@ -54,7 +54,7 @@ impl Stats {
         before: Option<&NodeStatus<S>>,
     ) -> Self {
         let mut stats = Self { resident_bytes: now.resident_bytes, ..Self::default() };
-        for (_, clients) in now.clients() {
+        for (_, clients) in now.all_clients() {
             stats.outstanding += clients.outstanding as u64;
             stats.clients += clients.connections as u64;
             stats.watches += clients.watches as u64;
@@ -91,7 +91,7 @@ pub fn seconds_between<S>(now: &NodeStatus<S>, before: &NodeStatus<S>) -> Option
 /// The combined latency histogram of all services.
 fn waits(status: &NodeStatus<impl ServiceStatuses>) -> Vec<(u64, u64)> {
     let mut together: BTreeMap<u64, u64> = BTreeMap::new();
-    for (end, count) in status.clients().flat_map(|(_, clients)| &clients.answers_us) {
+    for (end, count) in status.all_clients().flat_map(|(_, clients)| &clients.answers_us) {
         *together.entry(*end).or_default() += count;
     }
     together.into_iter().collect()

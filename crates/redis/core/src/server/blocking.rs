@@ -223,6 +223,7 @@ impl Server {
         let Some(waiter) = self.waiters.all.get(&id).filter(|it| !it.is_trying) else {
             return false;
         };
+        self.statistics.usage.current = self.connections.get(&id).map_or(0, |it| it.usage_row);
         self.statistics.count_call(waiter.command, 0, b"");
         self.waiters.remove(id);
         let now = self.now;

@@ -119,6 +119,10 @@ pub(super) struct Connection {
     pub(super) sent_bytes: usize,
     pub(super) access: Access,
     pub(super) user: String,
+    pub(super) has_tried_login: bool,
+    /// The user's row in the table of `usage`, and the offset of the input that it has counted.
+    pub(super) usage_row: usize,
+    pub(super) metered_until: u64,
     pub(super) db: usize,
     pub(super) staleness_max: Duration,
     pub(super) transaction: Option<Transaction>,
@@ -182,6 +186,9 @@ impl Connection {
             // Only nodes can open a mover's connection.
             access: if peer.port == Port::Mover { Access::Authenticated } else { Access::Unknown },
             user: DEFAULT_USER.into(),
+            has_tried_login: false,
+            usage_row: 0,
+            metered_until: 0,
             db: 0,
             staleness_max: Duration::ZERO,
             transaction: None,

@@ -68,6 +68,7 @@ impl Turn<'_> {
         work: impl FnOnce(&mut Turn<'_>),
     ) {
         let Some(mut taken) = server.connections.remove(&id) else { return };
+        server.statistics.usage.current = taken.usage_row;
         let mut turn = Turn {
             server,
             connection: &mut taken,
@@ -80,6 +81,7 @@ impl Turn<'_> {
         };
         work(&mut turn);
         turn.server.buffers.count_input(turn.connection);
+        turn.server.statistics.usage.count_input(turn.connection);
         if turn.connection.is_closing {
             turn.send_replies();
             turn.reset();
@@ -297,6 +299,7 @@ impl Turn<'_> {
             let bytes = std::mem::take(&mut self.connection.reply.bytes);
             self.connection.sent_bytes += bytes.len();
             self.server.statistics.counters.output_bytes += bytes.len() as u64;
+            self.server.statistics.usage.of_current().sent_bytes += bytes.len() as u64;
             match self.connection.relay {
                 Some(_) => self.send_checkpoint(bytes),
                 None => self.respond(Response::Send(self.connection.id, bytes)),

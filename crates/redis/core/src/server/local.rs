@@ -183,6 +183,7 @@ impl Turn<'_> {
         self.server.held_writers.remove(&self.connection.id);
         self.connection.access = self.default_access();
         self.connection.user = DEFAULT_USER.into();
+        self.connection.usage_row = 0;
         self.connection.db = 0;
         self.connection.staleness_max = Duration::ZERO;
         self.connection.fresh_until = self.request_end;
@@ -281,8 +282,10 @@ impl Turn<'_> {
             _ => str::from_utf8(user).ok().filter(|_| is_valid),
         };
         let known = known.map(str::to_owned);
+        let outsider = self.server.config.accounts.as_ref().and_then(|it| it.outsider(password));
+        self.note_login(outsider.as_ref().map_or(user, String::as_bytes), known.as_deref());
         if known.is_none() {
-            match self.server.config.accounts.as_ref().and_then(|it| it.outsider(password)) {
+            match outsider {
                 Some(outsider) => self.log_denial("command", b"auth", outsider.as_bytes()),
                 None => self.log_denial("auth", b"AUTH", user),
             }
@@ -294,6 +297,7 @@ impl Turn<'_> {
         }
         self.connection.user = known.ok_or(WRONG_PASSWORD)?;
         self.connection.access = Access::Authenticated;
+        self.meter_user();
         Ok(())
     }
 

@@ -28,6 +28,7 @@
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
 //! | `remote_waiters` | lets the blocked clients of other nodes go first |
 //! | `accounts` | logins of the cluster's users |
+//! | `usage` | the attempts to log in, and the load by user |
 //! | `instance` | the logins, the policy and the slots of a named instance |
 //! | `moving`, `crossings` | its part in a change of the shards; the commands that such a change would break |
 //! | `tracking` | client-side caching |
@@ -69,6 +70,7 @@ mod statistics;
 mod tracking;
 mod transaction;
 mod uncommitted;
+mod usage;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -95,6 +97,7 @@ pub use pressure::LOW_PERCENT;
 pub use scripts::{Announcement, Message};
 pub(crate) use sentinel::host_and_port;
 pub use statistics::Counters;
+pub use usage::LoginAttempt;
 
 /// How long a write may wait for the chain. After this timeout, the server refuses the write or
 /// closes its connection.

@@ -297,6 +297,8 @@ impl Server {
             },
         };
         let took = self.scripts.own.as_ref().map_or(Duration::ZERO, |run| now.since(run.since));
+        self.statistics.usage.current =
+            self.connections.get(&reading.connection).map_or(0, |it| it.usage_row);
         self.statistics.count_call(reading.command, took.as_micros() as u64, &output.reply);
         self.script_has_ended();
         self.scripts.has_just_read = true;

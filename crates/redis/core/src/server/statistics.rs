@@ -66,6 +66,7 @@ pub(super) struct Statistics {
     slow_count: i64,
     last_sample: (Time, u64),
     pub(super) spikes: Spikes,
+    pub(super) usage: super::usage::UsageTable,
     /// The highest `used_memory` that has been seen.
     pub(super) peak_bytes: u64,
 }
@@ -90,6 +91,7 @@ impl Statistics {
     pub(super) fn count_call(&mut self, command: &Command, took_us: u64, reply: &[u8]) {
         let error = reply.strip_prefix(b"-");
         self.counters.commands += 1;
+        self.usage.of_current().count(Some(took_us), error.is_some());
         let calls = self.calls_mut(command);
         calls.count += 1;
         calls.total_us += took_us;
@@ -104,6 +106,7 @@ impl Statistics {
         if let Some(command) = command {
             self.calls_mut(command).rejected += 1;
         }
+        self.usage.of_current().count(None, true);
         self.count_error(error.as_bytes());
     }
 

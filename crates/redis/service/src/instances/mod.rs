@@ -29,7 +29,7 @@ use quorate_chain::{ChainsRole, DEFAULT_INSTANCE, Instance, Instances};
 use quorate_contracts::NodeId;
 use quorate_redis::{ClientKind, Program, Slots};
 use quorate_roster::{MalformedRecord, Placement, Section};
-use quorate_runtime::cluster::users::Refusals;
+use quorate_runtime::cluster::users::UserWatch;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ProcessLimits;
@@ -146,7 +146,7 @@ fn with_record(
 /// Derives the processes of instances from that of the default one.
 pub(crate) struct Processes {
     pub(crate) default: Settings,
-    pub(crate) refusals: Refusals,
+    pub(crate) users: UserWatch,
 }
 
 impl Processes {
@@ -182,7 +182,7 @@ impl Processes {
         shard: usize,
     ) -> Box<dyn ChainObserver> {
         let (name, _) = ChainsRole::of(key);
-        Box::new(status::Observer::new(name, instance, shard, self.refusals.clone()))
+        Box::new(status::Observer::new(name, instance, shard, self.users.clone()))
     }
 }
 

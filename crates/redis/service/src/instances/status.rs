@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 
 use crate::chains::{ChainObserver, ProcessStatus, RowStatus};
 use quorate_chain::{ChainsRole, Instance};
-use quorate_runtime::cluster::users::Refusals;
+use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus};
 use serde::{Deserialize, Serialize};
 
@@ -72,11 +72,11 @@ pub(super) struct Observer {
     is_standby: Cell<bool>,
     min_replicas: Cell<usize>,
     last: RefCell<Option<Status>>,
-    refusals: Refusals,
+    recorder: crate::access::Recorder,
 }
 
 impl Observer {
-    pub(super) fn new(name: &str, instance: &Instance, shard: usize, refusals: Refusals) -> Self {
+    pub(super) fn new(name: &str, instance: &Instance, shard: usize, users: UserWatch) -> Self {
         Self {
             instance: name.into(),
             shard,
@@ -84,14 +84,14 @@ impl Observer {
             is_standby: Cell::default(),
             min_replicas: Cell::default(),
             last: RefCell::default(),
-            refusals,
+            recorder: crate::access::Recorder::new(users, grant_name(name)),
         }
     }
 }
 
 impl ChainObserver for Observer {
     fn receive(&self, report: &[u8]) {
-        if let Some(status) = Report::read(report, &grant_name(&self.instance), &self.refusals) {
+        if let Some(status) = Report::read(report, &self.recorder) {
             self.last.replace(Some(status));
         }
     }
@@ -106,6 +106,7 @@ impl ChainObserver for Observer {
 
     fn reset(&self) {
         self.last.take();
+        self.recorder.reset();
     }
 
     fn report(&self, process: &ProcessStatus, row: &RowStatus, node: &mut NodeStatus) {

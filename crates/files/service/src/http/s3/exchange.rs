@@ -11,10 +11,12 @@ use quorate_contracts::Feature;
 use quorate_files::PIECE_BYTES_MAX;
 use quorate_files::webhdfs::Response;
 use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
+use quorate_runtime::cluster::access;
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{
     AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Refusal, Result, Settings,
+    Step,
 };
 
 use super::Gateway;
@@ -174,6 +176,11 @@ impl<'a> Connected<'a> {
     }
 }
 
+/// The path that the object has as a file.
+fn path_of(Step { bucket, key, .. }: &Step<'_>) -> String {
+    ["/", bucket, if key.is_empty() { "" } else { "/" }, key].concat()
+}
+
 /// Clients retry after `RequestTimeout`.
 fn incomplete(cause: Broken) -> Error {
     let (code, message) = match cause {
@@ -232,6 +239,33 @@ impl Exchange for Connected<'_> {
         if let Some(login) = &*self.peer.login.borrow() {
             self.gateway.keys.note_refusal(login, refusal);
         }
+    }
+
+    fn note_request(&self, step: Step<'_>) {
+        self.peer.update_entry(|entry| {
+            entry.is_failed_login =
+                step.user.is_none() && step.error.is_some_and(Error::is_failed_login);
+            let line = &mut entry.line;
+            line.action = step.operation.into();
+            // Only a form learns its key and its user after the first call.
+            if line.user.is_empty() {
+                line.path = path_of(&step).into();
+                match (&*self.peer.login.borrow(), step.user) {
+                    (Some(login), user) if user.is_some() || entry.is_failed_login => {
+                        line.set_login(login)
+                    }
+                    (_, user) => line.user = user.unwrap_or_default().to_owned().into(),
+                }
+            }
+            line.detail = step.error.map(|it| format!("{:?}", it.code)).unwrap_or_default().into();
+        });
+    }
+
+    fn note_part(&self, step: Step<'_>) {
+        let outcome = access::Outcome::of_status(step.error.map_or(200, |it| it.code.status()));
+        let detail = step.error.map(|it| format!("{:?}", it.code)).unwrap_or_default();
+        self.peer
+            .update_entry(|it| it.record_part(step.operation, &path_of(&step), outcome, &detail));
     }
 
     fn random(&self) -> u64 {

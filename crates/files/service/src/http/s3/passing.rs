@@ -59,14 +59,18 @@ impl Gateway {
         quorate_s3::sign(&mut head, key_id, secret, region, unix_ms().cast_signed(), signing_keys)
             .map_err(|error| io::Error::other(error.message))?;
         let peer = Peer { address, has_tls, stand_in, ..Peer::default() };
+        peer.begin_entry(&api.access, "s3", &head);
         let mut body = RequestBody::passed_on(body);
         let (reply, served) = tokio::select! {
             biased;
             answer = self.respond(api, &peer, head, &mut body) => answer,
             () = api.access.revoked(&peer, GRANT.name) => return Err(revoked()),
         };
+        let mut entry = peer.entry.take().expect("the request has begun an entry");
+        entry.line.received_bytes = body.received;
         spawn_local(body.discard());
-        let mut response = reply.map(|content| send_across(api.clone(), peer, content));
+        let response = reply.map(|content| send_across(api.clone(), peer, content));
+        let mut response = entry.answer(response).map(Body::new);
         response.extensions_mut().insert(served);
         Ok(response)
     }

@@ -4,9 +4,8 @@ mod audit;
 mod lobby;
 mod refusals;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 pub use audit::{AUDIT_PAGE, Audit, AuditEntry, AuditLine, AuditSearch};
 pub use lobby::{Eviction, Lobby, Seat};
@@ -15,12 +14,19 @@ pub use refusals::{Refusal, Refusals};
 
 use tokio::sync::watch;
 
+use crate::cluster::access::{Access, AccessLog};
 use crate::cluster::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
 use crate::cluster::users_lease::UsersLease;
 use crate::config::NodeConfig;
 pub use crate::config::credential_file::{CredentialFile, listed_user, parse_credentials};
-use crate::os::log_rate_limit::LogRateLimit;
 use crate::threads::sync::lock;
+
+/// Why a login has failed.
+pub const WRONG_TOKEN: &str = "the password or token is wrong";
+/// Likewise.
+pub const WRONG_CERTIFICATE: &str = "the client has no current certificate of a user";
+/// Likewise.
+pub const LACKS_GRANT: &str = "the user has no grant for this service";
 
 /// The current users. It works on every thread, and also without a quorum.
 #[derive(Clone)]
@@ -33,7 +39,7 @@ pub struct UserWatch {
     parsed: Arc<Mutex<(u64, Arc<Users>)>>,
     audit: Audit,
     refusals: Refusals,
-    strangers: Arc<Mutex<LogRateLimit<()>>>,
+    access: AccessLog,
     files: Arc<Mutex<Vec<Arc<CredentialFile>>>>,
 }
 
@@ -61,7 +67,7 @@ impl UserWatch {
             parsed: Arc::default(),
             audit,
             refusals: Refusals::default(),
-            strangers: Arc::default(),
+            access: AccessLog::new(config),
             files: Arc::default(),
         }
     }
@@ -80,6 +86,11 @@ impl UserWatch {
     /// This node's audit log.
     pub fn audit(&self) -> &Audit {
         &self.audit
+    }
+
+    /// This node's access log.
+    pub fn access(&self) -> &AccessLog {
+        &self.access
     }
 
     /// What this node has lately refused its users.
@@ -137,29 +148,33 @@ impl UserWatch {
             let (seat, eviction) = lobby.enter();
             return Some(Entry::Anonymous(seat, eviction));
         }
-        let login = der.and_then(|der| self.current().by_certificate(der));
+        let Some(login) = der.and_then(|der| self.current().by_certificate(der)) else {
+            self.refuse_login(grant, peer.ip(), "", WRONG_CERTIFICATE);
+            return None;
+        };
         self.admit_login(login, grant, peer).map(Entry::User)
     }
 
-    /// Admits a client that has shown a credential, if that is valid and its user has this grant.
-    pub fn admit_login(
-        &self,
-        login: Option<Login>,
-        grant: &str,
-        peer: SocketAddr,
-    ) -> Option<Login> {
-        let Some(login) = login else {
-            if let Some(more) = lock(&self.strangers).admit(Instant::now(), peer.ip(), ()) {
-                let cause = format!("`{grant}` needs the current certificate or token of a user");
-                tracing::warn!(%peer, more = std::num::NonZero::new(more), "refused a client: {cause}");
-            }
-            return None;
-        };
-        if !login.user.may_enter(grant) {
-            self.refusals.record(&login.user.name, grant, "log in", grant.into());
-            return None;
+    /// Records a login, and admits its user if that has this grant.
+    pub fn admit_login(&self, login: Login, grant: &str, peer: SocketAddr) -> Option<Login> {
+        let mut line = Access::login(grant, peer.ip());
+        line.set_login(&login);
+        if login.user.may_enter(grant) {
+            self.access.record(&mut line);
+            return Some(login);
         }
-        Some(login)
+        self.refusals.record(&login.user.name, grant, "log in", grant.into());
+        self.access.record_failed_login(Access { detail: LACKS_GRANT.into(), ..line });
+        None
+    }
+
+    /// Records a failed login. The name that it has claimed may be a mistyped password, so it is kept only
+    /// if it is a user's.
+    pub fn refuse_login(&self, service: &str, from: IpAddr, claimed: &str, cause: &str) {
+        let user = if self.current().by_name(claimed).is_some() { claimed } else { "" };
+        let line =
+            Access { user: user.into(), detail: cause.into(), ..Access::login(service, from) };
+        self.access.record_failed_login(line);
     }
 
     /// Waits until the users satisfy a condition.

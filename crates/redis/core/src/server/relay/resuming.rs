@@ -62,6 +62,7 @@ impl Server {
         let mut connection = Connection::new(id, peer, self.now);
         connection.relay = Some(Box::new(relay));
         connection.requests = Requests::starting_at(checkpoint.needed_from, &input);
+        connection.metered_until = checkpoint.needed_from;
         let refusal = self.refusal(peer, guards);
         self.connections.insert(id, Box::new(connection));
         self.statistics.counters.connections_received += 1;
@@ -106,7 +107,10 @@ impl Turn<'_> {
         if let Some(user) = state.user {
             connection.access = Access::Authenticated;
             connection.user = user;
+            connection.has_tried_login = true;
+            self.meter_user();
         }
+        let connection = &mut *self.connection;
         connection.db = state.db.into();
         connection.reply.protocol = if state.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         let labels = &mut connection.labels;
