@@ -17,7 +17,7 @@
 //! | `net` | the accept loop, connections, the HTTP server, and the connection to a child process |
 //! | `budget` | what the node has, the services' shares, and meters |
 //! | `error`, `config`, `traces` | why a node stops; its settings; OpenTelemetry traces of writes |
-//! | `tls`, `disk` | certificates; the data directory, and file I/O on dedicated threads |
+//! | `tls`, `jwt`, `disk` | certificates; signed tokens; the data directory, and file I/O on dedicated threads |
 //! | `os` | clocks, limits and the service manager |
 //! | `threads` | the event loop, tasks, queues and locks; what restarts after a panic |
 
@@ -29,6 +29,7 @@ pub mod config;
 pub mod disk;
 pub mod error;
 pub mod groups;
+pub mod jwt;
 pub mod members;
 pub mod net;
 pub mod os;

@@ -2,8 +2,6 @@
 //! not need to store them. They carry the same claims as in etcd: `username`, `revision` (the auth
 //! revision when the token was signed) and `exp`.
 
-mod crypto;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +11,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, deco
 use quorate_etcd::Refusal;
 use quorate_etcd::command::Caller;
 use quorate_etcd::server::{Context, NewToken, Token};
+use quorate_runtime::jwt;
 use quorate_runtime::tls::{CertificateLoader, Reloadable};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -90,7 +89,7 @@ impl EtcdJwt {
     }
 
     fn keys(&self) -> Result<Keys, JwtError> {
-        crypto::install();
+        jwt::install();
         let algorithm = self.algorithm;
         let key_of = |path: &PathBuf| {
             quorate_bulk::text::read_key(path)
@@ -102,17 +101,17 @@ impl EtcdJwt {
         };
         let signing = match &self.private_key {
             Some(path) => {
-                let key = crypto::signing_key(algorithm, &key_of(path)?);
+                let key = jwt::signing_key(algorithm, &key_of(path)?);
                 Some((path, key.map_err(unusable(path))?))
             }
             None => None,
         };
         let verifying = match (&self.public_key, &signing) {
             (Some(path), _) => {
-                crypto::verifying_key(algorithm, &key_of(path)?).map_err(unusable(path))?
+                jwt::verifying_key(algorithm, &key_of(path)?).map_err(unusable(path))?
             }
             (None, Some((path, key))) => {
-                crypto::public_of(algorithm, key).map_err(unusable(path))?
+                jwt::public_of(algorithm, key).map_err(unusable(path))?
             }
             (None, None) => return Err(JwtError::NoKey),
         };

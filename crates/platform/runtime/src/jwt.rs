@@ -21,7 +21,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 };
 
 /// Installs this provider as `jsonwebtoken`'s process-wide default.
-pub(super) fn install() {
+pub fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let _ = PROVIDER.install_default(); // another provider may be installed
@@ -29,7 +29,7 @@ pub(super) fn install() {
 }
 
 /// Parses a signing key.
-pub(super) fn signing_key(algorithm: Algorithm, file: &[u8]) -> Result<EncodingKey> {
+pub fn signing_key(algorithm: Algorithm, file: &[u8]) -> Result<EncodingKey> {
     match algorithm.family() {
         AlgorithmFamily::Hmac => EncodingKey::from_secret(file),
         AlgorithmFamily::Rsa => EncodingKey::from_rsa_pem(file),
@@ -39,7 +39,7 @@ pub(super) fn signing_key(algorithm: Algorithm, file: &[u8]) -> Result<EncodingK
 }
 
 /// Parses a verification key.
-pub(super) fn verifying_key(algorithm: Algorithm, file: &[u8]) -> Result<DecodingKey> {
+pub fn verifying_key(algorithm: Algorithm, file: &[u8]) -> Result<DecodingKey> {
     match algorithm.family() {
         AlgorithmFamily::Hmac => DecodingKey::from_secret(file),
         AlgorithmFamily::Rsa => DecodingKey::from_rsa_pem(file),
@@ -49,7 +49,7 @@ pub(super) fn verifying_key(algorithm: Algorithm, file: &[u8]) -> Result<Decodin
 }
 
 /// Derives the verification key from a signing key.
-pub(super) fn public_of(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey> {
+pub fn public_of(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey> {
     let der = key.as_bytes();
     Ok(match algorithm.family() {
         AlgorithmFamily::Hmac => DecodingKey::from_secret(der)?,
