@@ -19,7 +19,8 @@ Cluster      up                            try one on this machine
              status, top, dashboard, view  see how it is doing
              node, address, member         change or remove nodes
              config, upgrade, migrate      change its settings or its version
-             user, apply, audit, authority grant access; see its use; new CA
+             user, apply, authority        grant access, also by file; new CA
+             issuer, login, audit          single sign-on; see who did what
              serve, format, certs, token   set one up by hand
 
 Data         zk, kv, redis                 znodes, etcd keys, Redis instances
@@ -33,7 +34,6 @@ Recovery     backup, restore, recover      survive lost data or a lost majority
 Development  bench, verify, check          measure speed; test consistency
              lesson, sim, trace            learn; simulate faults; replay a run
              completions, man              set up a shell; write manual pages
-
 Examples and options: quorate help COMMAND. Also: help credentials, exit-codes";
 
 const EXAMPLES: &str = "Examples:

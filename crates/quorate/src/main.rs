@@ -140,6 +140,10 @@ enum Verb {
     Guest(cluster::Guest),
     /// Add users, and grant them access to services
     User(cluster::User),
+    /// Trust OpenID issuers, whose tokens are exchanged for sessions
+    Issuer(cluster::Issuer),
+    /// Log in at an OpenID issuer, and write a folder with a session for all services
+    Login(cluster::Login),
     /// Create the users, buckets and Redis instances that a file declares
     Apply(cluster::Apply),
     /// Generate CA, node and client certificates
@@ -269,6 +273,8 @@ fn main() -> ExitCode {
         Verb::Upgrade(upgrade) => upgrade.run(),
         Verb::Top(top) => top.run(),
         Verb::Audit(audit) => audit.run(),
+        Verb::Issuer(issuer) => issuer.run(),
+        Verb::Login(login) => login.run(),
         Verb::Doctor(doctor) => doctor.run(),
         Verb::Zk(zk) => zk.run(),
         Verb::Kv(kv) => kv.run(),

@@ -177,6 +177,8 @@ impl Line {
         let body_bytes = self.access.received_bytes.max(self.access.sent_bytes);
         let notes = [
             (!detail.is_empty()).then(|| printable(&**detail)),
+            (!self.access.subject.is_empty())
+                .then(|| format!("by {}", printable(&*self.access.subject))),
             (*count > 1).then(|| format!("{count} times")),
             (body_bytes > 0 && detail.is_empty()).then(|| bytes(body_bytes)),
         ];

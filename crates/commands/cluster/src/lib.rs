@@ -16,6 +16,7 @@ mod import;
 mod instance;
 mod local_config;
 mod log;
+mod login;
 mod member;
 mod migrate;
 mod node;
@@ -48,6 +49,7 @@ pub use export::Export;
 pub use guest::Guest;
 pub use import::Import;
 pub use log::Log;
+pub use login::Login;
 pub use member::Member;
 pub use migrate::Migrate;
 pub use node::Node;
@@ -59,7 +61,7 @@ pub use token::Token;
 pub use top::Top;
 pub use up::Up;
 pub use upgrade::Upgrade;
-pub use user::User;
+pub use user::{Issuer, User};
 pub use view::View;
 
 /// A node and its status.

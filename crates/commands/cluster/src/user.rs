@@ -1,11 +1,13 @@
 //! `quorate user`: manages the users of a cluster that `quorate init` has made.
 
 mod connection;
+mod issuer;
 mod keys;
 mod reach;
 mod refusals;
 mod renew;
 mod rotation;
+mod trust;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,6 +26,7 @@ use quorate_runtime::os::unix_ms;
 use serde_json::{Value, json};
 
 use connection::Connection;
+pub use issuer::Issuer;
 use reach::{of_granting, of_revoking};
 
 const HELP: &str = "Grants:
@@ -69,6 +72,8 @@ enum Verb {
         /// Use the name of a removed user, and get that user's home, files, jobs and entries in ACLs
         #[arg(long)]
         inherit: bool,
+        #[command(flatten)]
+        expiry: Expiry,
     },
     /// List the users and their grants
     #[command(after_help = "Example:\n  quorate user list --json")]
@@ -99,8 +104,25 @@ enum Verb {
         #[arg(long)]
         keep_old: bool,
         /// Issue nothing, and end the credentials that --keep-old has kept
-        #[arg(long, conflicts_with_all = ["keep_old", "days"])]
+        #[arg(long, conflicts_with_all = ["keep_old", "days", "expires_s"])]
         finish: bool,
+        #[command(flatten)]
+        expiry: Expiry,
+    },
+    /// Give sessions of a user to those whose token from an issuer has all these claims
+    #[command(
+        after_help = "Example:\n  quorate user trust shop ci repository_id=456789 ref=refs/heads/main"
+    )]
+    Trust(trust::Rule),
+    /// Remove a trust rule, or without claims all rules for the issuer, and end their sessions
+    #[command(after_help = "Example:\n  quorate user distrust shop ci")]
+    Distrust(trust::Rule),
+    /// End all sessions of a user; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user logout shop")]
+    Logout {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
     },
     /// Add or end further access keys for S3
     #[command(subcommand)]
@@ -126,6 +148,26 @@ struct Issue {
     #[arg(long = "lifetime", value_name = "DURATION")]
     #[arg(value_parser = units::DAYS.parser::<u64>(..))]
     days: Option<u64>,
+}
+
+#[derive(Args, Clone, Copy, Default)]
+struct Expiry {
+    /// End the credentials after this time, such as 90d, or `never` [default: as long as the previous ones lasted, or never]
+    #[arg(long = "expires", value_name = "DURATION", value_parser = parse_expiry)]
+    expires_s: Option<u64>,
+}
+
+fn parse_expiry(text: &str) -> Result<u64, String> {
+    if text == "never" { Ok(0) } else { units::parse_duration(text).map(|it| it.as_secs().max(1)) }
+}
+
+/// Says when the credential or the key with this id ends, if it does.
+fn end_of(user: &Described, id: &str, subject: &str) -> String {
+    let describe = |unix_s: &u64| {
+        let word = if *unix_s * 1_000 > unix_ms() { "ends" } else { "ended" };
+        format!("; {subject} {word} {}", quorate_cli::terminal::minute(unix_s * 1_000))
+    };
+    user.ends_unix_s.get(id).map(describe).unwrap_or_default()
 }
 
 #[derive(Args)]
@@ -165,6 +207,8 @@ fn certificate_of(user: &Described) -> String {
         [_, _, ..] => ", old credentials still valid",
         _ => "",
     };
+    let rotating =
+        stored.map(|it| end_of(user, &it.id, "the credential")).unwrap_or_default() + rotating;
     match expires.checked_sub(unix_ms() / 1000) {
         Some(left) => format!("expires in {} days{rotating}", (left + 43_200) / 86_400),
         None => format!("expired{rotating}"),
@@ -190,10 +234,10 @@ impl User {
         let cluster = Connection::open()?;
         let mut unmade = None;
         let (value, text) = match &self.verb {
-            Verb::Add { issue, grants, inherit } => {
+            Verb::Add { issue, grants, inherit, expiry } => {
                 let new = NewUser { grants, inherits: *inherit };
                 issue
-                    .run(&cluster, Some(new), false, &mut unmade)
+                    .run(&cluster, Some(new), *expiry, false, &mut unmade)
                     .inspect(|_| note(grants, of_granting))?
             }
             Verb::List => list(&cluster)?,
@@ -212,8 +256,14 @@ impl User {
             Verb::Refusals { name } => refusals::show(&cluster, name)?,
             Verb::Renew(issue) => issue.renew(&cluster)?,
             Verb::Rotate { issue, finish: true, .. } => issue.finish(&cluster)?,
-            Verb::Rotate { issue, keep_old, .. } => {
-                issue.run(&cluster, None, !keep_old, &mut unmade)?
+            Verb::Rotate { issue, keep_old, expiry, .. } => {
+                issue.run(&cluster, None, *expiry, !keep_old, &mut unmade)?
+            }
+            Verb::Trust(rule) => rule.send(&cluster, api::TRUST)?,
+            Verb::Distrust(rule) => rule.send(&cluster, api::DISTRUST)?,
+            Verb::Logout { name } => {
+                cluster.send(&format!("log {name} out"), api::LOG_OUT.at(name))?;
+                (json!({ "logged_out": name }), format!("ended the sessions of {name}"))
             }
             Verb::Key(verb) => verb.run(&cluster)?,
             Verb::Remove { name } => remove(&cluster, name)?,
@@ -239,7 +289,15 @@ fn show_grants(user: &Described) -> (Value, String) {
 /// Adds a user without grants, or replaces the credentials of one that exists, and writes its folder.
 pub(crate) fn issue_folder(name: &str, folder: &Path, exists: bool) -> Result<(), Failure> {
     let issue = Issue { name: name.into(), to: Some(folder.into()), days: None };
-    issue.run(&Connection::open()?, (!exists).then(NewUser::default), exists, &mut None).map(drop)
+    issue
+        .run(
+            &Connection::open()?,
+            (!exists).then(NewUser::default),
+            Expiry::default(),
+            exists,
+            &mut None,
+        )
+        .map(drop)
 }
 
 fn change(cluster: &Connection, what: &str, call: Call<Changed>) -> Result<Changed, Failure> {
@@ -276,8 +334,10 @@ fn list(cluster: &Connection) -> Output {
     let mut table = Table::new([left("user"), left("certificate"), left("grants")]);
     for user in &users {
         table.row([user.name.clone().into(), certificate_of(user).into(), grants_of(user).into()]);
-        for id in &user.access_keys {
-            table.row([String::new(), format!("access key {id}"), String::new()].map(Into::into));
+        let keys =
+            user.access_keys.iter().map(|id| format!("access key {id}{}", end_of(user, id, "it")));
+        for line in keys.chain(user.trust.iter().map(trust::describe)) {
+            table.remark(vec!["".into(), line.into()]);
         }
     }
     Ok((json!(users), table.text(quorate_cli::terminal::colours())))
@@ -313,6 +373,7 @@ impl Issue {
         &self,
         cluster: &Connection,
         new: Option<NewUser<'_>>,
+        Expiry { expires_s }: Expiry,
         ends_old: bool,
         unmade: &mut Option<Failure>,
     ) -> Output {
@@ -339,7 +400,8 @@ impl Issue {
         };
         let held = rotation::held_token(Some(&folder));
         let body = with_grants(grants.unwrap_or_default());
-        let body = UserRequest { days: self.days(&folder), token_sha256: held.clone(), ..body };
+        let body =
+            UserRequest { days: self.days(&folder), token_sha256: held.clone(), expires_s, ..body };
         let changed = cluster.send(&what, call.at(name).json(&body));
         let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
         let again = match grants {

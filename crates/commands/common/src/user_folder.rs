@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_runtime::cluster::records::Issued;
 pub use quorate_runtime::cluster::users::Secrets;
+use quorate_runtime::cluster::users::SessionSecrets;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -131,6 +132,43 @@ impl UserFolder {
         self.locked.sync_all()
     }
 
+    /// Whether the folder has stored credentials, which a session's would destroy.
+    pub fn has_certificate(&self) -> bool {
+        self.path.join("user.key").exists()
+    }
+
+    /// Writes the files of a session, which has no certificate.
+    pub fn write_session(
+        &self,
+        session: &SessionSecrets,
+        ca: &str,
+        ports: &Ports,
+    ) -> io::Result<()> {
+        let SessionSecrets { access_key, secret_key, token, .. } = session;
+        let keys = [
+            ("ACCESS_KEY_ID", access_key),
+            ("SECRET_ACCESS_KEY", secret_key),
+            ("SESSION_TOKEN", token),
+        ];
+        let keys = String::from_iter(
+            keys.map(|(name, value)| format!("export AWS_{name}={}\n", quoted(value))),
+        );
+        let login = format!("export ETCDCTL_USER={}:\"$REDISCLI_AUTH\"\n", quoted(&self.name));
+        let files = [
+            (MARKER, self.marker(ports)),
+            ("ca.pem", ca.into()),
+            ("token", format!("{}\n", session.password())),
+            ("env", self.environment(ports, &login, "")),
+            (S3_ENVIRONMENT, self.s3_environment(&keys, ports)),
+        ];
+        files.iter().try_for_each(|(name, text)| self.replace(name, text))?;
+        self.locked.sync_all()
+    }
+
+    fn marker(&self, ports: &Ports) -> String {
+        format!("{:#}\n", json!({ "format": 1, "name": self.name, "admin": ports.admin }))
+    }
+
     /// Like [`Self::write`], but keeps the token and the S3 keys.
     pub fn renew(&self, issued: &Issued, ports: &Ports) -> io::Result<()> {
         self.write_certificate([&issued.certificate, &issued.key, &issued.ca], ports)?;
@@ -153,14 +191,15 @@ impl UserFolder {
         [certificate, key, ca]: [&str; 3],
         ports: &Ports,
     ) -> io::Result<()> {
-        let user = json!({ "format": 1, "name": self.name, "admin": ports.admin });
+        let login = "export ETCDCTL_CERT=\"$QUORATE_CLUSTER/user.pem\"\nexport ETCDCTL_KEY=\"$QUORATE_CLUSTER/user.key\"\n";
+        let keystore = "-Dzookeeper.ssl.keyStore.location=$QUORATE_CLUSTER/keystore.pem \\\n";
         let files = [
-            (MARKER, format!("{user:#}\n")),
+            (MARKER, self.marker(ports)),
             ("ca.pem", ca.into()),
             ("keystore.pem", format!("{key}{certificate}")),
             ("user.pem", certificate.into()),
             ("user.key", key.into()),
-            ("env", self.environment(ports)),
+            ("env", self.environment(ports, login, keystore)),
             ("README.txt", self.instructions(ports, |_| true)),
         ];
         files.iter().try_for_each(|(name, text)| self.replace(name, text))
@@ -180,20 +219,19 @@ impl UserFolder {
         )
     }
 
-    fn environment(&self, ports: &Ports) -> String {
+    /// `login` is the credential of etcdctl, and `keystore` that of ZooKeeper's Java client.
+    fn environment(&self, ports: &Ports, login: &str, keystore: &str) -> String {
         let etcd = ports.clients.get("etcd").into_iter().flatten();
         let endpoints: Vec<_> = etcd.map(|address| format!("https://{address}")).collect();
         format!(
             r#"{}export HADOOP_USER_NAME={}
 export ETCDCTL_ENDPOINTS={}
 export ETCDCTL_CACERT="$QUORATE_CLUSTER/ca.pem"
-export ETCDCTL_CERT="$QUORATE_CLUSTER/user.pem"
-export ETCDCTL_KEY="$QUORATE_CLUSTER/user.key"
 export REDISCLI_AUTH="$(cat "$QUORATE_CLUSTER/token")"
-export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
+unset ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_USER
+{login}export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
 -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
--Dzookeeper.ssl.keyStore.location=$QUORATE_CLUSTER/keystore.pem \
--Dzookeeper.ssl.trustStore.location=$QUORATE_CLUSTER/ca.pem"
+{keystore}-Dzookeeper.ssl.trustStore.location=$QUORATE_CLUSTER/ca.pem"
 "#,
             self.locate(),
             quoted(&self.name),
@@ -214,6 +252,15 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
 
     /// Says how to use the folder with the services for which `is_granted` holds, and how to renew it.
     pub fn instructions(&self, ports: &Ports, is_granted: impl Fn(&str) -> bool) -> String {
+        let lines = self.commands(ports, is_granted).join("\n  ");
+        let name = quoted(&self.name);
+        format!(
+            "Use it:\n  {lines}\nRenew it before its certificate expires:\n  quorate user renew {name}\n"
+        )
+    }
+
+    /// A command that uses the folder for each service for which `is_granted` holds.
+    pub fn commands(&self, ports: &Ports, is_granted: impl Fn(&str) -> bool) -> Vec<String> {
         let file = |name| quoted(&self.path.join(name).to_string_lossy());
         let served = |grant, port: &str| ports.clients.get(port).filter(|_| is_granted(grant));
         let mut lines = vec![format!(". {}", file("env")), "quorate status".into()];
@@ -228,11 +275,7 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
         lines.extend(zookeeper.map(|all| format!("zkCli.sh -server {}", quoted(&all.join(",")))));
         lines.extend(served("files", "webhdfs").map(|_| "quorate fs ls".into()));
         lines.extend(served("s3", "s3").map(|_| format!(". {} && aws s3 ls", file("s3.env"))));
-        format!(
-            "Use it:\n  {}\nRenew it before its certificate expires:\n  quorate user renew {}\n",
-            lines.join("\n  "),
-            quoted(&self.name)
-        )
+        lines
     }
 }
 

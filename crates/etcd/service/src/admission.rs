@@ -15,10 +15,12 @@ use quorate_etcd::methods::decode_request;
 use quorate_etcd::server::{Context, Request, Rights, Token};
 use quorate_runtime::cluster::access::Clients;
 use quorate_runtime::cluster::users::{
-    ADMIN, BACKUP, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users, WRONG_TOKEN,
+    ADMIN, BACKUP, BadLogin, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users,
+    WRONG_TOKEN, sleep_until_unix_s,
 };
 use quorate_runtime::cluster::users_lease::Reach;
 use quorate_runtime::threads::sync::lock;
+use tokio::sync::Notify;
 
 use super::methods::Kind;
 
@@ -39,6 +41,7 @@ pub(super) struct Admission {
     peer: SocketAddr,
     by_certificate: Option<Arc<Rights>>,
     state: Mutex<State>,
+    has_new_login: Notify,
 }
 
 struct State {
@@ -104,7 +107,16 @@ impl Admission {
         let client = logins.first().map(|(login, _)| meter_of(login).connect(1));
         let state = State { logins, seat, client };
         let by_certificate = state.logins.first().map(|(_, rights)| rights.clone());
-        (Self { users, peer, by_certificate, state: Mutex::new(state) }, eviction)
+        (
+            Self {
+                users,
+                peer,
+                by_certificate,
+                state: Mutex::new(state),
+                has_new_login: Notify::new(),
+            },
+            eviction,
+        )
     }
 
     /// Whether the connection has served a user.
@@ -115,24 +127,25 @@ impl Admission {
     /// Adds the caller's rights to the context of a call, or refuses the call.
     pub(super) fn identify(&self, method: &str, context: Context) -> Result<Context, Refusal> {
         let login = match &context.token {
-            Some(Token::Secret(token)) => self.users.current().by_token(token),
-            _ => None,
+            Some(Token::Secret(token)) => self.users.by_token(token),
+            _ => Err(WRONG_TOKEN.into()),
         };
         let rights = match (login, &self.by_certificate) {
-            (Some(login), _) if method != AUTHENTICATE => {
+            (Ok(login), _) if method != AUTHENTICATE => {
                 let rights = self.serve(login).ok_or(Refusal::PermissionDenied)?;
                 // The store's own roles see the same name as with the user's certificate.
                 let certified = Some(rights.user.clone());
                 return Ok(Context { token: None, certified, rights: Some(rights), ..context });
             }
+            // A session that has ended must not leave its calls to the connection's certificate unnoticed.
+            (Err(bad), _) if !bad.user.is_empty() && method != AUTHENTICATE => {
+                return Err(self.refuse(&bad));
+            }
             (_, Some(rights)) => rights.clone(),
             _ if method == AUTHENTICATE => {
                 Arc::new(Rights { prefixes: Some(Vec::new()), ..Rights::default() })
             }
-            _ if context.token.is_some() => {
-                self.users.refuse_login(GRANT.name, self.peer.ip(), "", WRONG_TOKEN);
-                return Err(Refusal::InvalidAuthToken);
-            }
+            (Err(bad), _) if context.token.is_some() => return Err(self.refuse(&bad)),
             _ => return Err(Refusal::UserEmpty),
         };
         Ok(Context { rights: Some(rights), ..context })
@@ -149,6 +162,7 @@ impl Admission {
         if !state.logins.iter().any(is_known) {
             let login = self.users.admit_login(login, GRANT.name, self.peer)?;
             state.logins.push((login, rights.clone()));
+            self.has_new_login.notify_one();
         }
         state.seat = None;
         if !state.client.as_ref().is_some_and(|it| it.are_of(&meter)) {
@@ -162,11 +176,16 @@ impl Admission {
         let message = message.filter(|_| method == AUTHENTICATE);
         let request = message.and_then(|message| decode_request(method, message.clone()));
         let Some(Ok(Request::Authenticate(request))) = request else { return };
-        match self.users.current().by_password(&request.name, &request.password) {
-            Some(login) => _ = self.serve(login),
-            None if self.by_certificate.is_some() => {}
-            None => self.users.refuse_login(GRANT.name, self.peer.ip(), &request.name, WRONG_TOKEN),
+        match self.users.by_password(&request.name, &request.password) {
+            Ok(login) => _ = self.serve(login),
+            Err(_) if self.by_certificate.is_some() => {}
+            Err(bad) => _ = self.refuse(&bad),
         }
+    }
+
+    fn refuse(&self, bad: &BadLogin) -> Refusal {
+        self.users.refuse_login(GRANT.name, self.peer.ip(), &bad.user, bad.cause);
+        Refusal::InvalidAuthToken
     }
 
     /// Changes the counters of the connection's user.
@@ -210,7 +229,29 @@ impl Admission {
 
     /// Completes when one of the connection's users has lost a credential, or has other rights.
     pub(super) async fn revoked(&self) {
-        self.users.wait_for(|users| self.has_ended(users)).await;
+        tokio::select! {
+            () = self.users.wait_for(|users| self.has_ended(users)) => {}
+            () = self.session_expired() => {}
+        }
+    }
+
+    /// Completes when a session expires whose user has not logged in again on this connection.
+    async fn session_expired(&self) {
+        let end_of = |(login, _): &(Login, _)| {
+            login.session().map_or(u64::MAX, |it| it.claims.expires_unix_s)
+        };
+        loop {
+            let next = lock(&self.state).logins.iter().map(end_of).min().unwrap_or(u64::MAX);
+            tokio::select! {
+                () = self.has_new_login.notified() => continue,
+                () = sleep_until_unix_s(next), if next < u64::MAX => {}
+            }
+            let logins = &mut lock(&self.state).logins;
+            let expired = Vec::from_iter(logins.extract_if(.., |it| end_of(it) <= next));
+            if !expired.iter().all(|(_, rights)| logins.iter().any(|(_, other)| other == rights)) {
+                return;
+            }
+        }
     }
 
     fn has_ended(&self, users: &Users) -> bool {

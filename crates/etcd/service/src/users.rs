@@ -37,7 +37,7 @@ impl Api {
         request: &pb::AuthenticateRequest,
     ) -> Result<Option<Response>, Status> {
         let Some(users) = &self.info.users else { return Ok(None) };
-        let Some(login) = users.current().by_password(&request.name, &request.password) else {
+        let Ok(login) = users.by_password(&request.name, &request.password) else {
             return if is_anonymous(context) { Err(Refusal::AuthFailed.into()) } else { Ok(None) };
         };
         if !login.user.may_enter(GRANT.name) {

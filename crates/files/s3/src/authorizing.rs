@@ -15,7 +15,7 @@ use crate::access::{AccessRequest, Action, Block, BucketRules, Client, Denial, P
 use crate::acl::{self, Access};
 use crate::call::Call;
 use crate::error::{Code, Error, Result, ensure, error};
-use crate::host::{self, Exchange, Refusal, answer};
+use crate::host::{self, AccessKey, Exchange, Refusal, answer};
 use crate::lookup::Lookup;
 use crate::request::Request;
 use crate::routes::Operation::{self, *};
@@ -66,7 +66,11 @@ impl<E: Exchange> Call<'_, E> {
     pub(crate) async fn authorize(&mut self, operation: Operation) -> Result<()> {
         match (operation, operation.action()) {
             (GetObject | HeadObject | PostObject, _) => {}
-            (_, None) => _ = self.identity.key.as_ref().ok_or_else(denied)?,
+            (_, None) => {
+                let may_list =
+                    |key: &&AccessKey| key.policy.as_ref().is_none_or(|it| it.may_list_buckets());
+                self.identity.key.as_ref().filter(may_list).ok_or_else(denied)?;
+            }
             (_, Some(action)) if self.assume(operation, action)? => {}
             (_, Some(action)) => Box::pin(self.authorize_again(operation, action)).await?,
         }
@@ -228,6 +232,14 @@ impl<E: Exchange> Call<'_, E> {
         let is_insider = key.reaches(bucket);
         let cause = match denial {
             Denial::Ungranted => None,
+            // No grant would change that.
+            Denial::Narrowed => {
+                return error!(
+                    AccessDenied,
+                    "Access Denied: the session's policy does not allow s3:{}",
+                    question.action.name()
+                );
+            }
             Denial::Statement(name, action) => {
                 Some(format!("statement {name} of the bucket's policy denies s3:{}", action.name()))
             }

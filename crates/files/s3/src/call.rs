@@ -12,7 +12,7 @@ use quorate_namespace::objects::{
 use quorate_namespace::{Done, Edit, QueryKind};
 
 use crate::access::BucketRules;
-use crate::auth::{Identity, Verifier};
+use crate::auth::{Identity, Verifier, session_token};
 use crate::error::{Code, Error, Result, ensure};
 use crate::host::{self, Exchange, Step, answer};
 use crate::lookup::{VERSION_ID, parse_version};
@@ -21,7 +21,7 @@ use crate::request::Request;
 use crate::response::{Response, WithHeaders, xml_bytes};
 use crate::routes::Operation;
 use crate::xml::Element;
-use crate::{cors, health};
+use crate::{cors, health, sts};
 
 /// The limit on a body that holds settings or tags.
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
@@ -71,7 +71,9 @@ pub async fn serve(exchange: &mut impl Exchange, head: Parts) -> (Response, Serv
     let result = call.run(head).await;
     call.exchange.note_request(call.step(result.as_ref().err()));
     let served = call.served(result.as_ref().err());
-    let response = result.unwrap_or_else(|error| xml_bytes(error.code.status(), error.to_xml(&id)));
+    let to_xml = if sts::is_call(&call.request) { sts::error_to_xml } else { Error::to_xml };
+    let response =
+        result.unwrap_or_else(|error| xml_bytes(error.code.status(), to_xml(&error, &id)));
     let response =
         call.cors.iter().fold(response, |it, rule| cors::add_headers(it, &call.request, rule));
     let response =
@@ -86,6 +88,9 @@ impl<E: Exchange> Call<'_, E> {
             self.operation = "Health";
             self.request.bucket.clear();
             return Box::pin(check.answer(&*self.exchange, &self.request)).await;
+        }
+        if sts::is_call(&self.request) {
+            return Box::pin(self.answer_sts()).await;
         }
         if self.request.is_for_minio_admin() {
             let bucket = Box::pin(self.bucket()).await;
@@ -105,8 +110,9 @@ impl<E: Exchange> Call<'_, E> {
             self.operation = "Preflight";
             return cors::preflight(&self.request, self.cors.as_ref());
         }
+        let token = session_token(&self.request);
         let verifier = Verifier {
-            keys: &|id| self.exchange.access_key(id),
+            keys: &|id| self.exchange.access_key(id, token.as_deref()),
             signing_keys: &self.exchange.settings().signing_keys,
             unix_ms: self.exchange.unix_ms(),
         };

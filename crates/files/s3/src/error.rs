@@ -28,7 +28,8 @@ codes! {
         | EntityTooLarge | EntityTooSmall | IncompleteBody | InvalidArgument | InvalidBucketName | InvalidDigest
         | InvalidPart | InvalidPartOrder | InvalidPolicyDocument | InvalidRequest | InvalidRetentionPeriod | InvalidTag | InvalidURI
         | KeyTooLongError | MalformedPolicy | MalformedPOSTRequest | MalformedXML | MaxMessageLengthExceeded | MetadataTooLarge
-        | RequestTimeout | XAmzContentSHA256Mismatch,
+        | RequestTimeout | XAmzContentSHA256Mismatch
+        | ExpiredToken | InvalidToken | InvalidAction | InvalidIdentityToken | MalformedPolicyDocument | ValidationError,
     403 => AccessDenied | AccessForbidden | InvalidAccessKeyId | QuotaExceeded | RequestTimeTooSkewed
         | SignatureDoesNotMatch,
     404 => NoSuchBucket | NoSuchBucketPolicy | NoSuchCORSConfiguration | NoSuchKey | NoSuchLifecycleConfiguration
@@ -64,8 +65,15 @@ impl Error {
 
     /// Whether the request's credential was refused.
     pub fn is_failed_login(&self) -> bool {
-        use Code::{InvalidAccessKeyId, RequestTimeTooSkewed, SignatureDoesNotMatch};
-        matches!(self.code, InvalidAccessKeyId | RequestTimeTooSkewed | SignatureDoesNotMatch)
+        use Code::*;
+        matches!(
+            self.code,
+            InvalidAccessKeyId
+                | RequestTimeTooSkewed
+                | SignatureDoesNotMatch
+                | ExpiredToken
+                | InvalidToken
+        )
     }
 
     /// Whether the cluster could not answer, so that other requests would fail too.

@@ -8,7 +8,7 @@ use quorate_contracts::Feature;
 use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms};
 use quorate_namespace::{Answer, Caller, Change, Done, Edit, Query, QueryKind};
 
-use crate::access::{KeyGrant, PolicyCache, Verbs};
+use crate::access::{KeyGrant, PolicyCache, SessionPolicy, Verbs};
 use crate::auth::SigningKeys;
 use crate::checksums::Digests;
 use crate::error::{Result, error};
@@ -44,6 +44,8 @@ pub struct AccessKey {
     pub user: String,
     /// What the key may do.
     pub grants: Vec<KeyGrant>,
+    /// What narrows those grants, and all else that could allow a request, if the key is a session's.
+    pub policy: Option<SessionPolicy>,
 }
 
 impl AccessKey {
@@ -104,8 +106,12 @@ pub trait ObjectStore {
 pub trait Exchange: ObjectStore {
     /// The node's settings.
     fn settings(&self) -> &Settings;
-    /// Looks up an access key by its id.
-    fn access_key(&self, id: &str) -> Option<AccessKey>;
+    /// Looks up an access key by its id, and by the token of its session if the request has one.
+    fn access_key(&self, id: &str, token: Option<&str>) -> Result<AccessKey>;
+    /// Issues a session. Without a web identity, it is one of the key that was last looked up.
+    async fn open_session(&self, _: crate::sts::SessionRequest<'_>) -> Result<crate::sts::Session> {
+        Err(error!(NotImplemented, "This server issues no sessions"))
+    }
     /// The address that the connection comes from.
     fn client_address(&self) -> IpAddr;
     /// Whether all members have a feature. A node that has just started may not know yet, so ask

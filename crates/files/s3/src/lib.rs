@@ -22,6 +22,7 @@
 //! | `cors`, `rules` | a bucket's CORS rules and lifecycle rules |
 //! | `lifecycle`, `pausing` | the expiry of objects, and its pause after a restore |
 //! | `arriving` | keeps old files from arriving under a lifecycle rule during an upgrade |
+//! | `sts` | the calls of AWS's Security Token Service, which share the port |
 //! | `health` | MinIO's health checks |
 //! | `response`, `error`, `xml`, `dates` | formats |
 //!
@@ -56,9 +57,10 @@ mod response;
 mod routes;
 mod rules;
 mod sandbox;
+mod sts;
 mod xml;
 
-pub use access::{KeyGrant, PolicyCache, Verbs, check_policy};
+pub use access::{KeyGrant, PolicyCache, SessionPolicy, Verbs, check_policy};
 pub use arriving::check_arrival;
 pub use auth::{LINK_SECONDS_MAX, SigningKeys, presign, sign};
 pub use call::{Served, serve};
@@ -72,4 +74,5 @@ pub use moving::{Exposure, PublicAccess, bucket_of, check_move};
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
 pub use request::encode;
 pub use response::{Body, Download, Response};
+pub use sts::{Session, SessionRequest};
 pub use xml::Element;

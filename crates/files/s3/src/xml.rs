@@ -203,9 +203,15 @@ impl Write for Xml {
 
 impl Xml {
     pub(crate) fn document(root: &str, content: impl FnOnce(&mut Self)) -> Vec<u8> {
-        let mut xml = Self(format!(
-            "{DECLARATION}<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">"
-        ));
+        Self::in_namespace("http://s3.amazonaws.com/doc/2006-03-01/", root, content)
+    }
+
+    pub(crate) fn in_namespace(
+        namespace: &str,
+        root: &str,
+        content: impl FnOnce(&mut Self),
+    ) -> Vec<u8> {
+        let mut xml = Self(format!("{DECLARATION}<{root} xmlns=\"{namespace}\">"));
         content(&mut xml);
         xml.0.extend(["</", root, ">"]);
         xml.0.into_bytes()

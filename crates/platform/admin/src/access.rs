@@ -71,10 +71,10 @@ impl Access {
 
     /// Authenticates a user of the cluster. A token takes precedence over a certificate.
     fn login(&self, headers: &HeaderMap, origin: Option<&Origin>) -> Option<Login> {
-        let users = self.users.as_ref()?.current();
+        let users = self.users.as_ref()?;
         match token_of(headers) {
-            Some(token) => users.by_token(&token),
-            None => users.by_certificate(origin?.certificate.as_ref()?),
+            Some(token) => users.by_token(&token).ok(),
+            None => users.current().by_certificate(origin?.certificate.as_ref()?),
         }
     }
 
@@ -190,12 +190,15 @@ pub(crate) async fn authorize(
         (_, Some(Caller { name, .. })) if name != ANONYMOUS => {
             entry.line.user = name.clone().into()
         }
-        (_, None) if token_of(request.headers()).is_some() => {
-            (entry.is_failed_login, entry.line.detail) = (true, WRONG_TOKEN.into());
-        }
-        (_, None) if origin.as_ref().is_some_and(|it| it.certificate.is_some()) => {
-            (entry.is_failed_login, entry.line.detail) = (true, WRONG_CERTIFICATE.into());
-        }
+        (_, None) => match token_of(request.headers()) {
+            Some(token) => entry.refuse(
+                &users.and_then(|it| it.by_token(&token).err()).unwrap_or(WRONG_TOKEN.into()),
+            ),
+            None if origin.as_ref().is_some_and(|it| it.certificate.is_some()) => {
+                entry.refuse(&WRONG_CERTIFICATE.into())
+            }
+            None => {}
+        },
         _ => {}
     });
     let Some(caller) = caller else {

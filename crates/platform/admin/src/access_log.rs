@@ -24,9 +24,13 @@ pub(crate) struct Entry(Arc<Mutex<Option<HttpAccess>>>);
 
 impl Entry {
     pub(crate) fn update(request: &Request, change: impl FnOnce(&mut HttpAccess)) {
-        if let Some(Self(entry)) = request.extensions().get() {
-            lock(entry).as_mut().map(change);
+        if let Some(entry) = request.extensions().get::<Self>() {
+            entry.change(change);
         }
+    }
+
+    pub(crate) fn change(&self, change: impl FnOnce(&mut HttpAccess)) {
+        lock(&self.0).as_mut().map(change);
     }
 }
 

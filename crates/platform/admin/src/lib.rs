@@ -2,7 +2,7 @@
 //!
 //! `quorate_management::api` and the services ([`Web`]) declare the routes, and
 //! `docs/reference/routes.md` lists them. Their handlers are in `health`, `nodes`, `settings`,
-//! `users`, `enrolment`, `backup`, `backup_schedule`, `load`, `part` and `dashboard`.
+//! `users`, `sessions`, `enrolment`, `backup`, `backup_schedule`, `load`, `part` and `dashboard`.
 //!
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
@@ -27,6 +27,7 @@ mod nodes;
 mod part;
 mod replies;
 mod rules;
+mod sessions;
 mod settings;
 mod users;
 
@@ -150,7 +151,7 @@ pub fn open(
     // authentication.
     let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
     let budgets = node.budgets.clone();
-    let access_log = node.users.access().clone();
+    let users = node.users.clone();
     let options = move |port, tls| PortOptions {
         tls,
         limit: Some(Limit::evicting(budgets.own_port(port))),
@@ -169,8 +170,8 @@ pub fn open(
             let port = port.with(options(OwnPort::Metrics, metrics_tls));
             spawn_essential("metrics port", serve_router(port, router));
         }
-        let router = router(admin, &config, web, access)
-            .layer(middleware::from_fn_with_state(access_log, access_log::record));
+        let router = router(admin, &config, web, access, users.clone())
+            .layer(middleware::from_fn_with_state(users.access().clone(), access_log::record));
         spawn_essential(
             "admin port",
             serve_router(port.with(options(OwnPort::Admin, tls)), router),
@@ -266,6 +267,7 @@ fn router(
     config: &NodeConfig,
     web: &'static [&'static Web],
     access: Arc<Access>,
+    users: quorate_runtime::cluster::users::UserWatch,
 ) -> Router {
     let dashboard = dashboard::router(admin.clone(), config, web);
     let logins = dashboard::login::Logins::new(config, web);
@@ -274,6 +276,7 @@ fn router(
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
         .merge(health::routes())
+        .merge(sessions::routes(users))
         .merge(access_log::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(web, admin.may_back_up))

@@ -12,6 +12,7 @@ const OWN: &[&[&Route]] = &[
     api::ROUTES,
     api::users::ROUTES,
     api::access::ROUTES,
+    api::sessions::ROUTES,
     enrolment::api::ROUTES,
     dashboard::api::ROUTES,
 ];

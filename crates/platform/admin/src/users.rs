@@ -16,9 +16,9 @@ use quorate_management::api::users::{
 };
 use quorate_runtime::cluster::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::cluster::users::{
-    ADMIN, Certificate, Credential, Grant, GrantKind, Login, Refusal, Secrets, User, Users,
-    check_name, check_not_removed, listed_user, new_access_key, new_user, put_user, read_users,
-    remember_removed,
+    ADMIN, Certificate, Credential, End, Grant, GrantKind, Login, Refusal, Secrets, TrustRule,
+    User, Users, check_name, check_not_removed, listed_user, new_access_key, new_user, put_user,
+    random_hex, read_users, remember_removed,
 };
 use quorate_runtime::config::Caller;
 use quorate_runtime::os::unix_ms;
@@ -46,6 +46,9 @@ pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
         .serve(api::KEEP, keep)
         .serve(api::RENEW, renew)
         .serve(api::RENEWED, renewed)
+        .serve(api::TRUST, trust)
+        .serve(api::DISTRUST, distrust)
+        .serve(api::LOG_OUT, log_out)
         .serve(api::ADD_KEY, add_key)
         .serve(api::REMOVE_KEY, remove_key)
         .serve(api::REFUSALS, refusals)
@@ -71,6 +74,7 @@ struct Call {
     kinds: Vec<GrantKind>,
     name: String,
     login: Option<Login>,
+    is_admin: bool,
     /// Whether a new user may have the name of a removed one.
     inherits: bool,
     /// Whether a login without an instance may reach another one after the change.
@@ -90,7 +94,14 @@ impl FromRequest<AdminHandle> for Call {
         let name = Path::<Named>::from_request_parts(&mut head, admin).await;
         let name = name.map(|Path(it)| it.name).unwrap_or_default();
         let login = head.extensions.remove::<Login>().filter(|login| login.user.name == name);
-        if login.is_none() && !head.extensions.get::<Caller>().is_some_and(|it| it.has(ADMIN)) {
+        let is_admin = head.extensions.get::<Caller>().is_some_and(|it| it.has(ADMIN));
+        let only_ends = head.method.is_safe() || head.uri.path().ends_with("/logout");
+        if login.as_ref().is_some_and(|it| it.session().is_some()) && !only_ends {
+            let cause =
+                "a session cannot change its own user, because it could give itself a successor";
+            return Err(ApiError::forbidden(cause));
+        }
+        if login.is_none() && !is_admin {
             let cause = "another user's credentials need the grant `admin`";
             return Err(ApiError::forbidden(cause));
         }
@@ -109,6 +120,7 @@ impl FromRequest<AdminHandle> for Call {
             kinds,
             name,
             login,
+            is_admin,
             inherits,
             moves_login,
             body: body.map_err(ApiError::invalid)?,
@@ -250,7 +262,43 @@ impl Call {
         let (issued, lifetime_days) = self.issue_certificate().await?;
         let (secrets, credential) =
             Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()))?;
-        Ok((secrets, Credential { lifetime_days, ..credential }))
+        let previous =
+            read_users(&self.admin.records().current()).by_name(&self.name).and_then(|it| it.end());
+        let asked = self.end(previous.map(|end| end.lifetime_s)).await?;
+        // Otherwise a stolen credential could keep itself alive.
+        let limit =
+            self.login.as_ref().filter(|_| !self.is_admin).and_then(|it| it.credential().end);
+        let end = match limit {
+            Some(limit) if asked.is_some_and(|it| it.unix_s <= limit.unix_s) => asked,
+            Some(_) if self.body.expires_s.is_some() => {
+                return Err(ApiError::forbidden("a later expiry needs the grant `admin`"));
+            }
+            limit => limit.or(asked),
+        };
+        Ok((secrets, Credential { lifetime_days, end, ..credential }))
+    }
+
+    /// The expiry that the request asks for, or else one after this lifetime.
+    async fn end(&self, usual_s: Option<u64>) -> Result<Option<End>, ApiError> {
+        let Some(lifetime_s @ 1..) = self.body.expires_s.or(usual_s) else { return Ok(None) };
+        if lifetime_s > DAYS_MAX * 86_400 {
+            return Err(ApiError::invalid(format!(
+                "a credential expires after at most {DAYS_MAX} days, or never"
+            )));
+        }
+        self.require_level("an expiry").await?;
+        Ok(Some(End { unix_s: unix_ms() / 1_000 + lifetime_s, lifetime_s }))
+    }
+
+    /// An older build would ignore this part of a user's record.
+    async fn require_level(&self, what: &str) -> Result<(), ApiError> {
+        let cause = format!("{what} needs level 15, which starts when all nodes are upgraded");
+        if self.has(Feature::SixthRelease).await { Ok(()) } else { Err(ApiError::conflict(cause)) }
+    }
+
+    fn rule(&self) -> String {
+        let claims = self.body.claims.iter().map(|(name, value)| format!(" {name}={value}"));
+        claims.fold(self.body.issuer.clone(), |text, claim| text + &claim)
     }
 
     /// Lets the services prepare for a user. Returns a failure as a warning, since the answer must carry the secrets.
@@ -310,11 +358,15 @@ fn describe(user: &User) -> Described {
         expires_unix_s: it.expires_unix_s,
         is_unconfirmed: it.is_unconfirmed,
     };
+    let keys = user.access_keys.iter().map(|it| (&it.access_key, it));
+    let ids = user.credentials.iter().map(|it| (&it.id, it)).chain(keys);
     Described {
         name: user.name.clone(),
         grants: user.grants.iter().cloned().collect(),
         credentials: user.credentials.iter().map(validity).collect(),
         access_keys: user.access_keys.iter().map(|key| key.access_key.clone()).collect(),
+        ends_unix_s: ids.filter_map(|(id, it)| Some((id.clone(), it.end?.unix_s))).collect(),
+        trust: user.sessions.trust.clone(),
     }
 }
 
@@ -451,8 +503,49 @@ async fn renewed(call: Call) -> Audited<Changed> {
     call.answer(adopted.await?.as_ref(), None, None)
 }
 
+async fn trust(call: Call) -> Audited<Changed> {
+    let UserRequest { issuer, claims, .. } = &call.body;
+    call.require_level("a trust rule").await?;
+    let id = random_hex(8).map_err(|error| RecordError::Refused(error.to_string()))?;
+    let rule = TrustRule { id, issuer: issuer.clone(), claims: claims.clone() };
+    let user = call.change(|user| {
+        let missing = || format!("there is no issuer {issuer:?}; `quorate issuer add` adds one");
+        call.admin.records().current().get(Section::ISSUERS, issuer).ok_or_else(missing)?;
+        user.sessions.trust(rule.clone())
+    });
+    let (_, changed) = call.answer(user.await?.as_ref(), None, None)?;
+    Ok((AuditDetail::of(call.rule()), changed))
+}
+
+async fn distrust(call: Call) -> Audited<Changed> {
+    let UserRequest { issuer, claims, .. } = &call.body;
+    let is_meant = |rule: &mut TrustRule| {
+        rule.issuer == *issuer && (claims.is_empty() || rule.claims == *claims)
+    };
+    let user = call.change(|user| match user.sessions.trust.extract_if(.., is_meant).count() {
+        0 => Err(format!(
+            "{} has no trust rule {:?}; `quorate user list` shows them",
+            call.name,
+            call.rule()
+        )),
+        _ => Ok(()),
+    });
+    let (_, changed) = call.answer(user.await?.as_ref(), None, None)?;
+    Ok((AuditDetail::of(call.rule()), changed))
+}
+
+async fn log_out(call: Call) -> Audited<Changed> {
+    call.require_level("a session").await?;
+    let user = call.change(|user| {
+        user.sessions.logouts = user.sessions.logouts.wrapping_add(1);
+        Ok(())
+    });
+    call.answer(user.await?.as_ref(), None, None)
+}
+
 async fn add_key(call: Call) -> Audited<AddedKey> {
     let key = new_access_key().map_err(|error| RecordError::Refused(error.to_string()))?;
+    let key = Credential { end: call.end(None).await?, ..key };
     call.change(|user| user.add_access_key(key.clone())).await?;
     let added = AddedKey { access_key: key.access_key.clone(), secret_key: key.secret_key };
     Ok((AuditDetail::of(key.access_key), Json(added)))

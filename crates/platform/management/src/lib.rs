@@ -18,6 +18,7 @@
 //! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; the hold of its level; stores the entries that its groups skip |
 //! | `calls` | calls between members |
 //! | `malformed` | finds the records that do not decode, and protects them |
+//! | `issuers` | OpenID issuers: their records, their keys, and whose token is whose |
 //! | `authority` | the cluster's certificate authority |
 //! | `health` | pure functions from the nodes' status to named findings |
 
@@ -29,6 +30,7 @@ pub mod calls;
 pub mod driver;
 pub mod enrolment;
 pub mod health;
+pub mod issuers;
 mod lending;
 pub mod level;
 mod malformed;

@@ -17,8 +17,8 @@ use quorate_roster::{Registrar, Roster};
 use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::cluster::membership::Registry;
-use quorate_runtime::cluster::records::{ClusterRecords, Requests};
-use quorate_runtime::cluster::users::UserWatch;
+use quorate_runtime::cluster::records::{ClusterRecords, QUEUE_MAX, Requests};
+use quorate_runtime::cluster::users::{AskedSession, UserWatch};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::disk::{DataDir, RealDisk, SECTOR_BYTES, StoredLevel};
 use quorate_runtime::error::ServeError;
@@ -36,7 +36,7 @@ use quorate_runtime::threads::tasks::{LocalFuture, keep_running, spawn_essential
 use quorate_runtime::tls::{CertificateLoader, Certificates};
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use self::handles::Handles;
 use crate::calls::Reporter;
@@ -258,6 +258,7 @@ struct Opened<'a> {
     known: KnownMembers,
     records: (ClusterRecords, Requests),
     users: UserWatch,
+    session_requests: mpsc::Receiver<AskedSession>,
 }
 
 fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, ServeError> {
@@ -280,7 +281,9 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
     let records = ClusterRecords::new(known.watch_records());
     let lending = Lending::start(&budgets, &records.0, known.watch(), own);
-    let users = UserWatch::new(config, records.0.clone(), known.watch_records_are_usable());
+    let (sessions, session_requests) = mpsc::channel(QUEUE_MAX);
+    let users =
+        UserWatch::new(config, records.0.clone(), known.watch_records_are_usable(), sessions);
     let mut node = OpenContext {
         config,
         own,
@@ -314,6 +317,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
         known,
         records,
         users,
+        session_requests,
         exits: Exits::default(),
     })
 }
@@ -365,6 +369,7 @@ fn start(
     let (manager, calls) =
         handles.start_manager(&groups, &services, published.subscribe(), skips, opened.records.1);
     groups.add(calls);
+    spawn_essential("sessions", reporter.client().clone().serve_sessions(opened.session_requests));
     groups.add(timekeeping);
     let driver = manager.clone();
     lanes.open(Lane::LINK, move |peer, channel| {

@@ -54,7 +54,7 @@ pub use router::{ClientKind, Program, ProgramRecord, Router, ShardNodes, SlotMap
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,
     LOADER, LOW_PERCENT, Limits, LoginAttempt, Master, Message, Peer, Port, Position, ProcessUsage,
-    Request, Response, SentinelAccess, SentinelConfig, Server, split_login,
+    Request, Response, SentinelAccess, SentinelConfig, Server, Sessions, Verdict, split_login,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
 pub use store::{Applied, FillPosition, Phase, Store, Transition};

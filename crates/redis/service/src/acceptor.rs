@@ -214,8 +214,7 @@ impl Acceptor {
                     |it| Stored::of(chosen, it).is_ok_and(|stored| stored.has_slots(it));
                 let grant = grant_name(chosen);
                 if state.instances.live.get(chosen).is_some_and(has_slots)
-                    && let Some(login) =
-                        self.users.current().by_token(&String::from_utf8_lossy(password))
+                    && let Ok(login) = self.users.by_token(&String::from_utf8_lossy(password))
                     && [&login.user.name, "default"].contains(&&*name)
                     && login.user.may_enter(&grant)
                 {
@@ -242,13 +241,10 @@ impl Acceptor {
             if request == FirstRequest::Quit {
                 return channel.write_all(b"+OK\r\n").await.map(|()| None);
             }
-            let users = self.users.is_enforced().then(|| self.users.current());
-            let choice = choose(
-                &request,
-                peer.port,
-                &self.node.instances.borrow().instances,
-                users.as_deref(),
-            );
+            let log_in = |password: &str| self.users.by_token(password).ok();
+            let users = self.users.is_enforced().then_some(&log_in as &dyn Fn(&str) -> _);
+            let choice =
+                choose(&request, peer.port, &self.node.instances.borrow().instances, users);
             self.record_login(&request, &choice, peer.remote.ip());
             let reply = choice.error().map(|error| format!("-{error}\r\n")).unwrap_or_default();
             if let Choice::Instance(name) = choice {

@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use quorate_contracts::Usage;
 use quorate_redis::Server;
 use quorate_runtime::cluster::access::{Access, Clients};
-use quorate_runtime::cluster::users::{UserWatch, WRONG_TOKEN};
+use quorate_runtime::cluster::users::UserWatch;
 use serde::{Deserialize, Serialize};
 
 /// The most distinct logins, and the most users, in one report. The others follow in the next ones.
-const LOGINS_MAX: usize = 256;
+const LOGINS_MAX: usize = 128;
 const USERS_MAX: usize = 32;
 
 /// What has happened since the last report.
@@ -29,7 +29,8 @@ struct Logins {
     from: IpAddr,
     user: String,
     credential: String,
-    is_valid: bool,
+    subject: String,
+    failure: Option<String>,
     count: u64,
 }
 
@@ -56,8 +57,9 @@ impl Reported {
             self.next_login += 1;
         }
         let logins = counts.into_iter().map(|(attempt, count)| {
-            let quorate_redis::LoginAttempt { from, user, credential, is_valid } = attempt.clone();
-            Logins { from, user, credential, is_valid, count }
+            let quorate_redis::LoginAttempt { from, user, credential, subject, failure } =
+                attempt.clone();
+            Logins { from, user, credential, subject, failure: failure.map(Into::into), count }
         });
         Activity { logins: logins.collect(), missed_logins, usage: self.changed_usage(server) }
     }
@@ -99,18 +101,19 @@ impl Recorder {
         if missed_logins > 0 {
             log.count_dropped(missed_logins);
         }
-        for Logins { from, user, credential, is_valid, count } in logins {
+        for Logins { from, user, credential, subject, failure, count } in logins {
             let exists = !self.users.is_enforced() || self.users.current().by_name(&user).is_some();
-            let user = if is_valid || exists { user.into() } else { "".into() };
+            let user = if failure.is_none() || exists { user.into() } else { "".into() };
             let mut line = Access {
                 user,
                 credential: credential.into(),
+                subject: subject.into(),
                 count,
                 ..Access::login(&self.grant, from)
             };
-            match is_valid {
-                true => log.record(&mut line),
-                false => log.record_failed_login(Access { detail: WRONG_TOKEN.into(), ..line }),
+            match failure {
+                None => log.record(&mut line),
+                Some(cause) => log.record_failed_login(Access { detail: cause.into(), ..line }),
             }
         }
         for (user, added, clients) in usage {

@@ -24,6 +24,7 @@ pub(super) struct RedisAdapter {
     connections: Connections,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
+    sessions: Option<std::sync::Arc<super::sessions::Sessions>>,
     denials: Reported,
     reported: std::cell::RefCell<super::access::Reported>,
     pass: Defragmentation,
@@ -39,6 +40,7 @@ impl RedisAdapter {
             connections,
             catching_up,
             has_started: false,
+            sessions: None,
             denials,
             reported,
             pass,
@@ -70,7 +72,7 @@ impl RedisAdapter {
     }
 
     /// Tells the service the cluster's users, if they are enforced.
-    pub(super) fn set_users(&mut self, users: &Users) {
+    pub(super) fn set_users(&mut self, users: Users) {
         let mut accounts = Accounts::default();
         let grant = grant_name(&self.config.instance.name);
         for login in users.logins() {
@@ -84,6 +86,9 @@ impl RedisAdapter {
                 accounts.require_instance_name(token_sha256);
             }
         }
+        let sessions = super::sessions::Sessions::new(users, &self.config.instance.name);
+        accounts.sessions = Some(sessions.clone());
+        self.sessions = Some(sessions);
         self.config.accounts = Some(accounts.clone());
         self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
     }
@@ -191,6 +196,11 @@ impl RedisAdapter {
         let unsent_bytes = self.connections.output.enforce(&self.connections.sockets) as u64;
         let report =
             Report::new(now, replica, unsent_bytes, self.connections.output.disconnected());
+        if let Some(accounts) = &self.config.accounts
+            && self.sessions.as_ref().is_some_and(|it| it.take_expiry())
+        {
+            self.connections.sockets.push(Request::Accounts(Box::new(accounts.clone())));
+        }
         let has_users = self.config.accounts.is_some();
         let denials =
             if has_users { self.denials.unreported(replica.service()) } else { Vec::new() };

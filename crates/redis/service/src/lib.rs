@@ -17,6 +17,7 @@
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
 //! | `access` | tells the node about logins, and the load by user |
+//! | `sessions` | checks the passwords of sessions in a replica's process |
 //! | `refusals` | tells the node what its users were denied |
 //! | `scopes` | the patterns of a user's grants |
 //! | `status` | status and metrics |
@@ -43,6 +44,7 @@ mod relay;
 mod replica;
 mod scopes;
 mod service;
+mod sessions;
 mod sockets;
 mod status;
 

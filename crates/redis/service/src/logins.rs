@@ -11,7 +11,7 @@
 use quorate_chain::Instances;
 use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, LOADER, Port, split_login};
 use quorate_roster::MalformedRecord;
-use quorate_runtime::cluster::users::{User, Users, digest};
+use quorate_runtime::cluster::users::{Login, User, digest};
 
 use crate::CHAIN;
 use crate::instances::{Stored, grant_name};
@@ -46,17 +46,19 @@ impl Choice {
     }
 }
 
-/// `users` are the cluster's, if it has any.
+/// Finds the user of a password.
+type LogIn<'a> = &'a dyn Fn(&str) -> Option<Login>;
+
+/// `users` is there if the cluster has any.
 pub(super) fn choose(
     request: &FirstRequest,
     port: Port,
     instances: &Instances,
-    users: Option<&Users>,
+    users: Option<LogIn<'_>>,
 ) -> Choice {
     let (choice, is_loader) = match request {
         FirstRequest::Login { name, password } => {
-            let choice = match users.map(|users| users.by_token(&String::from_utf8_lossy(password)))
-            {
+            let choice = match users.map(|log_in| log_in(&String::from_utf8_lossy(password))) {
                 Some(Some(login)) => for_user(&login.user, name),
                 Some(None) => Choice::default_instance(),
                 None => for_password(name, password, instances),
@@ -133,7 +135,7 @@ fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
 #[cfg(test)]
 mod tests {
     use quorate_chain::Instance;
-    use quorate_runtime::cluster::users::Credential;
+    use quorate_runtime::cluster::users::{Credential, Users};
 
     use super::*;
 
@@ -159,7 +161,8 @@ mod tests {
             }
             None => FirstRequest::Other,
         };
-        match choose(&request, Port::Data, &instances(), users) {
+        let log_in = |token: &str| users?.by_token(token);
+        match choose(&request, Port::Data, &instances(), users.map(|_| &log_in as LogIn<'_>)) {
             Choice::Instance(name) => name,
             refusal => refusal.error().and_then(|it| it.split(' ').next()).unwrap().into(),
         }
@@ -175,7 +178,7 @@ mod tests {
                 token_sha256: digest(name.as_bytes()),
                 ..Default::default()
             }],
-            access_keys: Vec::new(),
+            ..User::default()
         };
         let users = [
             ("one", "redis@shop:a* redis@shop:b*"),

@@ -41,7 +41,7 @@ pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, numbe
         number,
         grants,
         credentials: Vec::new(),
-        access_keys: Vec::new(),
+        ..User::default()
     });
     user.credentials.retain(|credential| Some(&*credential.id) == held);
     user.credentials.push(new);

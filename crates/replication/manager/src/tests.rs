@@ -192,7 +192,7 @@ fn a_revocation_is_acknowledged_only_once_a_majority_has_applied_it() {
         number: 1,
         grants: [].into(),
         credentials: Vec::new(),
-        access_keys: Vec::new(),
+        ..User::default()
     };
     records.apply(vec![put(&records, Section::USERS, "ann", &user)]).unwrap();
     let old = Some(records.version());

@@ -43,12 +43,18 @@ impl Section {
     pub const INSTANCES: Self = Self(8);
     /// The names of removed users.
     pub const REMOVED_USERS: Self = Self(9);
+    /// The OpenID issuers, with their keys. It needs level 15.
+    pub const ISSUERS: Self = Self(10);
+    /// The keys with which every node checks sessions. It needs level 15, and is in no backup.
+    pub const SESSIONS: Self = Self(11);
     /// The authority's private keys.
     pub const KEYS: Self = Self(128);
     /// The tokens with which nodes join.
     pub const TOKENS: Self = Self(129);
     /// The public keys and names of the nodes that have joined.
     pub const NODES: Self = Self(130);
+    /// The key that signs sessions. It needs level 15, and is in no backup.
+    pub const SESSION_SIGNER: Self = Self(131);
 
     /// Whether workers receive the section.
     pub fn is_shared(self) -> bool {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_runtime::cluster::users::{
-    AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch, WRONG_TOKEN,
+    AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
 };
 use quorate_runtime::cluster::users_lease::Reach;
 use quorate_zk::server::{ClientRequest, ConnectionId, Rights, Ungranted};
@@ -162,10 +162,10 @@ impl Visitor {
         };
         let shown = str::from_utf8(data).ok().and_then(|text| text.split_once(':'));
         let (name, token) = shown.unwrap_or_default();
-        let Some(login) = self.users.current().by_password(name, token) else {
-            self.users.refuse_login(GRANT, self.peer.ip(), name, WRONG_TOKEN);
-            return None;
-        };
+        let login = self.users.by_password(name, token);
+        let login = login
+            .map_err(|bad| self.users.refuse_login(GRANT, self.peer.ip(), &bad.user, bad.cause))
+            .ok()?;
         let login = self.users.admit_login(login, GRANT, self.peer)?;
         let login = self.login.get_or_init(|| login);
         self.seat.take();

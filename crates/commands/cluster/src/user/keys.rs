@@ -1,7 +1,8 @@
 //! `quorate user key`: further access keys of a user, so that each application can have its own.
 
 use clap::Subcommand;
-use quorate_management::api::users::{self as api, AddedKey};
+use quorate_cli::request::WithJson;
+use quorate_management::api::users::{self as api, AddedKey, UserRequest};
 use serde_json::json;
 
 use super::connection::Connection;
@@ -16,6 +17,9 @@ pub(super) enum Verb {
         /// User name
         #[arg(value_parser = name)]
         name: String,
+        /// End the key after this time, such as 90d [default: never]
+        #[arg(long = "expires", value_name = "DURATION", value_parser = super::parse_expiry)]
+        expires_s: Option<u64>,
     },
     /// End an access key that `add` has made; `quorate user list` shows the ids
     #[command(after_help = "Example:\n  quorate user key remove shop QK7M2XW4T5NB3HZD6RFA")]
@@ -37,9 +41,14 @@ fn id(text: &str) -> Result<String, &'static str> {
 impl Verb {
     pub(super) fn run(&self, cluster: &Connection) -> Output {
         match self {
-            Self::Add { name } => {
+            Self::Add { name, expires_s } => {
                 let what = format!("add an access key for {name}");
-                let key = cluster.send(&what, api::ADD_KEY.at(name))?;
+                let key = cluster.send(
+                    &what,
+                    api::ADD_KEY
+                        .at(name)
+                        .json(&UserRequest { expires_s: *expires_s, ..Default::default() }),
+                )?;
                 let AddedKey { access_key, secret_key } = &key;
                 let text = format!(
                     "export AWS_ACCESS_KEY_ID={access_key}\nexport AWS_SECRET_ACCESS_KEY={secret_key}"

@@ -110,9 +110,7 @@ impl EtcdJwt {
             (Some(path), _) => {
                 jwt::verifying_key(algorithm, &key_of(path)?).map_err(unusable(path))?
             }
-            (None, Some((path, key))) => {
-                jwt::public_of(algorithm, key).map_err(unusable(path))?
-            }
+            (None, Some((path, key))) => jwt::public_of(algorithm, key).map_err(unusable(path))?,
             (None, None) => return Err(JwtError::NoKey),
         };
         let ttl = Duration::from_secs(self.ttl_s);

@@ -4,11 +4,13 @@
 //!    can always read, replace and remove the policy.
 //! 2. Otherwise a grant of the key, a statement that allows the request, or an ACL suffices.
 //! 3. The block on public access switches off public policies and ACLs.
+//! 4. A session's policy must allow the request too, whoever its user is.
 //!
 //! | file | what it holds |
 //! | --- | --- |
 //! | `actions` | the actions, and the grants that allow each |
 //! | `policy`, `conditions`, `json` | a bucket's policy |
+//! | `session` | the policy of a session |
 //! | `block` | the block on public access |
 //! | `exposure` | whether an object would be more public in another place |
 //! | `cache` | the policies that a node has read |
@@ -20,6 +22,7 @@ mod conditions;
 mod exposure;
 mod json;
 mod policy;
+mod session;
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -32,6 +35,7 @@ pub(crate) use exposure::Place;
 pub(crate) use policy::Policy;
 pub use policy::check_policy;
 use quorate_namespace::objects::{Lock, Object, Settings, Tags, VersionId, Versioning};
+pub use session::SessionPolicy;
 
 use crate::acl::{self, Access, BucketAcl};
 use crate::host::AccessKey;
@@ -69,6 +73,14 @@ impl AccessRequest<'_> {
     pub(crate) fn is_granted(&self) -> bool {
         let mut grants = self.client.key.iter().flat_map(|key| &key.grants);
         grants.any(|grant| grant.allows(self.action, self.bucket, self.key))
+            && self.is_in_session(None)
+    }
+
+    fn is_in_session(&self, implied: Option<Action>) -> bool {
+        self.client
+            .key
+            .and_then(|key| key.policy.as_ref())
+            .is_none_or(|it| it.allows(self, implied))
     }
 }
 
@@ -81,6 +93,8 @@ pub(crate) enum Denial {
     Statement(String, Action),
     /// Only the block on public access keeps a policy or an ACL from allowing it.
     Blocked,
+    /// The session's policy does not allow it.
+    Narrowed,
 }
 
 /// What a bucket says about access.
@@ -105,6 +119,9 @@ impl BucketRules {
 
 impl Rules<'_> {
     pub(crate) fn decide(self, question: &AccessRequest<'_>) -> Result<(), Denial> {
+        if !question.is_in_session(self.implied_action(question)) {
+            return Err(Denial::Narrowed);
+        }
         let repairs = question.action.manages_policy()
             && question.client.key.is_some_and(AccessKey::is_administrator);
         if let Some(policy) = self.policy.filter(|_| !repairs) {

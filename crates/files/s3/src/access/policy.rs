@@ -17,6 +17,7 @@ const STATEMENTS_MAX: usize = 100;
 const BUCKET_ARN: &str = "arn:aws:s3:::";
 const USER_ARN: &str = "arn:aws:iam::";
 const EVERYONE: &str = "*";
+const LIST_BUCKETS: &str = "s3:listallmybuckets";
 
 pub(crate) struct Policy {
     /// Identifies the document.
@@ -41,7 +42,18 @@ pub(super) struct Reading {
     pub(super) opens: bool,
 }
 
+/// What a policy belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Subject {
+    Bucket,
+    /// Its statements have no principal, and may be about any bucket, or about other services of AWS.
+    Session,
+}
+
 struct Statement {
+    subject: Subject,
+    /// Whether its actions include `s3:ListAllMyBuckets`, which only a session's policy can decide.
+    lists_buckets: bool,
     /// The `Sid`, or else the statement's position.
     name: String,
     allows: bool,
@@ -108,15 +120,23 @@ fn principals(json: Json) -> Result<Vec<String>> {
     users.into_texts("Principal")?.into_iter().map(name).collect()
 }
 
+fn resource(text: String) -> Result<String> {
+    let pattern = text.strip_prefix(BUCKET_ARN).or((text == "*").then_some("*")).map(str::to_owned);
+    pattern.ok_or_else(|| {
+        error!(MalformedPolicy, "The resource {text} does not start with {BUCKET_ARN}")
+    })
+}
+
 fn resources(json: Json) -> Result<Vec<String>> {
-    let pattern = |text: String| {
-        let pattern =
-            text.strip_prefix(BUCKET_ARN).or((text == "*").then_some("*")).map(str::to_owned);
-        pattern.ok_or_else(|| {
-            error!(MalformedPolicy, "The resource {text} does not start with {BUCKET_ARN}")
-        })
+    json.into_texts("Resource")?.into_iter().map(resource).collect()
+}
+
+/// Leaves out the resources of other services, which no request here is about.
+fn own_resources(json: Json) -> Result<Vec<String>> {
+    let is_foreign = |text: &String| {
+        text.starts_with("arn:") && text.split(':').nth(2).is_some_and(|it| it != "s3" && it != "*")
     };
-    json.into_texts("Resource")?.into_iter().map(pattern).collect()
+    json.into_texts("Resource")?.into_iter().filter(|it| !is_foreign(it)).map(resource).collect()
 }
 
 /// The start of a resource that must fit its bucket's name. A star can stand for the rest of that name
@@ -159,22 +179,41 @@ fn check_all_taken(fields: &BTreeMap<String, Json>, parent: &str) -> Result<()> 
 }
 
 impl Statement {
-    fn parse(position: usize, json: Json) -> Result<Self> {
+    fn parse(subject: Subject, position: usize, json: Json) -> Result<Self> {
         let mut fields = json.into_fields("A statement")?;
         let id = fields.remove("Sid").map(|it| it.into_text("Sid")).transpose()?;
         let allows = match fields.remove("Effect") {
             Some(Json::Text(effect)) if effect == "Allow" || effect == "Deny" => effect == "Allow",
             _ => return Err(error!(MalformedPolicy, "Effect must be Allow or Deny")),
         };
-        let listed = Listed::take(&mut fields, "Action", |it| it.into_texts("Action"))?;
+        let mut listed = Listed::take(&mut fields, "Action", |it| it.into_texts("Action"))?;
+        let lists_buckets = listed.has(|it| matches(&it.to_ascii_lowercase(), LIST_BUCKETS));
+        let is_of_session = subject == Subject::Session;
+        if is_of_session {
+            let is_foreign = |name: &str| {
+                name.split_once(':').is_some_and(|(service, _)| !matches(service, "s3"))
+            };
+            listed.values.retain(|it| {
+                !is_foreign(&it.to_ascii_lowercase()) && !it.eq_ignore_ascii_case(LIST_BUCKETS)
+            });
+        }
         let (actions, has_foreign_action) = actions(&listed, allows)?;
         let statement = Self {
             name: id.filter(|it| !it.is_empty()).unwrap_or_else(|| position.to_string()),
             allows,
-            principals: Listed::take(&mut fields, "Principal", principals)?,
+            subject,
+            lists_buckets,
+            principals: match is_of_session {
+                true => Listed { values: vec![EVERYONE.into()], is_negated: false },
+                false => Listed::take(&mut fields, "Principal", principals)?,
+            },
             actions,
             has_foreign_action,
-            resources: Listed::take(&mut fields, "Resource", resources)?,
+            resources: Listed::take(
+                &mut fields,
+                "Resource",
+                if is_of_session { own_resources } else { resources },
+            )?,
             conditions: fields
                 .remove("Condition")
                 .map(Condition::parse_all)
@@ -193,6 +232,9 @@ impl Statement {
     /// stored, so another name is a former one. Under a new name, a statement denies what it did, and
     /// allows no more.
     fn covers(&self, bucket: &str, resource: &str) -> bool {
+        if self.subject == Subject::Session {
+            return self.resources.has(|pattern| matches(pattern, resource));
+        }
         let under_former_name = |pattern: &str| match bucket_part(pattern) {
             name if matches(name, bucket) => matches(pattern, resource),
             name => {
@@ -238,6 +280,17 @@ pub fn check_policy(bucket: &str, document: &str) -> Result<()> {
 
 impl Policy {
     pub(crate) fn parse(document: &[u8]) -> Result<Self> {
+        Self::parse_for(Subject::Bucket, document)
+    }
+
+    /// Whether a session with this policy may list all buckets. In doubt, it may not.
+    pub(super) fn may_list_buckets(&self) -> bool {
+        let about_it =
+            || self.statements.iter().filter(|it| it.lists_buckets && it.covers("", "*"));
+        about_it().all(|it| it.allows) && about_it().any(|it| it.conditions.is_empty())
+    }
+
+    pub(super) fn parse_for(subject: Subject, document: &[u8]) -> Result<Self> {
         let bytes = document.len();
         ensure!(
             bytes <= DOCUMENT_BYTES_MAX,
@@ -259,8 +312,10 @@ impl Policy {
             MalformedPolicy,
             "A policy has at most {STATEMENTS_MAX} statements"
         );
-        let statements =
-            (1..).zip(all).map(|(at, it)| Statement::parse(at, it)).collect::<Result<_>>()?;
+        let statements = (1..)
+            .zip(all)
+            .map(|(at, it)| Statement::parse(subject, at, it))
+            .collect::<Result<_>>()?;
         let digest = ring::digest::digest(&ring::digest::SHA256, document);
         Ok(Self { digest: Bytes::copy_from_slice(&digest.as_ref()[..16]), bytes, statements })
     }
@@ -271,6 +326,8 @@ impl Policy {
         let unreadable = |_| {
             let name = "(the policy cannot be read)".into();
             vec![Statement {
+                subject: Subject::Bucket,
+                lists_buckets: false,
                 name,
                 allows: false,
                 principals: anything(),

@@ -25,9 +25,18 @@ fn identify(line: &str, headers: &[(&str, &str)], unix_ms: i64) -> Result<Identi
         });
     let mut request =
         Request::parse(request.body(()).unwrap().into_parts().0, &["s3.amazonaws.com".into()])?;
-    let key = AccessKey { secret: SECRET.into(), user: "example".into(), grants: Vec::new() };
+    let key = AccessKey {
+        secret: SECRET.into(),
+        user: "example".into(),
+        grants: Vec::new(),
+        policy: None,
+    };
     Verifier {
-        keys: &|id| (id == ID).then(|| key.clone()),
+        keys: &|id| {
+            (id == ID)
+                .then(|| key.clone())
+                .ok_or_else(|| crate::error::error!(InvalidAccessKeyId, ""))
+        },
         signing_keys: &Default::default(),
         unix_ms,
     }

@@ -25,10 +25,20 @@ use crate::request::Request;
 /// How far a client's clock may be from ours.
 const SKEW_MS_MAX: u64 = 15 * 60_000;
 
+/// The header, the parameter and the field of a form that has the token of a session.
+pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
+
+/// The token of a request's session.
+pub(crate) fn session_token(request: &Request) -> Option<String> {
+    let in_url =
+        || request.parameter("X-Amz-Security-Token").or_else(|| request.parameter(SESSION_TOKEN));
+    request.header(SESSION_TOKEN).or_else(in_url).map(Into::into)
+}
+
 /// The access keys and the time.
 #[derive(Clone, Copy)]
 pub(crate) struct Verifier<'a> {
-    pub(crate) keys: &'a dyn Fn(&str) -> Option<AccessKey>,
+    pub(crate) keys: &'a dyn Fn(&str) -> Result<AccessKey>,
     pub(crate) signing_keys: &'a SigningKeys,
     pub(crate) unix_ms: i64,
 }
@@ -59,7 +69,7 @@ impl Verifier<'_> {
     }
 
     fn key(self, id: &str) -> Result<AccessKey> {
-        (self.keys)(id).ok_or_else(|| error!(InvalidAccessKeyId, "The access key does not exist"))
+        (self.keys)(id)
     }
 
     fn check_skew(self, signed_ms: Option<i64>) -> Result<i64> {

@@ -32,8 +32,12 @@ fn sha256(bytes: &[u8]) -> String {
 
 /// Splits `ID/DATE/REGION/s3/aws4_request` into the id and the scope.
 pub(super) fn split_credential(credential: &str) -> Option<(&str, &str)> {
+    split_credential_for("/s3/aws4_request", credential)
+}
+
+fn split_credential_for<'a>(end: &str, credential: &'a str) -> Option<(&'a str, &'a str)> {
     let (at, _) = credential.rmatch_indices('/').nth(3)?;
-    credential.ends_with("/s3/aws4_request").then(|| (&credential[..at], &credential[at + 1..]))
+    credential.ends_with(end).then(|| (&credential[..at], &credential[at + 1..]))
 }
 
 impl Signer {
@@ -155,7 +159,13 @@ struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     fn of(field: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
-        let (id, scope) = split_credential(field("Credential")?)?;
+        Self::with_scope(split_credential(field("Credential")?)?, field)
+    }
+
+    fn with_scope(
+        (id, scope): (&'a str, &'a str),
+        field: impl Fn(&str) -> Option<&'a str>,
+    ) -> Option<Self> {
         Some(Self { id, scope, headers: field("SignedHeaders")?, signature: field("Signature")? })
     }
 
@@ -175,21 +185,41 @@ impl<'a> Claim<'a> {
     }
 }
 
+fn field_of<'a>(fields: &'a str, name: &str) -> Option<&'a str> {
+    fields.split(',').find_map(|it| it.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
 impl Verifier<'_> {
     pub(super) fn v4_header(self, request: &Request, fields: &str) -> Result<Identity> {
-        let field = |name: &str| {
-            fields.split(',').find_map(|it| it.trim().strip_prefix(name)?.strip_prefix('='))
-        };
-        let claim = Claim::of(field).ok_or_else(|| {
+        self.v4_claim(request, Claim::of(|name| field_of(fields, name)), request.header(PAYLOAD))
+    }
+
+    /// A call of STS is signed for that service, and always with its body.
+    pub(crate) fn identify_for_sts(self, request: &Request, body: &[u8]) -> Result<Identity> {
+        let fields = request.header("authorization").and_then(|it| it.strip_prefix(ALGORITHM));
+        let fields = fields
+            .ok_or_else(|| error!(AccessDenied, "This call must be signed with {ALGORITHM}"))?;
+        let scope = field_of(fields, "Credential")
+            .and_then(|it| split_credential_for("/sts/aws4_request", it));
+        let claim = scope.and_then(|scope| Claim::with_scope(scope, |name| field_of(fields, name)));
+        self.v4_claim(request, claim, Some(&sha256(body)))
+    }
+
+    fn v4_claim(
+        self,
+        request: &Request,
+        claim: Option<Claim<'_>>,
+        payload: Option<&str>,
+    ) -> Result<Identity> {
+        let claim = claim.ok_or_else(|| {
             error!(AuthorizationHeaderMalformed, "The authorization header is malformed")
         })?;
         let time = request.header("x-amz-date").or(request.header("date"));
         let signed_ms = self.check_skew(
             time.and_then(|it| dates::parse_iso(it).or_else(|| dates::parse_http(it))),
         )?;
-        let payload = request
-            .header(PAYLOAD)
-            .ok_or_else(|| error!(InvalidRequest, "The header {PAYLOAD} is missing"))?;
+        let payload =
+            payload.ok_or_else(|| error!(InvalidRequest, "The header {PAYLOAD} is missing"))?;
         self.v4(request, &claim, signed_ms, payload)
     }
 

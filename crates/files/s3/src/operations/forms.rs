@@ -206,7 +206,9 @@ impl<E: Exchange> Call<'_, E> {
 
     fn authenticate_form(&mut self, fields: &Fields) -> Result<RangeInclusive<u64>> {
         let verifier = Verifier {
-            keys: &|id| self.exchange.access_key(id),
+            keys: &|id| {
+                self.exchange.access_key(id, fields.get(crate::auth::SESSION_TOKEN).map(|it| &**it))
+            },
             signing_keys: &self.exchange.settings().signing_keys,
             unix_ms: self.exchange.unix_ms(),
         };

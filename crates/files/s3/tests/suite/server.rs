@@ -187,7 +187,7 @@ impl Exchange for Server {
         &self.settings
     }
 
-    fn access_key(&self, id: &str) -> Option<AccessKey> {
+    fn access_key(&self, id: &str, token: Option<&str>) -> quorate_s3::Result<AccessKey> {
         let grant = id.replace('+', "/");
         let (verbs, scope) = match (id, grant.split_once('_')) {
             ("all", _) => (Verbs::All, ""),
@@ -195,10 +195,16 @@ impl Exchange for Server {
             (_, Some(("full", scope))) => (Verbs::All, scope),
             (_, Some(("read", scope))) => (Verbs::Read, scope),
             (_, Some(("write", scope))) => (Verbs::Write, scope),
-            _ => return None,
+            _ => {
+                return Err(quorate_s3::Error {
+                    code: quorate_s3::Code::InvalidAccessKeyId,
+                    message: String::new(),
+                });
+            }
         };
+        let policy = token.map(quorate_s3::SessionPolicy::parse).transpose()?;
         let grants = vec![KeyGrant::new(verbs, Some(scope).filter(|it| !it.is_empty()))];
-        Some(AccessKey { secret: SECRET.into(), user: id.into(), grants })
+        Ok(AccessKey { secret: SECRET.into(), user: id.into(), grants, policy })
     }
 
     fn client_address(&self) -> IpAddr {

@@ -173,6 +173,11 @@ async fn link(client: Client, Path((target, seconds)): Path<(String, u32)>) -> A
         (StatusCode::NOT_FOUND, _) => return Err(ApiError::not_found("there is no such object")),
         _ => return Err(ApiError::unavailable("S3 is not available on this node")),
     };
+    if login.session().is_some() {
+        return Err(ApiError::conflict(
+            "a link would end with your session; make one with `aws s3 presign`",
+        ));
+    }
     let key = login.credential();
     let path = path_of(&target);
     let query = presign(

@@ -95,7 +95,7 @@ impl Peer {
 
 /// Whether a login's credential has ended, or its grant covers less. A wider grant ends no transfer.
 fn has_lost(users: &Users, login: &Login, grant: &str) -> bool {
-    let Some(now) = users.by_credential(&login.user.name, &login.credential().id) else {
+    let Some(now) = users.again(login) else {
         return true;
     };
     Mode::ALL.into_iter().any(|mode| {
@@ -157,12 +157,14 @@ impl Access {
         cross_origin_error(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
         let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));
         let refusals = users.refusals();
-        let users = users.current();
         let user = if peer.needs_grant {
+            let users = users.current();
             token.and_then(|token| users.by_name(self.grants.borrow().get(&token)?).cloned())
         } else {
-            let by_certificate = || users.by_certificate(peer.certificate.as_ref()?);
-            let login = token.map_or_else(by_certificate, |token| users.by_token(&token));
+            let by_certificate = || users.current().by_certificate(peer.certificate.as_ref()?);
+            let refuse = |bad| peer.update_entry(|entry| entry.refuse(&bad));
+            let login = token
+                .map_or_else(by_certificate, |token| users.by_token(&token).map_err(refuse).ok());
             peer.login.replace(login.clone());
             login.map(|login| login.user)
         };

@@ -267,8 +267,10 @@ impl Connection {
         let mut operation = operation.unwrap_or_else(|reason| {
             let has_token = request.token().is_some() || token_of(&head.headers).is_some();
             self.peer.update_entry(|entry| {
-                entry.is_failed_login = has_token || self.peer.certificate_name.is_some();
-                entry.line.detail = reason.into();
+                if !entry.is_failed_login {
+                    entry.is_failed_login = has_token || self.peer.certificate_name.is_some();
+                    entry.line.detail = reason.into();
+                }
             });
             Operation::Respond(Response::unauthenticated(reason))
         });

@@ -1,8 +1,9 @@
-//! The admin port's routes for the cluster as a whole. `users`, `access`, `enrolment::api` and the services
+//! The admin port's routes for the cluster as a whole. `users`, `sessions`, `access`, `enrolment::api` and the services
 //! declare the others.
 #![expect(missing_docs, reason = "the routes describe their bodies")]
 
 pub mod access;
+pub mod sessions;
 pub mod users;
 
 use std::collections::BTreeSet;

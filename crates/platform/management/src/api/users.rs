@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, admin_routes};
 use quorate_runtime::cluster::records::Issued;
-use quorate_runtime::cluster::users::{ADMIN, Grant, Refusal, Secrets};
+use quorate_runtime::cluster::users::{ADMIN, Grant, Refusal, Secrets, TrustRule};
 use serde::{Deserialize, Serialize};
 
 admin_routes! {
@@ -35,8 +35,14 @@ admin_routes! {
     RENEW = POST "/users/{name}/renew", User, Change, UserRequest => Renewed;
     /// Says that the certificate with `certificate_sha256` of the credential `id` is stored.
     RENEWED = POST "/users/{name}/renewed", User, Change, UserRequest => Changed;
-    /// Adds a further access key, and answers with it.
-    ADD_KEY = POST "/users/{name}/keys", Grant(ADMIN), Change, () => AddedKey;
+    /// Lets the tokens of `issuer` that have all `claims` give sessions of the user.
+    TRUST = POST "/users/{name}/trust", Grant(ADMIN), Change, UserRequest => Changed;
+    /// Removes the rule with this `issuer` and these `claims`, or without claims all its rules, and ends their sessions.
+    DISTRUST = POST "/users/{name}/distrust", Grant(ADMIN), Change, UserRequest => Changed;
+    /// Ends all sessions of the user.
+    LOG_OUT = POST "/users/{name}/logout", User, Change, () => Changed;
+    /// Adds a further access key, which may end after `expires_s`, and answers with it.
+    ADD_KEY = POST "/users/{name}/keys", Grant(ADMIN), Change, UserRequest => AddedKey;
     /// Ends a further access key.
     REMOVE_KEY = DELETE "/users/{name}/keys/{id}", Grant(ADMIN), Change, () => Changed;
     /// What the nodes have lately refused the user, newest first.
@@ -65,6 +71,13 @@ pub struct UserRequest {
     pub keys: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// After how many seconds the whole credential ends, or 0 for never. A rotation keeps that by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_s: Option<u64>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub issuer: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub claims: BTreeMap<String, String>,
 }
 
 /// Ends the warning that a user's directories or znodes could not be made.
@@ -86,6 +99,11 @@ pub struct Described {
     /// The ids of the further access keys.
     #[serde(default)]
     pub access_keys: Vec<String>,
+    /// When each credential and further key ends that has an expiry, by the id of the credential or of the key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ends_unix_s: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trust: Vec<TrustRule>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -57,7 +57,7 @@ fn derive<const N: usize>(key: &[u8], purpose: &str) -> [u8; N] {
 /// What the seal covers besides its content.
 fn covered(backup: &Records) -> Aad<Vec<u8>> {
     let mut bytes = Vec::new();
-    for section in [Section::USERS, Section::SETTINGS] {
+    for section in [Section::USERS, Section::SETTINGS, Section::ISSUERS] {
         for (key, record) in backup.list(section) {
             bytes.push(section.0);
             for field in [key.as_bytes(), &record.value] {

@@ -111,6 +111,7 @@ pub struct MemberClient {
     pub(crate) certificates: Certificates,
     /// The users, and the access log.
     pub users: UserWatch,
+    pub(crate) fetches: Rc<super::sessions::Fetches>,
     pub(crate) malformed: Rc<crate::malformed::Scan>,
     pub(crate) calls: RequestQueue<calls::CallInput>,
     /// A connected voter, unless this node is one.

@@ -13,6 +13,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::MemberClient;
 use crate::authority::Trust;
+use crate::issuers::Issuer;
 
 /// The most expiries in a status.
 const ANNOUNCED_MAX: usize = 50;
@@ -21,13 +22,12 @@ impl MemberClient {
     /// The expiries of the users, of the CAs and of this node, the earliest first.
     pub fn expiries(&self) -> Vec<Expiry> {
         let trust = Trust::read(&self.members.records());
-        all(
-            &self.users.current(),
-            trust.as_ref(),
-            self.own,
-            &self.certificates.status()[..],
-            unix_ms() / 1_000,
-        )
+        let (users, now_s) = (self.users.with_expired(), unix_ms() / 1_000);
+        let mut all = all(&users, trust.as_ref(), self.own, &self.certificates.status()[..], now_s);
+        let issuers = Issuer::all(&self.members.records());
+        all.extend(issuers.iter().filter_map(|(name, issuer)| issuer.expiry(name, now_s)));
+        all.sort();
+        all
     }
 
     /// The expiries that are near.
@@ -62,6 +62,7 @@ fn all(
     });
     all.extend(of_node);
     all.extend(users.iter().filter_map(|user| of_user(user)));
+    all.extend(users.iter().flat_map(|user| of_credentials(user, now_s)));
     all.sort();
     let mut holders = BTreeSet::new();
     all.retain(|it| holders.insert((it.kind, it.name.clone())));
@@ -77,6 +78,19 @@ fn of_authorities(chain: &str) -> impl Iterator<Item = Expiry> {
             name: common_name(&der).unwrap_or_else(|| fingerprint(&der)),
             remedy: "replace it with `quorate authority rotate` and `retire`".into(),
         })
+    })
+}
+
+/// A credential is announced for the last third of its life, so a short-lived one is not always.
+fn of_credentials(user: &User, now_s: u64) -> impl Iterator<Item = Expiry> {
+    let name = &user.name;
+    user.all_credentials().filter_map(move |credential| {
+        let end = credential.end.filter(|end| end.unix_s <= now_s + end.lifetime_s / 3)?;
+        let remedy = match credential.token_sha256.is_empty() {
+            true => format!("replace it with `quorate user key add {name}` and `quorate user key remove {name} {}`", credential.access_key),
+            false => format!("let an administrator run `quorate user rotate {name}`"),
+        };
+        Some(Expiry { until_unix_s: end.unix_s, kind: Holder::Credential, name: name.clone(), remedy })
     })
 }
 

@@ -11,6 +11,7 @@ mod everyone;
 mod expiries;
 mod history;
 mod reporter;
+mod sessions;
 pub(crate) mod users;
 mod workers;
 
@@ -85,6 +86,8 @@ pub(crate) enum MemberRequest {
     Access(Bytes),
     /// Returns the load by user, as JSON.
     Usage,
+    /// Asks a voter for a session. The request and the answer are JSON.
+    Session(Bytes),
 }
 
 /// Answers the requests of another module.
@@ -133,6 +136,7 @@ wire_format!(enum MemberRequest {
     51 => History(range),
     52 => Access(search),
     53 => Usage,
+    54 => Session(request),
 });
 wire_format!(struct Cursor { incarnation, through_ms });
 
@@ -182,6 +186,10 @@ impl MemberRequest {
                     .await
                     .map_or_else(|error| Outcome::Failed(error.to_string()), |it| in_json(Some(it)))
             }
+            Self::Session(request) => match serde_json::from_slice(&request) {
+                Ok(request) => in_json(Some(reporter.client().issue_session(request).await)),
+                Err(error) => Outcome::Failed(error.to_string()),
+            },
             Self::Usage => in_json(reporter.client().own_usage().await),
             Self::History(range) => in_json(reporter.history(range).await),
             Self::Roles(_) | Self::Records(_) | Self::AddressOf(_) | Self::Prepare(_) => {

@@ -17,7 +17,8 @@ const MAGIC: &[u8; 8] = b"QRTRECS1";
 /// Returns a backup's first part, or `None` if the cluster has no users, settings or loans of
 /// memory. Without its loan, a restored cache would evict keys.
 pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
-    let mut kept = vec![Section::USERS, Section::REMOVED_USERS, Section::SETTINGS];
+    let mut kept =
+        vec![Section::USERS, Section::REMOVED_USERS, Section::SETTINGS, Section::ISSUERS];
     // Malformed claims may hold a loan, so they are saved as they are.
     let has_no_loans = Claims::read(records).is_ok_and(|it| !it.has_loans());
     kept.extend((!has_no_loans).then_some(Section::MEMORY));

@@ -74,6 +74,7 @@ impl<'a> Handles<'a> {
             inbox: inbox.clone(),
             certificates: opened.certificates.clone(),
             users: opened.users.clone(),
+            fetches: Rc::default(),
             malformed: Rc::default(),
             calls: inbox.requests(CALLS),
             relay: Rc::default(),

@@ -25,13 +25,7 @@ pub struct CredentialFile {
 /// The user that a line of a file describes.
 pub fn listed_user(name: &str, grants: Vec<Grant>, credential: Credential) -> User {
     let grants = grants.into_iter().collect();
-    User {
-        name: name.into(),
-        number: 0,
-        grants,
-        credentials: vec![credential],
-        access_keys: Vec::new(),
-    }
+    User { name: name.into(), number: 0, grants, credentials: vec![credential], ..User::default() }
 }
 
 /// Reads a file's text. An error names the line.

@@ -16,6 +16,10 @@ pub enum Holder {
     Node,
     /// A user.
     User,
+    /// A user's token and keys, which end together with their certificate. It needs level 15.
+    Credential,
+    /// An OpenID issuer that cannot be reached. It needs level 15.
+    Issuer,
 }
 
 /// The end of a certificate.
@@ -38,6 +42,8 @@ impl Holder {
             Self::Authority => "authority",
             Self::Node => "node",
             Self::User => "user",
+            Self::Credential => "credential",
+            Self::Issuer => "issuer",
         }
     }
 }
@@ -58,7 +64,11 @@ impl Expiry {
             Some(0 | 1) => "expires in a day or less".into(),
             Some(days) => format!("expires in {days} days"),
         };
-        format!("the certificate of {} {} {when}", self.kind.word(), self.name)
+        match self.kind {
+            Holder::Credential => format!("a credential of user {} {when}", self.name),
+            Holder::Issuer => format!("the copy of the keys of issuer {} {when}", self.name),
+            kind => format!("the certificate of {} {} {when}", kind.word(), self.name),
+        }
     }
 }
 

@@ -21,6 +21,27 @@ pub struct Accounts {
     outsiders: BTreeMap<String, String>,
     /// The SHA-256 of the passwords that lead here only if the login names this instance.
     named_only: BTreeSet<String>,
+    /// Checks the passwords that no table has.
+    pub sessions: Option<std::sync::Arc<dyn Sessions>>,
+}
+
+/// Checks sessions, which needs their key and the cluster's time. The driver sends the accounts again when one expires.
+pub trait Sessions: std::fmt::Debug + Send + Sync {
+    /// Returns `None` unless the password has the form of a session's.
+    fn log_in(&self, password: &[u8], names_instance: bool) -> Option<Verdict>;
+    /// Whether this text from [`Self::log_in`] stands for a session that is still valid.
+    fn knows(&self, user: &str) -> bool;
+}
+
+/// What a password has proved.
+#[derive(Clone, Debug)]
+pub struct Verdict {
+    /// The text from [`Granted::describe`], or why the password is refused.
+    pub user: Result<String, &'static str>,
+    /// The name of its user, if that is known.
+    pub name: String,
+    /// Who has asked for the session.
+    pub subject: String,
 }
 
 impl Accounts {
@@ -46,33 +67,50 @@ impl Accounts {
         self.outsiders.get(&hex(&Sha256::digest(password))).cloned()
     }
 
-    /// Returns the password's owner. The name may be `default`, for clients that send none.
-    pub(super) fn log_in(
-        &self,
-        name: &[u8],
-        password: &[u8],
-        names_instance: bool,
-    ) -> Option<&str> {
-        let sha256 = hex(&Sha256::digest(password));
-        if !names_instance && self.named_only.contains(&sha256) {
-            return None;
+    /// Finds the password's owner. The name may be `default`, for clients that send none.
+    pub(super) fn log_in(&self, name: &[u8], password: &[u8], names_instance: bool) -> Verdict {
+        let of_session = self.sessions.as_ref().and_then(|it| it.log_in(password, names_instance));
+        let mut verdict = of_session.unwrap_or_else(|| {
+            let sha256 = hex(&Sha256::digest(password));
+            let user = self
+                .by_password
+                .get(&sha256)
+                .filter(|_| names_instance || !self.named_only.contains(&sha256));
+            let name = self.outsiders.get(&sha256).cloned().unwrap_or_default();
+            let cause = if name.is_empty() { Verdict::WRONG } else { Verdict::NO_GRANT };
+            Verdict { user: user.cloned().ok_or(cause), name, subject: String::new() }
+        });
+        let is_named = |user: &String| {
+            [Granted::name_of(user), DEFAULT_USER].map(str::as_bytes).contains(&name)
+        };
+        if !verdict.user.iter().all(is_named) {
+            verdict.user = Err("the password is another user's");
         }
-        let user = self.by_password.get(&sha256)?;
-        [Granted::name_of(user), DEFAULT_USER].map(str::as_bytes).contains(&name).then_some(user)
+        verdict
     }
+
+    fn knows(&self, user: &str) -> bool {
+        self.users.contains(user) || self.sessions.as_ref().is_some_and(|it| it.knows(user))
+    }
+}
+
+impl Verdict {
+    pub(super) const WRONG: &str = "the password or token is wrong, or has ended";
+    /// Why a user who may not use this instance is refused.
+    pub const NO_GRANT: &str = "the user has no grant for this service";
 }
 
 impl Server {
     /// Replaces the accounts, and closes the connections whose credential or patterns have changed.
     pub(super) fn set_accounts(&mut self, accounts: Accounts) {
-        self.close_where(|it| it.user != DEFAULT_USER && !accounts.users.contains(&it.user));
+        self.close_where(|it| it.user != DEFAULT_USER && !accounts.knows(&it.user));
         self.config.accounts = Some(accounts);
     }
 
     /// Whether a connection may stay logged in as this user.
     pub(super) fn knows(&self, user: &str, store: &Store) -> bool {
         match &self.config.accounts {
-            Some(accounts) => accounts.users.contains(user),
+            Some(accounts) => accounts.knows(user),
             None => store.keyspace().users().exists(user),
         }
     }

@@ -6,6 +6,7 @@ use quorate_keyspace::{Args, Command, DATABASES, Protocol, Subscription};
 use subtle::ConstantTimeEq;
 
 use super::Port;
+use super::Verdict;
 use super::clients::label;
 use super::connection::{Access, DEFAULT_USER, Wait};
 use super::executor::{Stop, Turn, USERS};
@@ -275,15 +276,22 @@ impl Turn<'_> {
             _ if is_open_beside_others && user == DEFAULT_USER.as_bytes() => false,
             _ => users.authenticate(user, password),
         };
-        let known = match &self.server.config.accounts {
+        let verdict = match &self.server.config.accounts {
             Some(accounts) if self.sentinel_password().is_none() => {
                 accounts.log_in(user, password, names_instance)
             }
-            _ => str::from_utf8(user).ok().filter(|_| is_valid),
+            _ => {
+                let known = str::from_utf8(user).ok().filter(|_| is_valid).map(str::to_owned);
+                Verdict {
+                    user: known.ok_or(Verdict::WRONG),
+                    name: String::new(),
+                    subject: String::new(),
+                }
+            }
         };
-        let known = known.map(str::to_owned);
+        let known = verdict.user.clone().ok();
         let outsider = self.server.config.accounts.as_ref().and_then(|it| it.outsider(password));
-        self.note_login(outsider.as_ref().map_or(user, String::as_bytes), known.as_deref());
+        self.note_login(user, verdict);
         if known.is_none() {
             match outsider {
                 Some(outsider) => self.log_denial("command", b"auth", outsider.as_bytes()),

@@ -84,7 +84,7 @@ use rustc_hash::FxHashMap;
 
 use crate::entry::Entry;
 use crate::{Applied, Store};
-pub use accounts::Accounts;
+pub use accounts::{Accounts, Sessions, Verdict};
 use connection::{Connection, Wait};
 use executor::Turn;
 pub(crate) use info::human_size;

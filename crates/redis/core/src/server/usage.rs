@@ -25,8 +25,10 @@ pub struct LoginAttempt {
     pub user: String,
     /// The id of the credential, if the user is one of the cluster.
     pub credential: String,
-    /// Whether it has succeeded.
-    pub is_valid: bool,
+    /// Who has asked for the session, if the credential is one.
+    pub subject: String,
+    /// Why it has failed, if it has.
+    pub failure: Option<&'static str>,
 }
 
 pub(super) struct UsageTable {
@@ -76,8 +78,9 @@ impl Turn<'_> {
         self.connection.usage_row = table.current;
     }
 
-    /// Notes an attempt. `known` is the user's text after a success.
-    pub(super) fn note_login(&mut self, claimed: &[u8], known: Option<&str>) {
+    pub(super) fn note_login(&mut self, claimed: &[u8], verdict: super::Verdict) {
+        let known = verdict.user.as_deref().ok();
+        let claimed = if verdict.name.is_empty() { claimed } else { verdict.name.as_bytes() };
         // A router repeats its client's login at each shard. If the cluster has users, the node has
         // recorded the first login when it chose the instance.
         let is_first = !std::mem::replace(&mut self.connection.has_tried_login, true);
@@ -99,8 +102,10 @@ impl Turn<'_> {
         table.logins.push_back(LoginAttempt {
             from: self.connection.peer.remote.ip(),
             user: user.unwrap_or_default().into(),
-            credential: words.next().unwrap_or_default().into(),
-            is_valid: known.is_some(),
+            // A session's word goes on with what its check needs.
+            credential: words.next().and_then(|it| it.split('/').next()).unwrap_or_default().into(),
+            failure: verdict.user.as_ref().err().copied(),
+            subject: verdict.subject,
         });
     }
 }

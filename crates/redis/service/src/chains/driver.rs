@@ -371,7 +371,7 @@ impl ReplicaProcess {
                 self.driver.env_mut().adapter.set_accepting(accepts && !self.is_drained);
             }
             NodeMessage::Users => {
-                self.driver.env_mut().adapter.set_users(&super::users::read(fds.pop()))
+                self.driver.env_mut().adapter.set_users(super::users::read(fds.pop()))
             }
             NodeMessage::Limits(start) => {
                 let env = self.driver.env_mut();

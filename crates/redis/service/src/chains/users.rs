@@ -39,16 +39,21 @@ pub(super) async fn share(watch: UserWatch, chain: Chain) {
 fn write(users: &Users) -> io::Result<OwnedFd> {
     let mut file = File::from(memfd_create("users", MemfdFlags::CLOEXEC)?);
     file.write_all(&serde_json::to_vec(&users.iter().map(|it| &**it).collect::<Vec<_>>())?)?;
+    // Builds without sessions can read the file as long as it has no key.
+    users.session_key.iter().try_for_each(|key| write!(file, "\n{key}"))?;
     Ok(file.into())
 }
 
 /// Reads what the node has passed. If that fails, there are no users.
 pub(super) fn read(file: Option<OwnedFd>) -> Users {
-    let read = |file: OwnedFd| -> io::Result<Vec<User>> {
-        let text = std::fs::read(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
-        Ok(serde_json::from_slice(&text)?)
+    let read = |file: OwnedFd| -> io::Result<Users> {
+        let text = std::fs::read_to_string(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+        let mut lines = text.lines();
+        let users: Vec<User> = serde_json::from_str(lines.next().unwrap_or_default())?;
+        let mut users = Users::from_iter(users);
+        users.session_key = lines.next().map(Into::into);
+        Ok(users)
     };
     let users = file.ok_or_else(|| io::Error::other("no descriptor is free")).and_then(read);
-    let users = users.inspect_err(|error| tracing::error!(%error, "cannot read the users"));
-    users.unwrap_or_default().into_iter().collect()
+    users.inspect_err(|error| tracing::error!(%error, "cannot read the users")).unwrap_or_default()
 }

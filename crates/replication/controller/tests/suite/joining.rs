@@ -72,7 +72,7 @@ fn add_user(cluster: &mut Cluster, number: u32, grant: &str, issuers: &[&str]) {
         number,
         grants: [grant.into()].into(),
         credentials,
-        access_keys: Vec::new(),
+        ..User::default()
     };
     cluster.store(|records| vec![put(records, Section::USERS, "ann", &user)]);
 }

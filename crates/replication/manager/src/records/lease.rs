@@ -127,6 +127,7 @@ fn version_in(json: &Bytes) -> Option<u64> {
 pub(super) fn is_revocation(old: &User, new: Option<&User>) -> bool {
     !new.is_some_and(|new| {
         old.grants.is_subset(&new.grants)
+            && new.sessions.upholds(&old.sessions)
             && old.credentials.iter().all(|it| new.credentials.contains(it))
             && old.access_keys.iter().all(|it| new.access_keys.contains(it))
     })

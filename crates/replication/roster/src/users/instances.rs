@@ -50,7 +50,7 @@ mod tests {
             number: 0,
             grants: grants.split(' ').map(Into::into).collect(),
             credentials: Vec::new(),
-            access_keys: Vec::new(),
+            ..User::default()
         };
         for (old, new, is_allowed) in [
             ("db@a", "db@a db", false),

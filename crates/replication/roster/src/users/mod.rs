@@ -9,9 +9,10 @@
 //! | `declared` | the grants and keys that a file declares |
 //! | `lease` | for how long a node may trust its copy of the users |
 //! | `removed` | the names of removed users |
+//! | `session` | short-lived credentials, and the rules that trust an issuer's tokens |
 //! | `table` | all users, indexed by their credentials |
 //!
-//! A credential is valid only while a record lists it. Removing a user and adding the name again
+//! A credential is valid only while a record lists it, or its parent. Removing a user and adding the name again
 //! therefore revives no certificate and no token.
 
 mod declared;
@@ -19,6 +20,7 @@ mod grant;
 mod instances;
 pub mod lease;
 mod removed;
+mod session;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -29,5 +31,6 @@ pub use grant::{
     ADMIN, BACKUP, Grant, GrantKind, MEMBERS, Mode, NO_GRANT, STATUS, Scope, is_below,
 };
 pub use removed::{check_not_removed, remember_removed};
+pub use session::{Session, SessionClaims, SessionRules, TrustRule};
 pub use table::{Login, Users};
-pub use user::{Certificate, Credential, Remedy, User, check_name, digest, host_user_name};
+pub use user::{Certificate, Credential, End, Remedy, User, check_name, digest, host_user_name};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::users::Session;
 use crate::users::grant::Mode;
 use crate::users::user::{Credential, User, digest};
 
@@ -13,6 +14,8 @@ pub struct Users {
     by_token: BTreeMap<String, Login>,
     by_certificate: BTreeMap<String, Login>,
     by_access_key: BTreeMap<String, Login>,
+    /// The public key that checks sessions, once the cluster has issued one.
+    pub session_key: Option<String>,
 }
 
 /// A user who has shown a valid credential.
@@ -20,16 +23,35 @@ pub struct Users {
 pub struct Login {
     /// The user's record at that moment.
     pub user: Arc<User>,
-    position: usize,
+    proof: Proof,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Proof {
+    /// The credential at this position in the user's record.
+    Stored(usize),
+    Session(Arc<Session>),
 }
 
 impl Login {
     /// The credential that the user has shown.
     pub fn credential(&self) -> &Credential {
-        self.user
-            .all_credentials()
-            .nth(self.position)
-            .expect("a login names one of its user's credentials")
+        match &self.proof {
+            Proof::Stored(position) => self
+                .user
+                .all_credentials()
+                .nth(*position)
+                .expect("a login names one of its user's credentials"),
+            Proof::Session(session) => &session.credential,
+        }
+    }
+
+    /// The session, if the credential is one.
+    pub fn session(&self) -> Option<&Session> {
+        match &self.proof {
+            Proof::Stored(_) => None,
+            Proof::Session(session) => Some(session),
+        }
     }
 }
 
@@ -45,7 +67,7 @@ impl FromIterator<User> for Users {
         let mut table = Self::default();
         for user in users.into_iter().map(Arc::new) {
             for (position, credential) in user.all_credentials().enumerate() {
-                let login = Login { user: user.clone(), position };
+                let login = Login { user: user.clone(), proof: Proof::Stored(position) };
                 let others = credential.other_certificates.iter().map(|it| &it.sha256);
                 for certificate in others.chain([&credential.certificate_sha256]) {
                     index(&mut table.by_certificate, certificate, &login);
@@ -105,12 +127,28 @@ impl Users {
     pub fn by_credential(&self, name: &str, id: &str) -> Option<Login> {
         let user = self.by_name(name)?.clone();
         let position = user.all_credentials().position(|credential| credential.id == id)?;
-        Some(Login { user, position })
+        Some(Login { user, proof: Proof::Stored(position) })
+    }
+
+    /// The login of a session, or why it has ended. The caller must still check its time and its secret.
+    pub fn by_session(&self, session: Arc<Session>) -> Result<Login, &'static str> {
+        let user =
+            self.by_name(&session.claims.user).ok_or("the session's user has been removed")?;
+        session.claims.check(user)?;
+        Ok(Login { user: user.clone(), proof: Proof::Session(session) })
+    }
+
+    /// An earlier login with the user's present record, if that has not ended its credential.
+    pub fn again(&self, login: &Login) -> Option<Login> {
+        match &login.proof {
+            Proof::Stored(_) => self.by_credential(&login.user.name, &login.credential().id),
+            Proof::Session(session) => self.by_session(session.clone()).ok(),
+        }
     }
 
     /// Whether a login's credential is still valid, and these grants of its user are unchanged.
     pub fn upholds(&self, login: &Login, grants: &[&str]) -> bool {
-        let now = self.by_credential(&login.user.name, &login.credential().id);
+        let now = self.again(login);
         let is_same = |now: &User, grant| {
             Mode::ALL.iter().all(|it| now.reach(grant, *it) == login.user.reach(grant, *it))
         };

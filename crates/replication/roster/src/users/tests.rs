@@ -20,6 +20,7 @@ fn credential(id: &str) -> Credential {
         other_certificates: Vec::new(),
         is_unconfirmed: false,
         lifetime_days: None,
+        end: None,
     }
 }
 
@@ -34,7 +35,7 @@ fn user(name: &str, granted: &str, id: &str) -> User {
         number: 7,
         grants,
         credentials: vec![credential(id)],
-        access_keys: Vec::new(),
+        ..User::default()
     }
 }
 

@@ -8,6 +8,7 @@ use quorate_contracts::{NodeId, hex};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::users::SessionRules;
 use crate::users::grant::{ADMIN, Grant, GrantKind, Mode, Scope};
 
 const NAME_BYTES_MAX: usize = 32;
@@ -20,7 +21,7 @@ const HOST_PREFIX: &str = "root@n";
 const RESERVED: [&str; 3] = ["default", "quorate", "anybody"];
 
 /// A user of all services.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct User {
     /// The name that every service sees.
     pub name: String,
@@ -33,6 +34,9 @@ pub struct User {
     /// Further credentials that have only an access key. Rotations leave them alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub access_keys: Vec<Credential>,
+    /// Who gets sessions of this user, and which have ended.
+    #[serde(default, skip_serializing_if = "SessionRules::is_empty")]
+    pub sessions: SessionRules,
 }
 
 /// The proofs of a user's name that were issued together.
@@ -63,6 +67,18 @@ pub struct Credential {
     /// The lifetime of its latest certificate, which the next one keeps. It needs cluster level 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_days: Option<u64>,
+    /// When all its proofs end, if they do. It needs cluster level 15.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<End>,
+}
+
+/// The expiry of a whole credential.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct End {
+    /// When it ends.
+    pub unix_s: u64,
+    /// How long it was issued for. An administrator's rotation keeps that.
+    pub lifetime_s: u64,
 }
 
 /// The step that ends a user's dependence on a credential's certificate.
@@ -186,6 +202,19 @@ impl User {
     /// The credentials, followed by the further access keys.
     pub fn all_credentials(&self) -> impl Iterator<Item = &Credential> {
         self.credentials.iter().chain(&self.access_keys)
+    }
+
+    /// The user without the credentials that have expired.
+    pub fn at(mut self, now_s: u64) -> Self {
+        for credentials in [&mut self.credentials, &mut self.access_keys] {
+            credentials.retain(|it| it.end.is_none_or(|end| now_s < end.unix_s));
+        }
+        self
+    }
+
+    /// The expiry of the credential that the user has.
+    pub fn end(&self) -> Option<End> {
+        self.newest_confirmed()?.end
     }
 
     /// Adds a further access key.

@@ -38,7 +38,7 @@ pub(super) fn application_user(name: &str, authority: Authority, from: &Records)
         number: 0,
         grants: [].into(),
         credentials: vec![authority.credential(format!("{name} {}", authority.issuer()), u64::MAX)],
-        access_keys: Vec::new(),
+        ..User::default()
     };
     put(from, Section::USERS, name, &user)
 }

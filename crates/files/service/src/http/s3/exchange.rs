@@ -215,12 +215,15 @@ impl Exchange for Connected<'_> {
         &self.gateway.settings
     }
 
-    fn access_key(&self, id: &str) -> Option<AccessKey> {
-        if self.peer.stand_in.is_some() {
-            return self.peer.stand_in.clone();
-        }
-        self.peer.login.replace(self.gateway.keys.login(id));
-        self.gateway.keys.get(id)
+    fn access_key(&self, id: &str, token: Option<&str>) -> Result<AccessKey> {
+        self.peer.stand_in.clone().map_or_else(|| self.gateway.access_key(self.peer, id, token), Ok)
+    }
+
+    async fn open_session(
+        &self,
+        request: quorate_s3::SessionRequest<'_>,
+    ) -> Result<quorate_s3::Session> {
+        self.gateway.open_session(self.peer, request).await
     }
 
     fn client_address(&self) -> IpAddr {
@@ -243,13 +246,15 @@ impl Exchange for Connected<'_> {
 
     fn note_request(&self, step: Step<'_>) {
         self.peer.update_entry(|entry| {
-            entry.is_failed_login =
+            entry.is_failed_login |=
                 step.user.is_none() && step.error.is_some_and(Error::is_failed_login);
             let line = &mut entry.line;
             line.action = step.operation.into();
             // Only a form learns its key and its user after the first call.
-            if line.user.is_empty() {
+            if line.user.is_empty() || line.path.is_empty() {
                 line.path = path_of(&step).into();
+            }
+            if line.user.is_empty() {
                 match (&*self.peer.login.borrow(), step.user) {
                     (Some(login), user) if user.is_some() || entry.is_failed_login => {
                         line.set_login(login)
@@ -257,7 +262,9 @@ impl Exchange for Connected<'_> {
                     (_, user) => line.user = user.unwrap_or_default().to_owned().into(),
                 }
             }
-            line.detail = step.error.map(|it| format!("{:?}", it.code)).unwrap_or_default().into();
+            if let Some(error) = step.error.filter(|_| line.detail.is_empty()) {
+                line.detail = format!("{:?}", error.code).into();
+            }
         });
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::cluster::users::{
-    CredentialFile, Grant, GrantKind, Login, Mode, NO_GRANT, User, UserWatch,
+    BadLogin, CredentialFile, Grant, GrantKind, LACKS_GRANT, Login, Mode, NO_GRANT, User, UserWatch,
 };
 use quorate_runtime::config::ConfigError;
 use quorate_s3::{AccessKey, KeyGrant, Refusal, Verbs};
@@ -44,7 +44,7 @@ fn grants_of(user: &User) -> Vec<KeyGrant> {
 
 #[derive(Clone)]
 pub(crate) struct Keyring {
-    users: UserWatch,
+    pub(super) users: UserWatch,
     file: Option<Arc<CredentialFile>>,
 }
 
@@ -57,20 +57,29 @@ impl Keyring {
         Ok(Self { users, file })
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<AccessKey> {
-        let login = self.login(id).or_else(|| self.file.as_ref()?.current().by_access_key(id))?;
-        let grants = grants_of(&login.user);
-        if grants.is_empty() {
-            self.users.refusals().record(&login.user.name, GRANT.name, "log in", GRANT.name.into());
-            return None;
+    /// The login of a key, and whether that is one of the cluster's users. A stored key ignores a token.
+    pub(super) fn login(&self, id: &str, token: Option<&str>) -> Result<(Login, bool), BadLogin> {
+        let listed = || self.file.as_ref()?.current().by_access_key(id);
+        match self.users.by_access_key(id) {
+            Ok(login) => Ok((login, true)),
+            Err(bad) => match (listed(), token) {
+                (Some(login), _) => Ok((login, false)),
+                (None, Some(token)) if bad.user.is_empty() => {
+                    Ok((self.users.by_session_key(id, token)?, true))
+                }
+                (None, _) => Err(bad),
+            },
         }
-        let secret = login.credential().secret_key.clone();
-        Some(AccessKey { secret, user: login.user.name.clone(), grants })
     }
 
-    /// The user of the cluster who has this key.
-    pub(super) fn login(&self, id: &str) -> Option<Login> {
-        self.users.current().by_access_key(id)
+    /// What a login may do in S3, apart from the policy of its session.
+    pub(super) fn key_of(&self, login: &Login) -> Result<AccessKey, BadLogin> {
+        let (user, grants) = (login.user.name.clone(), grants_of(&login.user));
+        if grants.is_empty() {
+            self.users.refusals().record(&user, GRANT.name, "log in", GRANT.name.into());
+            return Err(BadLogin { user, cause: LACKS_GRANT });
+        }
+        Ok(AccessKey { secret: login.credential().secret_key.clone(), user, grants, policy: None })
     }
 
     pub(super) fn note_refusal(&self, login: &Login, refusal: Refusal<'_>) {

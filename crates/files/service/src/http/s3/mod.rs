@@ -3,6 +3,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `keys` | looks up access keys |
+//! | `sessions` | the keys of sessions, and requests for new ones |
 //! | `exchange` | one request's body, and its calls to the master and the chunkservers |
 //! | `hashing` | hashes a body beside its transfer |
 //! | `expiry` | deletes expired objects |
@@ -16,6 +17,7 @@ mod hashing;
 mod keys;
 pub(crate) mod metrics;
 mod passing;
+mod sessions;
 mod small_objects;
 
 use std::cell::RefCell;
@@ -45,6 +47,7 @@ use crate::Config;
 pub(crate) struct Gateway {
     settings: Settings,
     keys: Keyring,
+    policies: sessions::Policies,
     small_objects: RefCell<SmallObjects>,
 }
 
@@ -65,6 +68,7 @@ impl Gateway {
                 signing_keys: SigningKeys::default(),
             },
             keys,
+            policies: Default::default(),
             small_objects: SmallObjects::new(api.budget.limits.small_object_bytes).into(),
         })
     }

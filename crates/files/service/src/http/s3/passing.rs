@@ -52,9 +52,14 @@ impl Gateway {
             secret: String::new(),
             user: name,
             grants: KeyGrant::of_administrator().into(),
+            policy: None,
         });
         wait_for_voters().await;
         head.headers.insert(header::HOST, HeaderValue::from_static("localhost"));
+        if let Some(session) = login.as_ref().and_then(Login::session) {
+            head.headers
+                .insert("x-amz-security-token", session.token.parse().map_err(io::Error::other)?);
+        }
         let quorate_s3::Settings { region, signing_keys, .. } = &self.settings;
         quorate_s3::sign(&mut head, key_id, secret, region, unix_ms().cast_signed(), signing_keys)
             .map_err(|error| io::Error::other(error.message))?;

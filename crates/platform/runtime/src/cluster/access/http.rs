@@ -10,6 +10,7 @@ use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Response};
 
 use super::{Access, AccessLog, Meter, Outcome};
+use crate::cluster::users::{BadLogin, NoSession, SessionSecrets, UserWatch};
 
 /// A request that is under way. It is recorded when this value is dropped.
 pub struct HttpAccess {
@@ -47,6 +48,36 @@ impl HttpAccess {
     pub fn meter(&self) -> Meter {
         let user = if self.is_failed_login { "" } else { &self.line.user };
         self.log.meters().of(&self.line.service, user)
+    }
+
+    /// Notes that the credential is refused.
+    pub fn refuse(&mut self, BadLogin { user, cause }: &BadLogin) {
+        (self.line.user, self.line.detail) = (user.clone().into(), (*cause).into());
+        self.is_failed_login = true;
+    }
+
+    /// Notes the answer to a request for a session of this user, which may not exist.
+    pub fn note_session(
+        &mut self,
+        users: &UserWatch,
+        user: &str,
+        answer: &Result<SessionSecrets, NoSession>,
+    ) {
+        match answer {
+            Ok(session) => {
+                self.line.user = session.user.clone().into();
+                self.line.subject = session.subject.clone().into();
+                self.line.detail = format!("issued {}", session.access_key).into();
+            }
+            Err(refusal) => {
+                if self.line.user.is_empty() && users.current().by_name(user).is_some() {
+                    self.line.user = user.to_owned().into();
+                }
+                self.is_failed_login = refusal.failed_login().is_some();
+                self.line.detail =
+                    refusal.failed_login().unwrap_or_else(|| refusal.to_string()).into();
+            }
+        }
     }
 
     /// Records a further object that the request has touched.

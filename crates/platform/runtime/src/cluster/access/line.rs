@@ -64,6 +64,9 @@ pub struct Access<'a> {
     /// The id of the credential.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub credential: Cow<'a, str>,
+    /// Who has asked for the session, if the credential is one.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub subject: Cow<'a, str>,
     /// The client's address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<IpAddr>,
@@ -124,6 +127,8 @@ impl<'a> Access<'a> {
     pub fn set_login(&mut self, login: &Login) {
         self.user = login.user.name.clone().into();
         self.credential = login.credential().id.clone().into();
+        self.subject =
+            login.session().map(|it| it.claims.subject.clone().into()).unwrap_or_default();
     }
 
     /// Appends the line, with its texts cut to their limits.

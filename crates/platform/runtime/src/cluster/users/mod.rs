@@ -2,27 +2,35 @@
 
 mod audit;
 mod lobby;
+mod logins;
 mod refusals;
+mod sessions;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 pub use audit::{AUDIT_PAGE, Audit, AuditEntry, AuditLine, AuditSearch};
 pub use lobby::{Eviction, Lobby, Seat};
+pub use logins::{BadLogin, sleep_until_unix_s};
 pub use quorate_roster::users::*;
 pub use refusals::{Refusal, Refusals};
+pub use sessions::{
+    EXPIRED, NoSession, SessionKeys, SessionProof, SessionRequest, SessionSecrets,
+    check_session_time, session_of, split_password,
+};
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::cluster::access::{Access, AccessLog};
 use crate::cluster::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
 use crate::cluster::users_lease::UsersLease;
 use crate::config::NodeConfig;
 pub use crate::config::credential_file::{CredentialFile, listed_user, parse_credentials};
+use crate::os::unix_ms;
 use crate::threads::sync::lock;
 
 /// Why a login has failed.
-pub const WRONG_TOKEN: &str = "the password or token is wrong";
+pub const WRONG_TOKEN: &str = "the password or token is wrong, or has ended";
 /// Likewise.
 pub const WRONG_CERTIFICATE: &str = "the client has no current certificate of a user";
 /// Likewise.
@@ -35,12 +43,38 @@ pub struct UserWatch {
     records_are_usable: watch::Receiver<bool>,
     is_enforced: bool,
     lease: Arc<UsersLease>,
-    /// The users, and the version of the section that they were read from.
-    parsed: Arc<Mutex<(u64, Arc<Users>)>>,
+    parsed: Arc<Mutex<Parsed>>,
+    verified: Arc<Mutex<logins::Verified>>,
+    session_requests: mpsc::Sender<AskedSession>,
     audit: Audit,
     refusals: Refusals,
     access: AccessLog,
     files: Arc<Mutex<Vec<Arc<CredentialFile>>>>,
+}
+
+/// A request for a session, on its way to the control thread.
+pub type AskedSession = (SessionRequest, oneshot::Sender<Result<SessionSecrets, NoSession>>);
+
+#[derive(Default)]
+struct Parsed {
+    /// The version of the sections that the users were read from.
+    version: u64,
+    all: Arc<Users>,
+    /// The same without the credentials that have expired, until the next one does.
+    valid: Arc<Users>,
+    next_expiry_unix_s: Option<u64>,
+}
+
+impl Parsed {
+    fn read(records: &Records, version: u64) -> Self {
+        let now_s = unix_ms() / 1_000;
+        let all = read_users(records);
+        let ends = all.iter().flat_map(|user| user.all_credentials().filter_map(|it| it.end));
+        let next_expiry_unix_s = ends.map(|end| end.unix_s).filter(|end| *end > now_s).min();
+        let mut valid = Users::from_iter(all.iter().map(|user| User::clone(user).at(now_s)));
+        valid.session_key = SessionKeys::read(records).map(|keys| keys.public);
+        Self { version, all: all.into(), valid: valid.into(), next_expiry_unix_s }
+    }
 }
 
 /// How a connection has been admitted.
@@ -52,11 +86,13 @@ pub enum Entry {
 }
 
 impl UserWatch {
-    /// Follows the users among these records. Clients wait until `records_are_usable`.
+    /// Follows the users among these records. Clients wait until `records_are_usable`. Somebody must
+    /// answer the `session_requests`.
     pub fn new(
         config: &NodeConfig,
         records: ClusterRecords,
         records_are_usable: watch::Receiver<bool>,
+        session_requests: mpsc::Sender<AskedSession>,
     ) -> Self {
         let audit = Audit::new(config.managed.then_some(&config.data_dir));
         Self {
@@ -65,6 +101,8 @@ impl UserWatch {
             is_enforced: config.managed,
             lease: Arc::new(UsersLease::new(config.stale_users_max())),
             parsed: Arc::default(),
+            verified: Arc::default(),
+            session_requests,
             audit,
             refusals: Refusals::default(),
             access: AccessLog::new(config),
@@ -109,15 +147,40 @@ impl UserWatch {
         lock(&self.files).iter().filter_map(|file| file.describe(name)).collect()
     }
 
-    /// The users as far as this node knows them.
+    /// The records that have the users.
+    pub fn records(&self) -> &ClusterRecords {
+        &self.records
+    }
+
+    /// The users as far as this node knows them, without the credentials that have expired.
     pub fn current(&self) -> Arc<Users> {
+        self.parsed(|it| it.valid.clone())
+    }
+
+    /// The users as they are stored. No client may be admitted by them.
+    pub fn with_expired(&self) -> Arc<Users> {
+        self.parsed(|it| it.all.clone())
+    }
+
+    fn parsed<T>(&self, read: impl FnOnce(&Parsed) -> T) -> T {
         let mut parsed = lock(&self.parsed);
         let records = self.records.current();
-        let version = records.section_version(Section::USERS);
-        if parsed.0 != version {
-            *parsed = (version, Arc::new(read_users(&records)));
+        let version =
+            records.section_version(Section::USERS).max(records.section_version(Section::SESSIONS));
+        if parsed.version != version
+            || parsed.next_expiry_unix_s.is_some_and(|it| unix_ms() / 1_000 >= it)
+        {
+            *parsed = Parsed::read(&records, version);
         }
-        parsed.1.clone()
+        read(&parsed)
+    }
+
+    /// Asks a voter for a session.
+    pub async fn open_session(&self, request: SessionRequest) -> Result<SessionSecrets, NoSession> {
+        let (answer, answered) = oneshot::channel();
+        let busy = || NoSession::Unavailable("the node is stopping, or too busy".into());
+        self.session_requests.try_send((request, answer)).map_err(|_| busy())?;
+        answered.await.unwrap_or_else(|_| Err(busy()))
     }
 
     /// Waits until a starting node has heard of the latest users, but only for a few seconds.
@@ -180,17 +243,18 @@ impl UserWatch {
     /// Waits until the users satisfy a condition.
     pub async fn wait_for(&self, is_met: impl Fn(&Arc<Users>) -> bool) {
         let mut changes = self.records.watch();
-        while !is_met(&self.current()) {
-            if changes.changed().await.is_err() {
-                std::future::pending::<()>().await;
+        loop {
+            let (users, next_expiry) = self.parsed(|it| (it.valid.clone(), it.next_expiry_unix_s));
+            if is_met(&users) {
+                return;
+            }
+            drop(users);
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = sleep_until_unix_s(next_expiry.unwrap_or_default()), if next_expiry.is_some() => {}
+                else => std::future::pending().await,
             }
         }
-    }
-
-    /// Completes when a login's credential has ceased to be valid, or one of these grants has
-    /// changed. A connection that has checked its client only once must end then.
-    pub async fn revoked(&self, login: &Login, grants: &[&str]) {
-        self.wait_for(|users| !users.upholds(login, grants)).await;
     }
 }
 
@@ -242,6 +306,7 @@ impl Secrets {
             other_certificates: Vec::new(),
             is_unconfirmed: false,
             lifetime_days: None,
+            end: None,
         };
         Ok((
             Self { id, token, access_key, secret_key, certificate, key, ca, expires_unix_s },
@@ -261,7 +326,8 @@ pub fn new_access_key() -> std::io::Result<Credential> {
     })
 }
 
-fn random_hex(bytes: usize) -> std::io::Result<String> {
+/// Random bytes in hexadecimal.
+pub fn random_hex(bytes: usize) -> std::io::Result<String> {
     let mut random = vec![0; bytes];
     getrandom::fill(&mut random).map_err(std::io::Error::other)?;
     Ok(quorate_contracts::hex(&random))
@@ -275,13 +341,7 @@ pub fn new_user(name: &str, credential: Credential, others: &Users) -> std::io::
         if others.iter().all(|other| other.number != number) {
             let grants = Default::default();
             let credentials = vec![credential];
-            return Ok(User {
-                name: name.into(),
-                number,
-                grants,
-                credentials,
-                access_keys: Vec::new(),
-            });
+            return Ok(User { name: name.into(), number, grants, credentials, ..User::default() });
         }
     }
 }
