@@ -45,7 +45,6 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 
 fn describe(name: &str, issuer: Issuer) -> Described {
     let Issuer { url, audience, ca, keys, fetched_unix_s } = issuer;
-    let keys = keys.into_iter().map(|key| key.kid).collect();
     Described { name: name.into(), url, audience, ca, keys, fetched_unix_s }
 }
 

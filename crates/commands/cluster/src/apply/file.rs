@@ -27,6 +27,7 @@ struct Text {
     credentials: Option<PathBuf>,
     buckets: Table<BucketText>,
     redis: Table<InstanceText>,
+    issuers: Table<super::issuers::IssuerText>,
     users: Table<UserText>,
 }
 
@@ -76,6 +77,7 @@ struct InstanceText {
 struct UserText {
     grants: Vec<Spanned<String>>,
     keys: Table<Secret>,
+    trust: Vec<Spanned<super::issuers::Rule>>,
 }
 
 #[derive(Deserialize)]
@@ -103,6 +105,7 @@ pub(super) struct User {
     pub(super) grants: Vec<Grant>,
     /// Each key's secret, by its id.
     pub(super) keys: BTreeMap<String, String>,
+    pub(super) trust: Vec<super::issuers::Rule>,
 }
 
 #[derive(Default)]
@@ -111,6 +114,7 @@ pub(crate) struct Declaration {
     pub(super) credentials: Option<PathBuf>,
     pub(super) buckets: Vec<Entry<Bucket>>,
     pub(super) instances: Vec<Entry<RedisOptions>>,
+    pub(super) issuers: Vec<Entry<quorate_management::api::sessions::IssuerRequest>>,
     pub(super) users: Vec<Entry<User>>,
 }
 
@@ -227,7 +231,11 @@ impl UserText {
     fn user(&self, directory: &Path, ids: &mut BTreeSet<String>) -> Result<User, Mistake> {
         let of_services = WEB.iter().flat_map(|web| web.grants.iter().copied());
         let kinds = Vec::from_iter(of_services.chain(GrantKind::ADMINISTRATIVE));
-        let mut user = User { grants: Vec::new(), keys: BTreeMap::new() };
+        let mut user = User { grants: Vec::new(), keys: BTreeMap::new(), trust: Vec::new() };
+        for rule in &self.trust {
+            rule.get_ref().check().map_err(at(rule))?;
+            user.trust.push(rule.get_ref().clone());
+        }
         for text in &self.grants {
             let grant = Grant::from(text.get_ref().clone());
             grant.check(&kinds).map_err(at(text))?;
@@ -296,6 +304,16 @@ impl Declaration {
         for (name, instance) in text.redis {
             let value = instance.options(&name, directory)?;
             self.instances.push(Entry {
+                line: line_at(name.span().start),
+                name: name.into_inner(),
+                value,
+            });
+        }
+        for (name, issuer) in text.issuers {
+            let value = check_name(name.get_ref())
+                .and_then(|()| issuer.request(directory))
+                .map_err(at(&name))?;
+            self.issuers.push(Entry {
                 line: line_at(name.span().start),
                 name: name.into_inner(),
                 value,

@@ -16,7 +16,7 @@ fn word(line: &str, at: usize) -> Option<&str> {
 }
 
 /// The lines for a user's keys. One without scopes allows everything.
-fn lines_of(name: &str, User { grants, keys }: &User) -> Result<Vec<String>, &'static str> {
+fn lines_of(name: &str, User { grants, keys, .. }: &User) -> Result<Vec<String>, &'static str> {
     let has_all = grants.iter().any(|it| it.name == ADMIN || it.to_string() == "s3");
     let scopes = grants.iter().filter(|it| it.service() == "s3" && !has_all);
     let scopes = Vec::from_iter(scopes.map(Grant::to_string));

@@ -6,13 +6,14 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `file` | reads and checks the file |
-//! | `instances`, `buckets`, `users` | compare one section with the cluster |
+//! | `instances`, `buckets`, `users`, `issuers` | compare one section with the cluster |
 //! | `retrying` | repeats a request to S3 or Redis |
 //! | `key_file` | the users' keys in a cluster from `quorate up`, which has no users |
 
 mod buckets;
 mod file;
 mod instances;
+mod issuers;
 mod key_file;
 mod retrying;
 mod users;
@@ -95,6 +96,10 @@ impl Declaration {
             true => users::compare(self, &cluster)?,
             false => key_file::compare(self, &directory)?,
         });
+        match has_users {
+            true => changes.extend(issuers::compare(self, &cluster)?),
+            false => issuers::check_are_none(self)?,
+        }
         let texts = Vec::from_iter(changes.iter().map(|it| printable(&it.text).to_string()));
         for (at, change) in changes.into_iter().enumerate() {
             if !as_json {

@@ -87,7 +87,7 @@ pub(super) fn prepare(file: &Declaration, cluster: &Cluster) -> Result<(), Failu
 }
 
 fn declare(cluster: &Cluster, name: &str, user: &User, dry_run: bool) -> Result<Declared, Fault> {
-    let User { grants, keys } = user;
+    let User { grants, keys, .. } = user;
     let body =
         UserRequest { grants: grants.clone(), keys: keys.clone(), dry_run, ..Default::default() };
     cluster.members.ask(api::DECLARE.at(name).json(&body))

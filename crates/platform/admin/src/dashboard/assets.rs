@@ -97,6 +97,7 @@ const ASSETS: &[Asset] = &[
     asset!("requests.js", "text/javascript"),
     asset!("actions.js", "text/javascript"),
     asset!("nodes.js", "text/javascript"),
+    asset!("usage.js", "text/javascript"),
     asset!("users.js", "text/javascript"),
     asset!("backups.js", "text/javascript"),
     asset!("settings.js", "text/javascript"),

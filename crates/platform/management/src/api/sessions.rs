@@ -57,7 +57,6 @@ pub struct Described {
     pub url: String,
     pub audience: String,
     pub ca: Option<String>,
-    /// The ids of its keys.
-    pub keys: Vec<String>,
+    pub keys: Vec<crate::issuers::Key>,
     pub fetched_unix_s: Option<u64>,
 }

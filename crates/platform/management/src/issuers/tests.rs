@@ -87,3 +87,21 @@ fn a_rule_needs_all_its_claims_and_a_verified_email() {
         assert_eq!(found, expected.map(|at| &rules[at]), "{claims}");
     }
 }
+
+#[test]
+fn the_records_of_level_15_open_and_fetched_keys_last_a_day() {
+    let issuer: Issuer =
+        serde_json::from_str(include_str!("../../tests/formats/issuer-1.json")).unwrap();
+    assert!(issuer.keys[0].decoding().is_some());
+    let state = |age_s: u64| {
+        (issuer.expiry("ci", NOW_S + age_s).is_some(), issuer.has_expired(NOW_S + age_s))
+    };
+    assert_eq!(
+        [REFRESH_S, 2 * REFRESH_S, KEEP_S].map(state),
+        [(false, false), (true, false), (true, true)]
+    );
+    let mut records = Records::default();
+    let keys = records.put(Section::SESSIONS, "keys", r#"{"public":"AA","secrets":"00"}"#);
+    records.apply(vec![keys]).unwrap();
+    assert!(quorate_runtime::cluster::users::SessionKeys::read(&records).is_some());
+}

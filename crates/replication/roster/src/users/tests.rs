@@ -292,3 +292,27 @@ fn a_record_with_narrow_grants_and_a_further_key_is_read_and_written_alike() {
     assert!(users.by_access_key("K").is_some());
     assert!(users.by_token("").is_none() && users.by_certificate(b"").is_none());
 }
+
+const WITH_SESSIONS: &str = include_str!("../../fixtures/user-with-sessions.json");
+const CLAIMS: &str = r#"{"jti":"QS1","sub":"ci","exp":9,"user":"ann","number":7,"parent":"r","logouts":2,"secret_sha256":"5"}"#;
+
+#[test]
+fn a_session_of_level_15_ends_with_its_user_its_parent_or_a_logout() {
+    let user: User = serde_json::from_str(WITH_SESSIONS).unwrap();
+    assert_eq!(serde_json::to_string(&user).unwrap(), WITH_SESSIONS.trim_end());
+    let claims: SessionClaims = serde_json::from_str(CLAIMS).unwrap();
+    let is_valid = |user: User, parent: &str| {
+        let session =
+            Session::new(SessionClaims { parent: parent.into(), ..claims.clone() }, "", "");
+        Users::from_iter([user]).by_session(session.into()).is_ok()
+    };
+    assert!(is_valid(user.clone(), "r") && is_valid(user.clone().at(99), "c"));
+    assert!(!is_valid(user.clone().at(100), "c"));
+    let ends: [fn(&mut User); 3] =
+        [|it| it.number += 1, |it| it.sessions.logouts += 1, |it| it.sessions.trust.clear()];
+    for end in ends {
+        let mut changed = user.clone();
+        end(&mut changed);
+        assert!(!is_valid(changed, "r"));
+    }
+}

@@ -1,6 +1,7 @@
 // The clients page: each node's connections and the cluster's sessions, polled while the page is open.
 
 import { byId, fillTable, make, say, span, whole } from "./dom.js";
+import { refreshUsage } from "./usage.js";
 
 const EVERY_MS = 2000;
 /** Each listed client adds this much to the polling interval. */
@@ -21,7 +22,7 @@ export function closeClients() {
 async function refresh(turn) {
   let listed = 0;
   try {
-    const answer = await fetch("/dashboard/clients/all");
+    const [answer] = await Promise.all([fetch("/dashboard/clients/all"), refreshUsage()]);
     if (turn !== open) return;
     if (answer.ok) listed = show(await answer.json());
   } catch {

@@ -134,3 +134,12 @@ fn further_users_share_a_meter() {
     drop(clients);
     assert_eq!(meters.totals()["redis"].connections, 0);
 }
+
+#[test]
+fn a_released_line_keeps_its_form() {
+    let text = include_str!("../../../fixtures/access-1.log");
+    let mut written = Vec::new();
+    text.lines()
+        .for_each(|line| serde_json::from_str::<Access<'_>>(line).unwrap().write_to(&mut written));
+    assert_eq!(String::from_utf8(written).unwrap(), text);
+}
