@@ -29,7 +29,7 @@ use credentials::{CA, CERTIFICATE, Credentials, TOKEN_FILE, folder, how_to_renew
 
 pub(crate) use address::local_addresses;
 pub use address::{Address, INSTALLED_CONFIG};
-pub(crate) use credentials::has_variables;
+pub(crate) use credentials::{has_variables, session_login};
 pub use silence::silent_last;
 
 /// The `--help` section about the environment variables.

@@ -162,6 +162,12 @@ pub fn credentials(
     Ok(Some((name.to_owned(), password.to_owned())))
 }
 
+/// The login of the session in use, for a command that has found its cluster. Servers that are
+/// `given` may be another system's, and never get it.
+pub fn session_login(given: &[String]) -> Option<(String, String)> {
+    admin::session_login().filter(|_| given.is_empty())
+}
+
 /// Parses a single address, given either as `HOST:PORT` or as a URL with a port.
 pub fn address(text: &str) -> Result<String, &'static str> {
     check_address(&host_and_port(text)).map(|()| text.to_owned())

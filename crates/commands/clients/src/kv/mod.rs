@@ -330,6 +330,7 @@ impl Reach {
             quorate_cli::servers::credentials(self.request.user.as_deref(), "QUORATE_KV_USER")?;
         let patience = Duration::from_secs(self.request.timeout);
         let Endpoints { addresses, tls } = Endpoints::find(Api::Etcd, &self.servers, self.tls)?;
+        let user = user.or_else(|| quorate_cli::servers::session_login(&self.servers));
         Ok((addresses, Options { user, patience, exactly_once: !self.plain, tls }))
     }
 }

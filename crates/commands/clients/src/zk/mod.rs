@@ -180,6 +180,7 @@ impl Zk {
         let Endpoints { addresses, tls } =
             Endpoints::find(Api::ZooKeeper, &self.servers, self.tls)?;
         let user = credentials(self.user.as_deref(), "QUORATE_ZK_USER")?;
+        let user = user.or_else(|| quorate_cli::servers::session_login(&self.servers));
         let digest = user.map(|(name, password)| format!("{name}:{password}"));
         let session = Session { servers: &addresses, tls, digest };
         match &self.act {

@@ -79,8 +79,9 @@ impl Restoring {
         let changed = keys.iter().find(|it| it.version > 1);
         self.check_versions(changed.map(|it| String::from_utf8_lossy(&it.key)).as_deref())?;
         let Endpoints { addresses, tls } = self.cluster.survey.endpoints(Api::Etcd)?;
-        let options =
-            kv::Options { tls, user: credentials(None, "QUORATE_KV_USER")?, ..Default::default() };
+        let user = credentials(None, "QUORATE_KV_USER")?;
+        let user = user.or_else(|| quorate_cli::servers::session_login(&[]));
+        let options = kv::Options { tls, user, ..Default::default() };
         block_on(async {
             let client = kv::Kv::new(&addresses, options).map_err(|error| failed(to, error))?;
             let mut outcomes = Vec::new();

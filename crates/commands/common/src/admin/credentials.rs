@@ -179,6 +179,12 @@ pub(super) fn folder() -> Option<&'static Path> {
     Target::in_use().ok()??.folder.as_deref()
 }
 
+/// The name and password in the folder of `quorate login`, which has no certificate.
+pub(crate) fn session_login() -> Option<(String, String)> {
+    let name = UserFolder::owner(folder().filter(|_| path(CERTIFICATE).is_none())?)?;
+    Some((name, read_token(&path(TOKEN_FILE)?).ok()?))
+}
+
 /// The advice for a folder whose certificate cannot be used.
 pub(super) fn how_to_renew() -> String {
     let name = folder().and_then(UserFolder::owner).unwrap_or("NAME".into());
