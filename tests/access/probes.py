@@ -168,7 +168,7 @@ def outcome(user: User, service: str, at: int = 1) -> Outcome:
         host = cluster.new_node().host
         with host.enter():
             assert PROBES[service](user, cluster[at]) is CLOSED
-        reason = f"`{service}` needs the current certificate or token of a user peer={host.address}:"
+        reason = f'service="{service}" user="" from={host.address} cause="the client has no current certificate of a user"'
         wait_until(reason, lambda: reason in cluster[at].log.read())
     return result
 

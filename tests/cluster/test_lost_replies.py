@@ -14,6 +14,7 @@ pytestmark = pytest.mark.needs(tools.GUESTS)
 
 UNKNOWN = None
 REPOSITORY = "--repository $PWD/repository --password-file password"
+KEYS = '{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}'
 # The route, the command, and a part of the result that it prints. Each row builds on those above it.
 ROWS = [
     ("POST /config", "config set files.replication 2", UNKNOWN),
@@ -35,6 +36,11 @@ ROWS = [
     ("POST /users/{name}/keep", "user rotate ann", UNKNOWN),
     ("POST /users/{name}/keys", "user key add ann", UNKNOWN),
     ("DELETE /users/{name}/keys/{id}", "user key remove ann $(quorate user key add ann | sed -n 's/.*KEY_ID=//p')", UNKNOWN),
+    ("PUT /issuers/{name}", f"issuer add ci https://issuer.example --jwks <(echo '{KEYS}')", UNKNOWN),
+    ("POST /users/{name}/trust", "user trust ann ci sub=ann", UNKNOWN),
+    ("POST /users/{name}/distrust", "user distrust ann ci", UNKNOWN),
+    ("POST /users/{name}/logout", "user logout ann", UNKNOWN),
+    ("DELETE /issuers/{name}", "issuer remove ci", UNKNOWN),
     ("POST /redis/instances/{name}", "redis create shop --maxmemory 8M", UNKNOWN),
     ("PATCH /redis/instances/{name}", "redis set shop --policy allkeys-lru", UNKNOWN),
     ("POST /redis/recover/{chain}", "redis recover shop --accept-loss", UNKNOWN),

@@ -113,6 +113,7 @@ def test_the_clients_of_all_nodes_are_listed(shared, admin, page):
         open_page(page, "clients", shared[1])
         for node in shared:
             page.wait(f"the clients of {node}", f"['ZooKeeper', 'etcd'].every((it) => {rows}.some((row) => row[1] === '{node}' && row[2] === it))")
+        page.wait("the load by user", "[...document.querySelectorAll('#usage tbody tr')].some((row) => row.textContent.startsWith('adminzookeeper'))")
         page.wait("the watcher", f"{rows}.some((row) => row[1] === 'n2' && row.includes('1 stream'))")
 
 
