@@ -168,7 +168,8 @@ async fn run(
     let grants = opened.budgets.watch_grants();
     let access = opened.users.access().clone();
     let (mut host, services) = start(setup, data_dir, opened, &waker)?;
-    host.access = Some(access.clone());
+    let metered = access.clone();
+    host.usage = Box::new(move || metered.meters().totals());
     let written = access.clone();
     keep_running("access log", move || written.clone().keep_writing());
     host.ports = client_ports(setup);

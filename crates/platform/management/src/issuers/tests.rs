@@ -1,3 +1,5 @@
+//! Tests of the tokens that an issuer signs, and of the stored form of issuers and keys.
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};

@@ -27,7 +27,8 @@ use crate::groups::{Administered, Batch, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms, wall_ms};
 use crate::status::{
-    BulkWaits, ClientPort, DiskState, GroupStatus, NodeStatus, SettingsStatus, sample_waits,
+    BulkWaits, ClientPort, ClientsStatus, DiskState, GroupStatus, NodeStatus, SettingsStatus,
+    sample_waits,
 };
 use crate::threads::bulk::waited_for_cores;
 use crate::threads::event_loop::{Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX};
@@ -62,8 +63,8 @@ pub struct Host {
     budgets: Budgets,
     /// Where the node serves clients.
     pub ports: BTreeMap<String, ClientPort>,
-    /// Counts the load of the clients.
-    pub access: Option<crate::cluster::access::AccessLog>,
+    /// Reads the load of each service's clients.
+    pub usage: Box<dyn Fn() -> BTreeMap<String, ClientsStatus> + Send>,
     /// The values that the node runs with.
     pub settings: watch::Sender<SettingsStatus>,
     now: Time,
@@ -162,7 +163,7 @@ impl Host {
             status_requests: Vec::new(),
             reporting: None,
             ports: BTreeMap::new(),
-            access: None,
+            usage: Box::new(BTreeMap::new),
             settings: watch::Sender::default(),
             bulk_waits: Vec::new(),
             cluster_level: 0,
@@ -393,7 +394,7 @@ impl Host {
             member_packets_sent: self.shared.members.packets_sent(),
             member_traffic: self.shared.members.traffic(),
             bulk_waits: self.bulk_waits.clone(),
-            usage: self.access.as_ref().map(|it| it.meters().totals()).unwrap_or_default(),
+            usage: (self.usage)(),
             services: self.catalog.empty_status(),
             ..NodeStatus::default()
         };

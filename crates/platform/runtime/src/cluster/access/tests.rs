@@ -1,3 +1,5 @@
+//! Tests of the access log: its bounds, its search, and the form of its lines.
+
 use std::fs;
 use std::net::IpAddr;
 
@@ -125,14 +127,14 @@ fn a_text_cannot_forge_a_line_or_a_field() {
 fn further_users_share_a_meter() {
     let meters = Meters::default();
     let count =
-        |user: usize| meters.of("redis@a", &user.to_string()).update(|it| it.count(Some(5), false));
+        |user: usize| meters.of("cache@a", &user.to_string()).update(|it| it.count(Some(5), false));
     (0..2 * METERS_MAX).for_each(count);
-    let clients = meters.of("redis@a", "0").connect(3);
+    let clients = meters.of("cache@a", "0").connect(3);
     assert_eq!(meters.read().len(), METERS_MAX + 1);
-    let total = &meters.totals()["redis"];
+    let total = &meters.totals()["cache"];
     assert_eq!((total.connections, &total.answers_us[..]), (3, &[(6, 2 * METERS_MAX as u64)][..]));
     drop(clients);
-    assert_eq!(meters.totals()["redis"].connections, 0);
+    assert_eq!(meters.totals()["cache"].connections, 0);
 }
 
 #[test]
