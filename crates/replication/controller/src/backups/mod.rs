@@ -30,6 +30,7 @@ const EVERY_S_MAX: u64 = 366 * DAY_S;
 const DAY_S: u64 = 86_400;
 const REPOSITORY_BYTES_MAX: usize = 1_024;
 const S3_SCHEME: &str = "s3://";
+const OTHER_PASSWORD: &str = "this is not the password that opens the repository; if you have replaced the repository, remove the schedule first";
 
 /// How many backups stay. A backup stays if any rule keeps it, and 0 turns a rule off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -206,10 +207,14 @@ impl ScheduleRequest {
         let old = Schedule::read(records).unwrap_or_default();
         let endpoint = |it: &Target| it.s3.as_ref().map(|s3| s3.endpoint.clone());
         let is_same =
-            |it: Target| it.repository == repository && endpoint(&it) == endpoint(&target);
-        let history = match Target::read(records).is_some_and(is_same) {
-            true => old,
-            false => Schedule {
+            |it: &Target| it.repository == repository && endpoint(it) == endpoint(&target);
+        let is_working = old.has_stored && old.failures == 0;
+        let history = match Target::read(records).filter(is_same) {
+            Some(known) if is_working && known.password != target.password => {
+                return Err(Refusal::Refused(OTHER_PASSWORD.into()));
+            }
+            Some(_) => old,
+            None => Schedule {
                 created_unix_s: unix_s,
                 runs_begun: old.runs_begun,
                 ..Default::default()
@@ -254,6 +259,12 @@ impl Schedule {
     /// The edits that remove it with its secrets. A run that is under way ends.
     pub fn removal(records: &Records) -> Vec<RecordEdit> {
         vec![records.delete(Section::BACKUPS, SCHEDULE), records.delete(Section::KEYS, TARGET)]
+    }
+
+    /// The second of the day (UTC) from which periods count, unless runs drift through the day.
+    pub fn second_of_day(&self) -> Option<u64> {
+        let is_daily = DAY_S.is_multiple_of(self.every_s) || self.every_s.is_multiple_of(DAY_S);
+        is_daily.then_some(self.offset_s % DAY_S)
     }
 
     fn is_requested(&self) -> bool {

@@ -324,6 +324,20 @@ fn a_request_is_checked() {
 }
 
 #[test]
+fn a_mistyped_password_does_not_replace_a_schedule_that_works() {
+    let mut world = World::new(1, &schedule_request(300));
+    let mistyped = ScheduleRequest { password: Some("sesam".into()), ..schedule_request(300) };
+    assert_outcome("before the first backup", mistyped.edits(&world.records, BEGIN_S), "ok");
+    world.run_until(100);
+    let elsewhere = ScheduleRequest { repository: "/other".into(), ..mistyped.clone() };
+    for (request, expected) in
+        [(mistyped, "not the password"), (elsewhere, "ok"), (schedule_request(600), "ok")]
+    {
+        assert_outcome(expected, request.edits(&world.records, world.unix_s()), expected);
+    }
+}
+
+#[test]
 fn the_records_of_level_13_keep_their_meaning_and_workers_get_no_secret() {
     let schedule = r#"{"repository":"/backups","every_s":300,"keep":{"last":3,"daily":0,"weekly":0},"limit_rate":null,"offset_s":0,"created_unix_s":1728000000,"next_unix_s":1728000600,"requested_run":1,"keys_version":1,"runs_begun":2,"failures":0,"running":{"node":3,"started_unix_s":1728000300,"token_sha256":"DIGEST"},"last_success_unix_s":1728000011,"has_stored":true,"runs":[{"number":1,"started_unix_ms":1728000000000,"ended_unix_ms":1728000011000,"node":3,"backup":"1 of 3","error":null}]}"#;
     let target = r#"{"repository":"/backups","password":"sesame","s3":null}"#;
