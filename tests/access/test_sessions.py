@@ -199,7 +199,7 @@ def test_the_folder_of_a_login_works_with_the_commands(shared, issuer, tmp_path)
     user.but(folder=None, home=tmp_path, variables=variables).quorate(f"login {user.name} --token-file {issuer.token_file()}")
     person = user.but(folder=tmp_path / user.name, home=tmp_path)
     for _ in range(2):
-        person.shell("quorate status && quorate kv put /app/a 1 && quorate zk ls /app && quorate fs ls /app")
+        person.shell("quorate status && quorate kv put /app/a 1 && quorate zk ls /app && quorate fs mkdir notes")
         person.quorate(f"user logout {user.name}")
         person.fails("quorate kv get /app/a", "quorate")
         person.quorate(f"login {user.name} --token-file {issuer.token_file()}")

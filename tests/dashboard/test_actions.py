@@ -133,8 +133,10 @@ def manage_backups(console):
     console.sees("#backup-runs", runs()[0]["backup"])
     console.sees("#backup-schedule", MARKUP)
     console.check()
+    console.refused("Replace the schedule", "not the password", password="open sesam")
     console.act("Replace the schedule", password="open sesame", every="2d")
-    assert console.get("/backup/schedule")["every_s"] == 2 * 86_400
+    schedule = console.get("/backup/schedule")
+    assert (schedule["every_s"], schedule["at_s"]) == (2 * 86_400, 2 * 3600 + 17 * 60), schedule
     console.act("Remove the schedule")
     assert console.get("/backup/schedule") is None
     assert "sesame" not in json.dumps(console.audit())

@@ -137,6 +137,11 @@ def test_bad_input_is_explained(console, s3):
     console.open("s3")
     console.refused("Create a bucket", "name", name=MARKUP)
     console.refused("Create a bucket", "slash", name="many/key")
+    console.cluster.quorate("fs mkdir /reports")
+    for taken in ("many", "reports"):
+        console.refused("Create a bucket", "has this name already", name=taken)
+    console.open("s3/many/odd/../")
+    wait_for_texts(console, "#s3-list .name", "up")
     console.open("s3/many/flat%2F")
     console.refused("Upload to many/flat/", "exists", (local_file(console, "000", bytes(3 << 20)),))
     assert s3.get_object(Bucket="many", Key="flat/000")["Body"].read() == b"flat/000"

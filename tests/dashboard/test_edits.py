@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness import Cluster, LocalCluster, step, tools
 
-from .pages import THREADS, choose_znode, open_page, wait_for_texts
+from .pages import THREADS, allow_failed_requests, choose_znode, open_page, wait_for_texts
 
 pytestmark = pytest.mark.needs(tools.CHROMIUM)
 EDIT = {"Content-Type": "application/json", "X-Quorate-Edit": "1"}
@@ -51,6 +51,7 @@ def test_znodes_are_changed_and_changes_are_undone(shared, admin, page):
             wait_for_texts(page, ".changes mark", "3", "5")
             client.set("/settings", b'{"replicas": 4}')
             assert apply("Save", "What you wrote is kept here") == b'{"replicas": 4}'
+            allow_failed_requests(page)
             press(page, "znode", "Compare with the newest")
             wait_for_texts(page, ".changes mark", "4", "5")
             assert apply("Save", "Saved as version 2") == b'{"replicas": 5}'

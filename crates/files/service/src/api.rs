@@ -18,11 +18,11 @@ quorate_contracts::admin_routes! {
     // Non-admins see only the health.
     ROOT = GET "/dashboard/webhdfs/v1/", Grant(STATUS), Read;
     FILE = GET "/dashboard/webhdfs/v1/{*path}", Grant(ADMIN), Read;
-    // The handlers also check the user's grants for S3.
-    BUCKETS = GET "/dashboard/s3/", Grant(STATUS), Read;
-    S3_GET = GET "/dashboard/s3/{target}", Grant(STATUS), Read;
-    S3_PUT = PUT "/dashboard/s3/{target}", Grant(STATUS), Change, Raw => Raw;
-    S3_DELETE = DELETE "/dashboard/s3/{target}", Grant(STATUS), Change;
-    S3_SIZE = GET "/dashboard/s3/{target}/size", Grant(STATUS), Read;
-    S3_LINK = POST "/dashboard/s3/{target}/link/{seconds}", Grant(STATUS), Secret;
+    // The handlers check the user's grants for S3.
+    BUCKETS = GET "/dashboard/s3/", User, Read;
+    S3_GET = GET "/dashboard/s3/{target}", User, Read;
+    S3_PUT = PUT "/dashboard/s3/{target}", User, Change, Raw => Raw;
+    S3_DELETE = DELETE "/dashboard/s3/{target}", User, Change;
+    S3_SIZE = GET "/dashboard/s3/{target}/size", User, Read;
+    S3_LINK = POST "/dashboard/s3/{target}/link/{seconds}", User, Secret;
 }

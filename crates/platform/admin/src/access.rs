@@ -15,12 +15,12 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use quorate_contracts::admin::{Effect, Need};
 use quorate_runtime::cluster::records::ClusterRecords;
-use quorate_runtime::cluster::users::{Login, UserWatch, WRONG_CERTIFICATE, WRONG_TOKEN};
+use quorate_runtime::cluster::users::{Login, STATUS, UserWatch, WRONG_CERTIFICATE, WRONG_TOKEN};
 use quorate_runtime::config::{AdminAccess, Caller, ConfigError, NodeConfig, Role, Tokens};
 use quorate_runtime::net::http::token_of;
 
 use crate::access_log::Entry;
-use crate::audit::{self, until_revoked};
+use crate::audit::{self, ReadWithGrant, until_revoked};
 use crate::connections::Origin;
 use crate::rules::{self, is_read};
 use crate::{ApiError, Peer, Web};
@@ -218,13 +218,20 @@ pub(crate) async fn authorize(
         return refuse(&text, access.is_guarded() && caller.name == ANONYMOUS);
     }
     let name = caller.name.clone();
+    // What other users do in the dashboard is only in the access log, so that they cannot push the
+    // operators' actions out of the audit log.
+    let is_audited = caller.has(STATUS) || !path.starts_with("/dashboard/");
     request.extensions_mut().insert(caller);
     if let Some(login) = login.clone() {
         request.extensions_mut().insert(login);
     }
-    let response = audit::run(users, &name, need, request, next).await;
-    match (users, login, need) {
-        (Some(users), Some(login), Need::Grant(grant)) if is_read(&method) => {
+    let response = audit::run(users.filter(|_| is_audited), &name, need, request, next).await;
+    let grant = match need {
+        Need::Grant(grant) => Some(grant),
+        _ => response.extensions().get().map(|ReadWithGrant(grant)| *grant),
+    };
+    match (users, login, grant) {
+        (Some(users), Some(login), Some(grant)) if is_read(&method) => {
             // A read such as a backup may have waited for the node to catch up.
             if let Err(cause) = confirm().await {
                 return ApiError::unavailable(cause).into_response();

@@ -20,6 +20,11 @@ use crate::{ApiError, Json, Peer};
 #[derive(Clone)]
 pub struct AuditDetail(pub String);
 
+/// Names the grant that a handler has checked by itself, as an extension of its response. The
+/// response is cut off when that grant changes.
+#[derive(Clone)]
+pub struct ReadWithGrant(pub &'static str);
+
 /// A handler's result with a detail.
 pub(crate) type Audited<T> = Result<(Option<Extension<AuditDetail>>, Json<T>), ApiError>;
 

@@ -70,8 +70,10 @@ async fn change(
 }
 
 fn describe(records: &Records) -> Option<Scheduled> {
-    let Schedule { runs, requested_run, limit_rate, .. } = Schedule::read(records)?;
-    Some(Scheduled { schedule: schedule_status(records)?, runs, requested_run, limit_rate })
+    let stored = Schedule::read(records)?;
+    let at_s = stored.second_of_day();
+    let Schedule { runs, requested_run, limit_rate, .. } = stored;
+    Some(Scheduled { schedule: schedule_status(records)?, runs, requested_run, limit_rate, at_s })
 }
 
 async fn give(State(admin): Admin) -> Answer<Option<Scheduled>> {

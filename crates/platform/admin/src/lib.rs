@@ -65,7 +65,7 @@ use serde::de::DeserializeOwned;
 use access::Access;
 use audit::Audited;
 
-pub use audit::AuditDetail;
+pub use audit::{AuditDetail, ReadWithGrant};
 pub use backup::send as send_backup;
 pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};

@@ -91,7 +91,7 @@ mod tests {
             (Method::GET, "/health", Need::Nothing),
             (Method::GET, "/drain/2", Need::Grant(STATUS)),
             (Method::POST, "/drain/2", Need::Grant(MEMBERS)),
-            (Method::GET, "/dashboard/a.js", Need::Grant(STATUS)),
+            (Method::GET, "/dashboard/a.js", Need::User),
             (Method::GET, "/dashboard/sign-in", Need::Grant(ADMIN)),
             (Method::POST, "/users/a/grant", Need::Grant(ADMIN)),
             (Method::POST, "/skip/kv/17", Need::Grant(ADMIN)),

@@ -45,6 +45,12 @@ async function ask(kind, key, at = revision(), query = "") {
   return answer.json();
 }
 
+/** The key is sent in the query, because a browser resolves `..` in a path. */
+function askKey(key, at, raw = null) {
+  const encoded = pack(new TextEncoder().encode(key)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  return ask("key", "-", at, `?raw=${raw || encoded}`);
+}
+
 /** Shows the list from its beginning. */
 async function list() {
   const [prefix, at] = [byId("keys-prefix").value, revision()];
@@ -73,7 +79,7 @@ async function turn(next) {
 }
 
 const COLUMNS = [
-  ["Key", (kv) => make("button", { type: "button", class: "mono", text: kv.key, click: () => open(kv.key, null, kv.raw) })],
+  ["Key", (kv) => make("button", { type: "button", class: "mono", text: kv.key, click: () => choose(kv) })],
   ["Version", (kv) => whole(kv.version), "right"],
   ["Created at", (kv) => whole(kv.create_revision), "right"],
   ["Changed at", (kv) => whole(kv.mod_revision), "right"],
@@ -142,10 +148,16 @@ function inWords(told) {
   return `${whole(first.count)} ${first.count === 1 ? "key" : "keys"}. The newest revision is ${whole(told.revision)}${compacted}.`;
 }
 
+/** The value is drawn below the list, which may be longer than the window. */
+async function choose({ key, raw }) {
+  await open(key, null, raw);
+  byId("key").scrollIntoView({ block: "nearest" });
+}
+
 /** Shows a key's value with `note` above it. `raw` holds the bytes of a key that is not UTF-8. */
 async function open(key, note = null, raw = null) {
   const request = ++requests;
-  const told = await ask("key", key, revision(), raw ? `?raw=${raw}` : "").catch(() => ({ error: "The node did not respond. Try again." }));
+  const told = await askKey(key, revision(), raw).catch(() => ({ error: "The node did not respond. Try again." }));
   if (request !== requests) return;
   const work = make("div", { class: "bar actions" });
   const head = make("div", { class: "title" }, make("h2", { class: "mono", text: key }), work);
@@ -181,7 +193,7 @@ function change({ key, value, mod_revision: changed }) {
     return result;
   };
   const newest = async () => {
-    const kv = (await ask("key", key, 0)).keys?.[0];
+    const kv = (await askKey(key, 0)).keys?.[0];
     [changed, before] = [kv?.mod_revision ?? 0, unpack(kv?.value)];
     return before;
   };

@@ -16,7 +16,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use quorate_admin::{ApiError, AuditDetail, Dashboard, Peer, Serve, json_response};
+use quorate_admin::{ApiError, AuditDetail, Dashboard, Peer, ReadWithGrant, Serve, json_response};
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::cluster::users::Login;
 use quorate_runtime::config::Caller;
@@ -94,6 +94,10 @@ impl Client {
     async fn read(&self, target: &str, query: &str) -> Answer {
         self.send(Method::GET, target, query, Request::default()).await
     }
+
+    async fn exists(&self, bucket: &str) -> Result<bool, ApiError> {
+        Ok(self.send(Method::HEAD, bucket, "", Request::default()).await?.status().is_success())
+    }
 }
 
 /// The path of an S3 request. It keeps the key's slashes, unless a client would then resolve dots.
@@ -124,6 +128,11 @@ async fn list_buckets(client: Client, uri: axum::http::Uri) -> Answer {
 async fn pass_on(client: Client, Path(target): Path<String>, request: Request) -> Answer {
     let (head, body) = request.into_parts();
     let query = head.uri.query().unwrap_or_default();
+    // S3 reports success for a bucket that exists, whose data the user would take for a new one's.
+    let is_creation = head.method == Method::PUT && query.is_empty() && is_bucket_name(&target);
+    if is_creation && client.exists(&target).await? {
+        return Err(ApiError::conflict("a bucket or a directory of files has this name already"));
+    }
     let mut request = Request::new(body);
     request.headers_mut().extend(chosen(&head.headers, &OF_REQUEST));
     let response = client.send(head.method.clone(), &target, query, request).await?;
@@ -131,7 +140,8 @@ async fn pass_on(client: Client, Path(target): Path<String>, request: Request) -
     let is_download = operation == "GetObject" && response.status().is_success();
     let detail = (is_download || !head.method.is_safe())
         .then(|| Extension(AuditDetail(format!("{operation} {query}").trim_end().to_owned())));
-    Ok((detail, as_download(response, &target)).into_response())
+    Ok((detail, Extension(ReadWithGrant(GRANT.name)), as_download(response, &target))
+        .into_response())
 }
 
 async fn size(client: Client, Path(bucket): Path<String>) -> Answer {

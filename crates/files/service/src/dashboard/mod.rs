@@ -31,7 +31,7 @@ async fn read(
     let Some(target) = target.filter(|target| *target == HEALTH || dashboard.has_all(&caller))
     else {
         let text =
-            r#"{"error":"files are shown only on loopback, or to an admin of `admin_access`"}"#;
+            r#"{"error":"files are shown only to those who have the grant or the role `admin`"}"#;
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     };
     dashboard.check_shows_data()?;

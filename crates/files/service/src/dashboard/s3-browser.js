@@ -17,8 +17,8 @@ let starts = [{}];
 let nextStart;
 
 function chosen() {
-  const [, bucket = "", folder = ""] = location.hash.split("/");
-  return { bucket: decodeURIComponent(bucket), folder: decodeURIComponent(folder) };
+  const [, bucket = "", ...folder] = location.hash.split("/");
+  return { bucket: decodeURIComponent(bucket), folder: decodeURIComponent(folder.join("/")) };
 }
 
 /** @param {string} bucket @param {string} folder */

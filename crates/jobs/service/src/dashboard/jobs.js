@@ -27,7 +27,7 @@ const SETBACKS = ["failed", "lost", "output_lost"];
 const LOCALITY = [["Data-local map tasks", "on a node with their input"], ["Rack-local map tasks", "in its rack"], ["Other local map tasks", "elsewhere"]];
 /** @type {[string, (job: Job) => string | Node, string?][]} */
 const COLUMNS = [
-  ["Job", ({ id }) => make("a", { href: "#jobs", text: `Job ${id}`, click: () => choose(id) })],
+  ["Job", ({ id }) => make("a", { href: `#jobs/${id}`, text: `Job ${id}` })],
   ["Name", ({ name }) => name], ["User", ({ user }) => user],
   ["State", ({ state }) => make("span", { class: `pill ${TONES[state] ?? ""}`, text: state })],
   ["Maps", ({ maps }) => fraction(maps), "right"], ["Reduces", ({ reduces }) => fraction(reduces), "right"],
@@ -63,8 +63,10 @@ export function updatePage(cluster) {
   else if (Date.now() >= shown.nextLoad) refresh(note);
 }
 
-/** @param {number} id */
-function choose(id) {
+/** Selects the job that the URL names. */
+export function openPage() {
+  const id = Number(location.hash.split("/")[1]) || 0;
+  if (id === shown.id) return;
   shown.id = id;
   refresh(byId("jobs-note")?.textContent ?? "");
   scrollTo(0, 0);
@@ -135,7 +137,7 @@ function showTimeline(job, nodes) {
     showTimeline(job, nodes);
   };
   const note = shown.hasAllNodes ? "" : `${worst.length} of ${whole(nodes.length)} nodes: first those with failed or lost attempts, then those with the longest attempts. `;
-  const link = make("a", { href: "#jobs", text: shown.hasAllNodes ? "Show fewer nodes" : "Show all nodes", click: toggle });
+  const link = make("a", { href: location.hash, text: shown.hasAllNodes ? "Show fewer nodes" : "Show all nodes", click: toggle });
   const isPartial = worst.length < nodes.length;
   byId("jobs-selection")?.replaceChildren(...(isPartial ? [note, link] : []));
   byId("jobs-timeline")?.replaceChildren(timeline(job, (isPartial && !shown.hasAllNodes ? worst : nodes).flatMap(({ rows }) => rows)));

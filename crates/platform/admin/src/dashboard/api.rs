@@ -5,9 +5,9 @@ use quorate_runtime::cluster::users::{ADMIN, STATUS};
 quorate_contracts::admin_routes! {
     pub(crate) const ROUTES;
     /// The dashboard.
-    ROOT = GET "/", Grant(STATUS), Status;
+    ROOT = GET "/", User, Status;
     /// The dashboard.
-    INDEX = GET "/dashboard", Grant(STATUS), Status;
+    INDEX = GET "/dashboard", User, Status;
     /// The cluster's sessions, and the clients of every node.
     ALL_CLIENTS = GET "/dashboard/clients/all", Grant(STATUS), Status;
 
@@ -15,13 +15,13 @@ quorate_contracts::admin_routes! {
     LOGIN_SCRIPT = GET "/dashboard/login.js", Nothing, Status;
     STYLE = GET "/dashboard/style.css", Nothing, Status;
     // Gives a session's cookie and key for a token, a certificate or a link's code.
-    LOG_IN = POST "/dashboard/session", Grant(STATUS), Change;
+    LOG_IN = POST "/dashboard/session", User, Change;
     LOG_OUT = POST "/dashboard/logout", Nothing, Change;
     // Redirects an admin to the dashboard, and other browsers to the login.
     SIGN_IN = GET "/dashboard/sign-in", Grant(ADMIN), Secret;
-    RIGHTS = GET "/dashboard/me", Grant(STATUS), Status;
+    RIGHTS = GET "/dashboard/me", User, Status;
 
-    FILE = GET "/dashboard/{file}", Grant(STATUS), Status;
+    FILE = GET "/dashboard/{file}", User, Status;
     PLAYER = GET "/dashboard/player", Grant(STATUS), Status;
     STREAM = GET "/dashboard/stream", Grant(STATUS), Status;
     HISTORY = GET "/dashboard/history/{step_ms}/{steps}", Grant(STATUS), Status;

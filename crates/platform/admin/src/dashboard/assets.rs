@@ -79,6 +79,7 @@ const ASSETS: &[Asset] = &[
     asset!("news.js", "text/javascript"),
     asset!("login.html", "text/html"),
     asset!("login.js", "text/javascript"),
+    asset!("access.js", "text/javascript"),
     asset!("account.js", "text/javascript"),
     asset!("overview.js", "text/javascript"),
     asset!("capacity.js", "text/javascript"),

@@ -248,7 +248,9 @@ pub(crate) async fn with_session(
     let is_dashboard = path == "/" || path.starts_with("/dashboard");
     let accept = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let wants_page = is_dashboard && request.method().is_safe() && accept.contains("text/html");
-    let is_script = path.starts_with("/dashboard/") || logins.session_of(headers).is_some();
+    let is_script = path.starts_with("/dashboard/")
+        || headers.contains_key(KEY_HEADER)
+        || logins.session_of(headers).is_some();
     let is_sign_in = path == SIGN_IN_PATH;
     let mut response = next.run(request).await;
     let status = response.status();

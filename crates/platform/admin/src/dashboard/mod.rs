@@ -36,7 +36,7 @@ use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{AdminHandle, ApiError, Peer, Serve, TIMEOUT, Web, json_response};
+use crate::{AdminHandle, ApiError, AuditDetail, Peer, Serve, TIMEOUT, Web, json_response};
 use broadcast::Broadcaster;
 
 pub use assets::{Page, give as dashboard_file};
@@ -145,24 +145,26 @@ async fn make_edit(
     }
     let edit: Value = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
     let author = Author { name: caller.name, address: peer.address };
-    // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
-    // errors.
+    let text = |field: &str| edit[field].as_str();
+    let item = text("key").or(text("path")).unwrap_or_default();
+    let detail = AuditDetail::of(format!("{} {item}", text("act").unwrap_or_default()));
     let edited = dashboard
         .admin
         .ask(EDIT_TIMEOUT, async move |node| node.services.edit(&edit, &author).await);
-    let body = match edited.await.unwrap_or(Err(EditError::Unknown)) {
+    let (status, body) = match edited.await.unwrap_or(Err(EditError::Unknown)) {
         Err(EditError::Malformed(why)) => return Err(ApiError::invalid(why)),
-        Ok(revision) => json!({ "done": true, "revision": revision }),
+        Ok(revision) => (StatusCode::OK, json!({ "done": true, "revision": revision })),
         Err(EditError::Moved) => {
             let why = "it was changed, created or deleted meanwhile; nothing was done";
-            json!({ "moved": true, "error": why })
+            (StatusCode::CONFLICT, json!({ "moved": true, "error": why }))
         }
-        Err(EditError::Refused(why)) => json!({ "error": why }),
+        Err(EditError::Refused(why)) => (StatusCode::CONFLICT, json!({ "error": why })),
         Err(EditError::Unknown) => {
-            json!({ "error": "the outcome is unknown: check before you try again" })
+            let why = "the outcome is unknown: check before you try again";
+            (StatusCode::GATEWAY_TIMEOUT, json!({ "error": why }))
         }
     };
-    Ok(json_response(StatusCode::OK, body))
+    Ok((detail, json_response(status, body)).into_response())
 }
 
 impl Dashboard {

@@ -104,7 +104,7 @@ admin_routes! {
     OMIT_AUTHORITY = DELETE "/backup/authority", Grant(ADMIN), Change, () => KeptAuthority;
 
     CLIENTS = GET "/dashboard/clients", Grant(STATUS), Status;
-    LOGIN_LINK = POST "/dashboard/links", Grant(STATUS), Change, () => LoginLink;
+    LOGIN_LINK = POST "/dashboard/links", User, Change, () => LoginLink;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -115,6 +115,8 @@ pub struct Scheduled {
     /// The number of the run that was last asked for.
     pub requested_run: u64,
     pub limit_rate: Option<u64>,
+    /// The second of the day (UTC) from which periods count, unless runs drift through the day.
+    pub at_s: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]

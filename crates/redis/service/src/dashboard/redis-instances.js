@@ -37,7 +37,7 @@ const CREATE = {
   commands: (values) => [["quorate", "redis", "create", values.name || "NAME", ...flagsOf(values)]],
   async run(values) {
     const { password } = await ask("POST", path`/redis/instances/${values.name}`, optionsOf(values));
-    return [password ? copyable("The password that selects the instance", password) : make("p", { text: `Users need the grant redis@${values.name} to use it.` })];
+    return [password ? copyable("The password that selects the instance", password) : make("p", { text: `Give a user the grant redis@${values.name}. That user connects to any node's Redis port, with the name USER.${values.name} and the token as the password.` })];
   },
 };
 
@@ -61,7 +61,7 @@ function change(instance) {
   const changed = (/** @type {Values} */ values) => Object.fromEntries(Object.entries(values).filter(([key, value]) => value !== old[key]));
   return {
     title: `Change ${name}`,
-    text: "Less memory can evict keys at once.",
+    text: policy === "noeviction" ? "With less memory than its keys take, the instance refuses writes." : "Less memory can evict keys at once.",
     fields: [
       { name: "mebibytes", label: "Memory in MiB", type: "number", value: old.mebibytes },
       { name: "policy", label: "What to evict at that limit", choices: POLICIES, value: policy },

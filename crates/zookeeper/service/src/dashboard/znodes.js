@@ -17,8 +17,15 @@ export function summarize(cluster) {
   return withFindings("zookeeper", cluster, summarizeGroup(cluster, "coordination", `Znodes: ${whole(znodes)}. Sessions: ${whole(sessions)}.`));
 }
 
+/** Shows the znode that the URL names, and reads its ancestors again. */
 export function openPage() {
-  if (root) return;
+  if (!root) begin();
+  const [, named = ""] = location.hash.split("/");
+  const path = decodeURIComponent(named) || "/";
+  return path === "/" ? Promise.all([open(root), choose(root)]) : settle(path);
+}
+
+function begin() {
   root = item("/", "/", 1, false);
   byId("znode-tree").append(root);
   byId("znode-tree").addEventListener("keydown", onKey);
@@ -28,8 +35,6 @@ export function openPage() {
     reveal(`/${byId("znode-path").value.trim().split("/").filter(Boolean).join("/")}`);
   });
   root.tabIndex = 0;
-  open(root);
-  choose(root);
 }
 
 /** A znode's URL, relative to /dashboard/. */
@@ -130,6 +135,7 @@ function onKey(event) {
 async function show(path, note = null) {
   const request = ++requests;
   byId("znode-path").value = path;
+  if (location.hash.startsWith("#znodes")) history.replaceState(null, "", path === "/" ? "#znodes" : `#znodes/${encodeURIComponent(path)}`);
   const place = byId("znode");
   try {
     const znode = await ask(path);

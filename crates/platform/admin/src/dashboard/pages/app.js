@@ -1,6 +1,6 @@
 // The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
-import { logInIfNeeded, showAccount } from "./account.js";
+import { checkLogin, showAccount } from "./account.js";
 import { byId, clock, make, say } from "./dom.js";
 import { Events } from "./events.js";
 import { History } from "./figures.js";
@@ -37,6 +37,7 @@ let askedAt = 0;
 let source = null;
 let hidden = null;
 let auditDueAt = 0;
+let firstPage = "cluster";
 
 function connect() {
   askedAt = performance.now();
@@ -52,7 +53,7 @@ function connect() {
 /** Reconnects even after a response that makes the browser give up. */
 function lost() {
   if (source.readyState === EventSource.CLOSED) {
-    logInIfNeeded();
+    checkLogin();
     setTimeout(connect, RETRY_MS);
   }
   setTimeout(watch, 0);
@@ -82,7 +83,7 @@ function watch() {
   const silent = now - heardAt;
   const gone = source?.readyState !== EventSource.OPEN && silent > 1200;
   if (silent < SILENCE_MS && !gone) return;
-  pill("wait", "no connection");
+  tellUnknown("wait", "no connection");
   if (byId("trouble").hidden) tellSilence(Date.now() - silent);
   // A dropped connection looks open forever, since the page never sends on it. `lost` handles
   // closed connections.
@@ -108,9 +109,20 @@ function pill(kind, text) {
   say(health, text);
 }
 
+/** Takes back all that the page has said about the cluster's health. */
+function tellUnknown(kind, word) {
+  pill(kind, word);
+  byId("health").title = "";
+  Object.assign(byId("headline"), { className: "warn" }).dataset.finding = "";
+  say(byId("headline"), "The cluster's health is not known.");
+  say(byId("since"), "");
+  byId("troubles").hidden = true;
+  document.title = `${word} – Quorate`;
+}
+
 /** Shows the problems, the worst as the headline. */
 function tellHealth(cluster) {
-  if (!cluster.health) return pill("warn", "unknown");
+  if (!cluster.health) return tellUnknown("warn", "unknown");
   const found = troubles(cluster);
   const worst = found.find(({ kind }) => kind !== "advice");
   const others = found.filter((it) => it !== worst);
@@ -150,7 +162,7 @@ async function moduleOf(page) {
 
 function render() {
   if (!latest) return;
-  tellHealth(latest);
+  if (byId("trouble").hidden) tellHealth(latest);
   if (current() === "cluster") {
     showServices(byId("services"), summarizeAll(services, latest));
     showTiles(byId("tiles"), history, latest);
@@ -165,7 +177,7 @@ function render() {
 
 function current() {
   const name = location.hash.slice(1).split("/")[0];
-  return LINKS.has(name) ? name : "cluster";
+  return LINKS.has(name) && !LINKS.get(name).hidden ? name : firstPage;
 }
 
 function turnPage() {
@@ -181,14 +193,27 @@ function turnPage() {
   render();
 }
 
+function followCluster() {
+  addEventListener("resize", render);
+  addEventListener(ACTED, () => (auditDueAt = 0));
+  document.addEventListener("visibilitychange", seenOrNot);
+  // A page in the browser's history would otherwise keep one of the six connections to the node.
+  addEventListener("pagehide", () => source.close());
+  addEventListener("pageshow", ({ persisted }) => persisted && connect());
+  setInterval(watch, 1000);
+  connect();
+}
+
+/** A user without the grant `status` sees nothing of the cluster, only what the other grants open. */
+function showOwnPages(user) {
+  firstPage = "access";
+  for (const [name, link] of LINKS) link.hidden = name !== firstPage && !(name === "s3" && hasGrant(user, "s3"));
+  byId("health").remove();
+}
+
+const user = await account();
+if (user.name && !hasGrant(user, "status")) showOwnPages(user);
+else followCluster();
 addEventListener("hashchange", turnPage);
-addEventListener("resize", render);
-addEventListener(ACTED, () => (auditDueAt = 0));
-document.addEventListener("visibilitychange", seenOrNot);
-// A page in the browser's history would otherwise keep one of the six connections to the node.
-addEventListener("pagehide", () => source.close());
-addEventListener("pageshow", ({ persisted }) => persisted && connect());
-setInterval(watch, 1000);
-connect();
 turnPage();
 showAccount(byId("account"));

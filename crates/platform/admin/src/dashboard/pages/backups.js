@@ -7,7 +7,7 @@ import { ask } from "./requests.js";
 /**
  * @typedef {{ started_unix_ms: number, ended_unix_ms: number, node: number, backup: string | null, error: string | null }} Run
  * @typedef {{ repository: string, every_s: number, keep: Record<string, number>, keeps_authority: boolean, next_unix_ms: number,
- *   running_on: number | null, last_success_unix_ms: number | null, limit_rate?: number | null, runs: Run[] }} Schedule
+ *   running_on: number | null, last_success_unix_ms: number | null, limit_rate?: number | null, at_s: number | null, runs: Run[] }} Schedule
  * @typedef {import("./actions.js").Action} Action
  */
 
@@ -40,6 +40,11 @@ function secondOfDay(text) {
   return 3600 * Number(hour) + 60 * Number(minute);
 }
 
+/** @param {Schedule | null} schedule */
+function timeOfDay(schedule) {
+  return typeof schedule?.at_s === "number" ? new Date(1000 * schedule.at_s).toISOString().slice(11, 16) : "";
+}
+
 /** @param {Schedule | null} old @returns {Action} */
 function set(old) {
   /** @type {Record<string, number>} */
@@ -53,7 +58,7 @@ function set(old) {
       { name: "repository", label: "Repository", value: old?.repository, hint: "s3://BUCKET/PREFIX, or the absolute path of a directory that all voters share." },
       { name: "password", label: "Its password", type: "password", optional: true },
       { name: "every", label: "Time between two backups", value: periodOf(old?.every_s ?? SECONDS.d) },
-      { name: "at", label: "Time of day (UTC) from which the periods count", optional: true, hint: "Such as 02:17. By default they count from now." },
+      { name: "at", label: "Time of day (UTC) from which the periods count", value: timeOfDay(old), optional: true, hint: "Such as 02:17. By default they count from now." },
       ...rules.map((name) => /** @type {const} */ ({ name, label: `Keep ${name}`, type: "number", least: 0, value: String(keep[name] ?? 0) })),
       { name: "endpoint", label: "S3 endpoint", optional: true, hint: "This and the following fields are only for s3://." },
       { name: "region", label: "S3 region", optional: true },
@@ -111,7 +116,7 @@ function factsOf(schedule) {
   const { repository, keep, running_on: runningOn, last_success_unix_ms: lastSuccess } = schedule;
   const facts = {
     Repository: repository,
-    Every: periodOf(schedule.every_s),
+    Every: periodOf(schedule.every_s) + (timeOfDay(schedule) && `, counted from ${timeOfDay(schedule)} UTC`),
     Keeps: Object.entries(keep).flatMap(([rule, count]) => (count ? [`${count} ${rule}`] : [])).join(", "),
     "Keeps the authority": schedule.keeps_authority ? "yes" : "no, so clients need new folders after a restore; see “quorate backup authority”",
     "Last success": lastSuccess ? date(lastSuccess) : "none",

@@ -2,6 +2,7 @@
 
 import { bytes, make, say } from "./dom.js";
 
+const INDENTS_MOST = 40;
 /** The format that the user chose last. */
 let form = "text";
 
@@ -37,13 +38,23 @@ export function showData(base64, size) {
   return [make("div", { class: "over" }, make("h3", { text: words }), make("div", { class: "segments", role: "group", "aria-label": "Shown as" }, ...buttons)), data];
 }
 
+/** Indents JSON. It keeps each token as it is, because parsing would round numbers and drop repeated keys. */
 function asJson(text) {
   if (!/^\s*[{[]/.test(text)) return null;
   try {
-    return JSON.stringify(JSON.parse(text), null, 2);
+    JSON.parse(text);
   } catch {
     return null;
   }
+  let depth = 0;
+  const newLine = () => `\n${"  ".repeat(Math.min(depth, INDENTS_MOST))}`;
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") depth += 1;
+    if (token === "}" || token === "]") depth -= 1;
+    if (token === ":") return ": ";
+    if (token === "}" || token === "]") return newLine() + token;
+    return token.trim().length === 1 ? token + newLine() : token.trim();
+  });
 }
 
 /** Formats sixteen bytes per line: offset, hexadecimal and characters. */

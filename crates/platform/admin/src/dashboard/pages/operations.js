@@ -46,6 +46,8 @@ const SENTENCES = [
   ["DELETE /backup/schedule", "removed the backup schedule"],
   ["POST /backup/schedule/run", "asked for a backup"],
   ["POST /backup/finished.*", "finished a backup", "finished # backups"],
+  ["POST /dashboard/edits (?:put|set)_(key|znode) (.*)", "set the $1 $2", "made # edits"],
+  ["POST /dashboard/edits (create|delete)_(key|znode) (.*)", "$1d the $2 $3", "made # edits"],
   ["POST /jobs( .*)?", "submitted a job", "submitted # jobs"],
   ["POST /jobs/(\\d+)/kill", "killed job $1"],
   [`PUT ${S3} CreateBucket`, "created the bucket $1", "created # buckets"],
