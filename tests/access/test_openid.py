@@ -6,7 +6,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -19,9 +18,11 @@ from .sessions import GRANTS, ROLE, Session, aws, error_code, served
 
 pytestmark = pytest.mark.needs(OPENSSL)
 CLIENTS = TARGET / "openid-clients"
-# It prints the id of its access key after each upload. Both SDKs renew a session that has 15 minutes left.
+# It prints the id of its access key after each upload. To spare an hour of waiting, it sees each session 56 minutes older than it is.
 BOTO = """
-import boto3
+import boto3, botocore.credentials, datetime
+now = botocore.credentials._local_now
+botocore.credentials._local_now = lambda: now() + datetime.timedelta(minutes=56)
 session = boto3.Session()
 for key in "ab":
     session.client("s3").put_object(Bucket="photos", Key=key)
@@ -44,8 +45,8 @@ def exchange(cluster, user, token):
 def in_pod(cluster, user, token_file, *command):
     """Runs a program with only the variables of the manual, and returns the access keys that it has used."""
     url = cluster.admin.url("s3")
-    variables = {"AWS_ROLE_ARN": ROLE + user, "AWS_WEB_IDENTITY_TOKEN_FILE": str(token_file), "AWS_ENDPOINT_URL": url, "AWS_REGION": "us-east-1",
-                 "AWS_DEFAULT_REGION": "us-east-1", "AWS_CA_BUNDLE": str(cluster.admin.ca), "AWS_EC2_METADATA_DISABLED": "true"}
+    variables = {"AWS_ROLE_ARN": ROLE + user, "AWS_WEB_IDENTITY_TOKEN_FILE": str(token_file), "AWS_ENDPOINT_URL": url, "AWS_ENDPOINT_URL_STS": url,
+                 "AWS_REGION": "us-east-1", "AWS_DEFAULT_REGION": "us-east-1", "AWS_CA_BUNDLE": str(cluster.admin.ca), "AWS_EC2_METADATA_DISABLED": "true"}
     return run(*command, env=variables).stdout.split()
 
 
@@ -125,9 +126,7 @@ def test_sdks_get_and_renew_sessions_with_a_service_accounts_token(shared, tmp_p
             (tmp_path / account).write_text(kubectl("create", "token", account, "--audience", audience))
         assert exchange(shared, "pod", (tmp_path / "other").read_text()) == "AccessDenied"
         assert exchange(shared, "pod", kubectl("create", "token", "shop")) == "InvalidIdentityToken", f"the audience is the server at {API_PORT}"
-    # A credential that ends soon would need an hour of waiting, so each client's margin is raised instead.
-    eager = "import botocore.credentials as it; it.RefreshableCredentials._advisory_refresh_timeout = 3600\n"
-    for command in (sys.executable, "-c", eager + BOTO), (CLIENTS / "uploader",):
+    for command in (sys.executable, "-c", BOTO), (CLIENTS / "uploader",):
         first, second = in_pod(shared, "pod", tmp_path / "shop", *command)
         assert first != second and first.startswith("QS")
 
@@ -163,5 +162,4 @@ def test_a_person_logs_in_at_a_real_provider_and_uses_all_protocols(shared, admi
         confirm_in_browser(tmp_path, re.search(r"https://\S+", login.stdout.readline())[0])
         assert "has a session of ann" in login.communicate(timeout=60)[0]
     assert len(served(Session.of_folder(shared, "ann", tmp_path / "ann"), shared[1])) == 6
-    time.sleep(1)
-    print(admin.quorate("audit --user ann"))
+    wait_until("a line of each port", lambda: all(f" {it} " in admin.quorate("audit --user ann") for it in ("s3", "webhdfs", "etcd", "zookeeper", "redis")))
