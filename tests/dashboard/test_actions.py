@@ -6,13 +6,14 @@ import re
 import pytest
 
 from tests.access.authority import OPENSSL
+from tests.access.issuer import AUDIENCE, Issuer
 from tests.access.probes import with_token
 from tests.harness import ROOT, Cluster, expect_error, tools, wait_until
 from tests.redis.chains import retry
 from tests.workloads import STORES, Loads
 
 from .guards import replay_changes
-from .pages import MARKUP
+from .pages import MARKUP, wait_for_texts
 
 pytestmark = [pytest.mark.release, pytest.mark.needs(tools.CHROMIUM, OPENSSL)]
 
@@ -53,6 +54,32 @@ def manage_users(console):
     console.act("Remove shop", confirmation="shop")
     assert user.request("GET", "/metrics").status == 401
     console.refused("Remove admin", "last user", confirmation="admin")
+
+
+def manage_issuers(console):
+    issuer = Issuer(console.home / "issuer")
+    keys = (issuer.folder / "jwks.json").read_text()
+    (console.home / "JWKS_FILE").write_text(keys)
+    console.cluster.quorate(f"user add job --inherit --to {console.home}/job")
+    login = f"quorate login job --token-file {issuer.token_file(sub=MARKUP)} --to session"
+    console.open("users")
+    console.refused("Add an issuer", "https://", name="ci", url="issuer.example")
+    console.act("Add an issuer", name="ci", url=issuer.url, audience=AUDIENCE, jwks=keys)
+    console.sees("#issuers", "1, from a file")
+    console.refused("Let job trust an issuer", "CLAIM=VALUE", issuer="ci", claims="sub")
+    console.act("Let job trust an issuer", issuer="ci", claims=f"sub={MARKUP}")
+    console.sees("#users", f"trusts ci sub={MARKUP}")
+    console.check()
+    console.user.shell(login)
+    session = with_token(console.cluster, (console.home / "session/token").read_text().strip())
+    assert session.request("GET", "/grants").status == 200
+    console.act("End the sessions of job")
+    assert session.request("GET", "/grants").status == 401
+    console.act("Remove a trust rule of job")
+    console.user.fails(login, "quorate")
+    console.act("Remove the issuer ci", confirmation="ci")
+    console.sees("#issuers", "There is none")
+    console.cluster.quorate("user remove job")
 
 
 def manage_redis_instances(console):
@@ -143,7 +170,7 @@ def manage_backups(console):
 
 
 @pytest.mark.parametrize("uses_shell", [False, True], ids=["submitted", "as the command shown"])
-@pytest.mark.parametrize("manage", [manage_users, manage_redis_instances, manage_settings, manage_nodes, manage_backups])
+@pytest.mark.parametrize("manage", [manage_users, manage_issuers, manage_redis_instances, manage_settings, manage_nodes, manage_backups])
 def test_actions_work_and_are_guarded(console, manage, uses_shell):
     console.uses_shell = uses_shell
     manage(console)
@@ -193,6 +220,35 @@ def test_the_overview_and_the_audit_log_show_what_was_done(admin, console):
     assert sorted(map(int, numbers)) == list(range(230)), numbers
     console.type("#audit-search", MARKUP)
     console.sees("#audit", f"granted erin etcd:/{MARKUP}")
+
+
+def test_the_audit_page_finds_the_words_that_it_shows(admin, console):
+    admin.shell("quorate user add gone; quorate user remove gone")
+    console.open("s3")
+    console.act("Create a bucket", name="photos")
+    console.run("import('/dashboard/requests.js').then((it) => it.send('PUT', it.path`/dashboard/s3/${'photos/Résumé'}`, 'text')).then(() => 0)")
+    for text, shown in (("Résumé", "uploaded photos/Résumé"), ("photos/", "uploaded photos/Résumé"), ("removed the user", "gone"), ("removed the user gone", "gone")):
+        console.open("audit")
+        console.sees("#audit", "created the bucket")
+        console.type("#audit-search", text)
+        console.sees("#audit", "created the bucket", False)
+        console.sees("#audit", shown)
+
+
+def test_the_access_log_is_searched_on_all_nodes_and_odd_names_stay_text(shared, console):
+    shared.admin.s3().create_bucket(Bucket="odd")
+    reader = shared.add_user("reader", "s3:odd")
+    for node in (1, 2):
+        reader.s3(node).put_object(Bucket="odd", Key=f"{MARKUP}\u202e\n'{node}")
+    wait_until("both lines", lambda: shared.quorate("audit --user reader --path /odd/").count("PutObject") == 2)
+    console.open("audit")
+    console.type("#accesses-form [name=user]", "reader")
+    console.submit("#accesses-form [name=path]", "/odd/")
+    wait_for_texts(console, "#accesses .mono", *(f"PutObject /odd/{MARKUP}\\u{{202e}}\\u{{a}}'{node}" for node in (2, 1)))
+    console.check()
+    console.type("#accesses-form [name=failed]", True)
+    console.click("#accesses-form button")
+    console.sees("#accesses", "No line matches")
 
 
 def test_the_requests_of_each_protocol_reach_its_chart(shared, console):

@@ -80,6 +80,8 @@ const ASSETS: &[Asset] = &[
     asset!("login.html", "text/html"),
     asset!("login.js", "text/javascript"),
     asset!("access.js", "text/javascript"),
+    asset!("accesses.js", "text/javascript"),
+    asset!("issuers.js", "text/javascript"),
     asset!("account.js", "text/javascript"),
     asset!("overview.js", "text/javascript"),
     asset!("capacity.js", "text/javascript"),

@@ -43,6 +43,11 @@ export function flags(values) {
   });
 }
 
+/** The lines of a field that are not empty. @param {string} text */
+export function linesOf(text) {
+  return text.split("\n").map((line) => line.trim()).filter(Boolean);
+}
+
 /** A number, or `undefined` for an empty field. @param {string} text */
 export function numberOf(text) {
   return text ? Number(text) : undefined;

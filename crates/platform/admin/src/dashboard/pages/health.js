@@ -7,8 +7,9 @@
 
 const KINDS = { error: "bad", warning: "warn", advice: "advice" };
 
-/** A node's name keeps its small letter. @param {string} text */
-function sentence(text) {
+/** A node's name keeps its small letter, and a command gets quotes in place of its backticks. @param {string} words */
+function sentence(words) {
+  const text = words.replace(/`([^`]*)`/g, "“$1”");
   return `${/^(n\d|etcd)/.test(text) ? text : text[0].toUpperCase() + text.slice(1)}.`;
 }
 

@@ -47,7 +47,8 @@ const SENTENCES = [
   ["POST /backup/schedule/run", "asked for a backup"],
   ["POST /backup/finished.*", "finished a backup", "finished # backups"],
   ["POST /dashboard/edits (?:put|set)_(key|znode) (.*)", "set the $1 $2", "made # edits"],
-  ["POST /dashboard/edits (create|delete)_(key|znode) (.*)", "$1d the $2 $3", "made # edits"],
+  ["POST /dashboard/edits create_znode (.*)", "created the znode $1", "made # edits"],
+  ["POST /dashboard/edits delete_(key|znode) (.*)", "deleted the $1 $2", "made # edits"],
   ["POST /jobs( .*)?", "submitted a job", "submitted # jobs"],
   ["POST /jobs/(\\d+)/kill", "killed job $1"],
   [`PUT ${S3} CreateBucket`, "created the bucket $1", "created # buckets"],
@@ -82,4 +83,9 @@ export function describe(action) {
   const [, sentence, many] = SENTENCES[at];
   const text = action.replace(PATTERNS[at], sentence);
   return { text: action.includes(" /dashboard/s3/") ? decoded(text) : text, many };
+}
+
+/** The beginnings of the requests whose sentences have this text. @param {string} text */
+export function requestsCalled(text) {
+  return SENTENCES.flatMap(([pattern, sentence]) => (sentence.includes(text) ? pattern.match(/^[\w /]*/) ?? [] : []));
 }

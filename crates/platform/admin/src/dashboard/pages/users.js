@@ -1,11 +1,13 @@
 // The Users page: users, their grants and their further S3 keys.
 
-import { actionButton, buttons, copyable, flags, loader, numberOf, requireUsers } from "./actions.js";
+import { actionButton, buttons, copyable, flags, linesOf, loader, numberOf, requireUsers } from "./actions.js";
 import { byId, date, fillTable, make } from "./dom.js";
+import { describeRule, distrust, logOut, showIssuers, trust } from "./issuers.js";
 import { ask, path } from "./requests.js";
 
 /**
- * @typedef {{ name: string, grants: string[], access_keys: string[], credentials: { expires_unix_s: number }[] }} User
+ * @typedef {{ name: string, grants: string[], access_keys: string[], credentials: { expires_unix_s: number }[], ends_unix_s?: Record<string, number>,
+ *   trust?: import("./issuers.js").Rule[] }} User
  * @typedef {import("./actions.js").Action} Action
  */
 
@@ -15,11 +17,6 @@ const GRANTS = {
   hint: "For example s3:photos, read:etcd:/shop/, redis@cache, files:/data, zookeeper:/app, jobs, status, backup, members or admin.",
 };
 const ONCE = "The secrets are shown only once.";
-
-/** @param {string} text */
-function linesOf(text) {
-  return text.split("\n").map((line) => line.trim()).filter(Boolean);
-}
 
 /** @param {string} name @param {string} text */
 function fileLink(name, text) {
@@ -123,17 +120,24 @@ function remove({ name }) {
 /** @type {import("./actions.js").Columns<User>} */
 const COLUMNS = [
   ["User", ({ name }) => make("b", { text: name })],
-  ["Grants", ({ grants }) => make("span", { class: "bar" }, ...grants.map((text) => make("span", { class: "chip mono", text }))), "wide"],
+  ["Grants and trust rules", ({ grants, trust: rules = [] }) => make("span", { class: "bar" },
+    ...[...grants, ...rules.map((rule) => `trusts ${describeRule(rule)}`)].map((text) => make("span", { class: "chip mono", text }))), "wide"],
   ["Further S3 keys", ({ access_keys: keys }) => String(keys.length || "–"), "right"],
-  ["Certificate expires", ({ credentials }) => date(1000 * Math.max(...credentials.map((it) => it.expires_unix_s)))],
+  ["Next expiry", ({ credentials, ends_unix_s: ends = {} }) => date(1000 * Math.min(Math.max(...credentials.map((it) => it.expires_unix_s)), ...Object.values(ends)))],
   ["", (user) => buttons(
     actionButton("Grant", "admin", grant(user)), user.grants.length > 0 && actionButton("Revoke", "admin", revoke(user)),
     actionButton("Add key", "admin", addKey(user)), user.access_keys.length > 0 && actionButton("End key", "admin", endKey(user)),
-    actionButton("Remove", "admin", remove(user))), "right"],
+    actionButton("Trust", "admin", trust(user.name)), user.trust && actionButton("Distrust", "admin", distrust(user.name, user.trust)),
+    actionButton("End sessions", "admin", logOut(user.name)), actionButton("Remove", "admin", remove(user))), "right"],
 ];
 
 byId("users-actions")?.replaceChildren(actionButton("Add user", "admin", ADD));
 
-export const openPage = loader("users", "admin",
+const showUsers = loader("users", "admin",
   () => requireUsers("users").then(() => ask("GET", "/users")),
   (users) => fillTable(byId("users"), COLUMNS, users, "There is none."));
+
+export function openPage() {
+  showUsers();
+  showIssuers();
+}
