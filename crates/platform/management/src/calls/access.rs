@@ -1,12 +1,36 @@
 //! The calls that collect the access logs and the load by user from all nodes.
 
+use std::collections::BTreeMap;
 use std::io;
 
-use quorate_runtime::cluster::access::{Found, UserUsage};
+use quorate_contracts::NodeId;
+use quorate_runtime::cluster::access::{Filter, Found, Span, UserUsage};
 use quorate_runtime::os::since_boot;
+use serde::{Deserialize, Serialize};
 
 use super::{MemberClient, MemberRequest};
-use crate::api::access::{ByNode, NodeUsage, Search};
+
+/// Each node's answer. It is null if the node is down, or runs an older build.
+pub type ByNode<T> = BTreeMap<NodeId, Option<T>>;
+
+/// A search of all nodes' access logs.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Search {
+    /// What the lines must have.
+    pub filter: Filter,
+    /// What to search of each node's log. The whole log of another node is searched.
+    pub spans: BTreeMap<NodeId, Span>,
+}
+
+/// A node's counters.
+#[derive(Serialize, Deserialize)]
+pub struct NodeUsage {
+    /// The node's own clock, by which rates are computed. It does not jump.
+    pub clock_ms: u64,
+    /// One for each pair of a user and a service.
+    pub users: Vec<UserUsage>,
+}
 
 impl MemberClient {
     /// Searches the access logs of all nodes.

@@ -4,7 +4,7 @@
 //! These calls are used for operations that do not go through the log, such as fetching a member's
 //! status or dashboard data and transferring leadership.
 
-mod access;
+pub(crate) mod access;
 mod backups;
 mod client;
 mod everyone;

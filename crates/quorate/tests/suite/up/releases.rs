@@ -150,7 +150,11 @@ impl<'a> Node<'a> {
         let reads: Vec<(String, String, Value)> = serde_json::from_slice(&reads).unwrap();
         assert!(!reads.is_empty());
         for (kind, request, expected) in reads {
-            let found = self.answer(&kind, &request);
+            let mut found = self.answer(&kind, &request);
+            // Releases before 0.3.0 did not list `default`. Other reads check its keys.
+            if request == "redis list" && !expected.to_string().contains(r#""name":"default""#) {
+                found[0].as_array_mut().unwrap().retain(|instance| instance["name"] != "default");
+            }
             assert!(covers(&found, &expected), "{name}: {request}:\n{found}\nbut was\n{expected}");
         }
         let status = self.output(&["status", "--json"]);
