@@ -96,8 +96,9 @@ def create_empty_files(cluster, count):
 
 
 def footprint(nodes):
-    """The largest resident memory, and the largest data directory."""
-    return max(node.status()["resident_bytes"] for node in nodes), max(sum(it.stat().st_size for it in node.data_dir.rglob("*")) for node in nodes)
+    """The largest resident memory, and the largest data directory. The access log grows with requests up to its own limit, so it is left out."""
+    files = ([it for it in node.data_dir.rglob("*") if it.parent != node.data_dir / "access"] for node in nodes)
+    return max(node.status()["resident_bytes"] for node in nodes), max(sum(it.stat().st_size for it in each) for each in files)
 
 
 @pytest.mark.needs(tools.Program("curl", "curl"))
