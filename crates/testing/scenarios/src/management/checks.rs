@@ -143,7 +143,12 @@ impl Site {
     }
 
     pub(super) fn check_proposal(&self, cluster: &Cluster, at: NodeId, change: &Change) -> Checked {
-        let since = self.asking_since(at);
+        let mut since = self.asking_since(at);
+        // The leader's survey may end on a timer, whose step does not know when the survey began.
+        if let Edit::Role(RoleChange::Demote(_)) = change.edit {
+            let surveyed_at = self.hosts[&at].process.as_ref().and_then(|it| it.surveyed_at);
+            since = surveyed_at.map_or(since, |began| began.min(since));
+        }
         let was = |node, fact| self.checks.held_since(since, node, fact);
         let voters = cluster.placement(at).roster.voters();
         let keeps_majority_without = |node: NodeId| {

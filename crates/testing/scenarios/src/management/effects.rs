@@ -40,6 +40,11 @@ impl Site {
                 if let Call::Roles(RoleRequest::Restart(_)) = call {
                     self.check_restart(cluster, node, to)?;
                 }
+                if let (Call::Roles(RoleRequest::FullReport), Some(process)) =
+                    (&call, self.process(node))
+                {
+                    process.surveyed_at = Some(cluster.now());
+                }
                 self.finish(cluster, node, timeout, done.clone(), None);
                 let answer = async move |callee: &Node| callee.answer(call).await;
                 self.call(cluster, [node, to], Self::reaches, answer, done);

@@ -28,6 +28,8 @@ pub(super) struct Process {
     pub(super) connections: BTreeMap<quorate_sim::ConnectionId, ConnectionId>,
     /// When each request that it works on has begun.
     pub(super) requests: BTreeMap<u64, Time>,
+    /// When it has last asked others for their reports.
+    pub(super) surveyed_at: Option<Time>,
     /// When its lease on the users ends, by its own clock.
     pub(super) lease_until: Time,
     /// The records that were acknowledged before its start, until it has begun to judge clients.

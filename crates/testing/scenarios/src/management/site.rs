@@ -222,6 +222,7 @@ impl Site {
             demand: (0, false),
             demand_changes: 0,
             wake_at: None,
+            surveyed_at: None,
             connections: BTreeMap::new(),
             requests: BTreeMap::new(),
             lease_until: Time::ZERO,
