@@ -205,6 +205,16 @@ def test_the_folder_of_a_login_works_with_the_commands(shared, issuer, tmp_path)
         person.quorate(f"login {user.name} --token-file {issuer.token_file()}")
 
 
+def test_an_administrators_session_applies_a_file_with_a_bucket(shared, issuer, tmp_path):
+    user = new_user(shared)
+    shared.quorate(f"user grant {user.name} admin")
+    shared.quorate(f"login {user.name} --token-file {issuer.token_file()} --to {tmp_path}/session")
+    (tmp_path / "app.toml").write_text("[buckets.applied]\nversioning = true\n")
+    shared.quorate(f"apply {tmp_path}/app.toml --cluster {tmp_path}/session")
+    assert user.s3().get_bucket_versioning(Bucket="applied")["Status"] == "Enabled"
+    assert shared.admin.shell(f". {tmp_path}/session/s3.env; . {user.folder}/s3.env; echo ${{AWS_SESSION_TOKEN-none}}") == "none\n"
+
+
 def test_stored_credentials_end_when_they_expire(shared, tmp_path):
     shared.quorate(f"user add brief --expires 9s --to {tmp_path}/brief " + " ".join(f"--grant '{it}'" for it in GRANTS))
     user = shared.admin.but(name="brief", home=tmp_path).with_folder(tmp_path / "brief")

@@ -27,6 +27,8 @@ pub struct Credentials {
     pub id: String,
     /// Its secret.
     pub secret: String,
+    /// The token of a session.
+    pub token: Option<String>,
     /// The region to sign for.
     pub region: String,
 }
@@ -41,7 +43,13 @@ impl Credentials {
             })
         };
         let region = read("AWS_REGION").unwrap_or_else(|_| "us-east-1".into());
-        Ok(Self { id: read("AWS_ACCESS_KEY_ID")?, secret: read("AWS_SECRET_ACCESS_KEY")?, region })
+        let token = read("AWS_SESSION_TOKEN").ok().filter(|it| !it.is_empty());
+        Ok(Self {
+            id: read("AWS_ACCESS_KEY_ID")?,
+            secret: read("AWS_SECRET_ACCESS_KEY")?,
+            token,
+            region,
+        })
     }
 }
 
@@ -154,9 +162,13 @@ impl Connection {
     ) -> io::Result<http::Request<Body>> {
         let request =
             http::Request::builder().method(method).uri(path).header("host", self.server());
-        let request = header.into_iter().fold(request, |it, (name, value)| it.header(name, value));
+        let Credentials { id, secret, token, region } = &self.credentials;
+        let token = token.as_deref().map(|token| ("x-amz-security-token", token));
+        let request = header
+            .into_iter()
+            .chain(token)
+            .fold(request, |it, (name, value)| it.header(name, value));
         let (mut head, ()) = request.body(()).map_err(io::Error::other)?.into_parts();
-        let Credentials { id, secret, region } = &self.credentials;
         quorate_s3::sign(
             &mut head,
             id,

@@ -244,7 +244,7 @@ unset ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_USER
             format!("export AWS_ENDPOINT_URL={}\n", quoted(&format!("https://{address}")))
         };
         format!(
-            "{}{keys}{S3_REGION}export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
+            "{}unset AWS_SESSION_TOKEN\n{keys}{S3_REGION}export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
             self.locate(),
             ports.clients.get("s3").and_then(|all| all.first()).map(url).unwrap_or_default(),
         )

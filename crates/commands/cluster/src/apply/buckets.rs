@@ -30,7 +30,8 @@ fn credentials(directory: &Path) -> Result<Credentials, Failure> {
     };
     match ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION"].map(value) {
         [Some(id), Some(secret), region] => {
-            Ok(Credentials { id, secret, region: region.unwrap_or("us-east-1".into()) })
+            let token = value("AWS_SESSION_TOKEN");
+            Ok(Credentials { id, secret, token, region: region.unwrap_or("us-east-1".into()) })
         }
         _ => Credentials::from_environment(),
     }

@@ -198,7 +198,7 @@ impl<'a> Node<'a> {
         let app: Value = serde_json::from_slice(&app).unwrap();
         let [id, secret] =
             ["access_key", "secret_key"].map(|it| app[it].as_str().unwrap().to_owned());
-        let credentials = Credentials { id, secret, region: "us-east-1".into() };
+        let credentials = Credentials { id, secret, token: None, region: "us-east-1".into() };
         let mut connection = Connection::new(&self.endpoint(9000), 0, credentials);
         connection.call("GET", target, None, "").await.unwrap().text
     }
