@@ -78,6 +78,18 @@ def dashboard(browser: Browser, out: Path, seconds: int) -> None:
             load.result()
 
 
+def own_pages(browser: Browser, out: Path) -> None:
+    with LocalCluster(1, flags="--secure", compare_digests=False) as cluster, browser.page() as page:
+        cluster.admin.s3().create_bucket(Bucket="photos")
+        user = cluster.add_user("shop", "s3:photos")
+        for key in ("2026/cat.jpg", "2027/dog.jpg", "index.html", "logo.svg"):
+            user.s3().put_object(Bucket="photos", Key=key, Body=bytes(4000 * len(key)))
+        page.log_in(user, "s3/photos/")
+        page.sees("#s3-list", "logo.svg")
+        page.resize(1280, 490)
+        page.screenshot(out / "own-pages.png")
+
+
 def playground_and_player(browser: Browser, out: Path) -> None:
     with LocalCluster(flags="--playground", compare_digests=False) as cluster, browser.page() as page:
         ground = Playground(cluster, page)
@@ -107,4 +119,5 @@ def playground_and_player(browser: Browser, out: Path) -> None:
 if __name__ == "__main__":
     with verdict.judged(), Browser() as chromium:
         dashboard(chromium, Path(sys.argv[1]), int(sys.argv[2]) if sys.argv[2:] else 90)
+        own_pages(chromium, Path(sys.argv[1]))
         playground_and_player(chromium, Path(sys.argv[1]))

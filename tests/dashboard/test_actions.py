@@ -8,6 +8,7 @@ import pytest
 from tests.access.authority import OPENSSL
 from tests.access.issuer import AUDIENCE, Issuer
 from tests.access.probes import with_token
+from tests.backup.targets import BUCKET, second_quorate
 from tests.harness import ROOT, Cluster, expect_error, tools, wait_until
 from tests.redis.chains import retry
 from tests.workloads import STORES, Loads
@@ -175,6 +176,33 @@ def test_actions_work_and_are_guarded(console, manage, uses_shell):
     console.uses_shell = uses_shell
     manage(console)
     replay_changes(console)
+
+
+def test_a_dialog_warns_of_what_the_cluster_cannot_give(shared, console):
+    def warning(title, **values):
+        console.begin(title, **values)
+        text = console.run("document.querySelector('dialog [role=status]').textContent")
+        console.close()
+        return text
+
+    console.open("settings")
+    assert "2 of the 9 nodes" in warning("Set files.replication", value="9") and not warning("Set files.replication", value="2")
+    assert "fewer than three" in warning("Set voters", value="2")
+    shared.quorate("redis create pair --maxmemory 16M --replicas 2")
+    console.open("nodes")
+    wait_until("the warning", lambda: "pair" in warning("Drain n2"))
+    shared.quorate("redis delete pair --yes")
+
+
+def test_backups_are_scheduled_to_s3(console):
+    with second_quorate() as target:
+        key, secret = target.keeper.s3_key
+        console.open("backups")
+        console.act("Schedule backups", repository=f"s3://{BUCKET}/site", password="open sesame", endpoint=target.variables["AWS_ENDPOINT_URL"],
+                    accessKey=key, secretKey=secret, ca=target.keeper.ca.read_text())
+        console.sees("#backup-runs", "verified")
+        assert target.sizes("site/") and secret not in console.text("main") + json.dumps(console.audit())
+        console.act("Remove the schedule")
 
 
 def test_pages_and_buttons_name_the_missing_grant(shared, console):

@@ -172,6 +172,17 @@ def test_a_failed_leader_is_shown(shared, page, fault, limit_s):
     page.wait("the node's return", "!document.querySelector('#picture .gone')")
 
 
+def test_without_a_majority_no_node_is_said_to_serve(shared, page):
+    open_page(page, "cluster", shared[1])
+    page.sees("#troubles [data-finding=backup_old] a[href='#backups']", "Backups")
+    with faults.killed(shared[2], shared[3]):
+        wait_for_texts(page, "#nodes .pill", "no majority", "down", "down")
+        page.sees("#troubles [data-finding=node_down]", "do not answer. Start them")
+        text = page.text("#page-cluster")
+        assert "“quorate recover --help”" in text and "`" not in text and "Only 0" not in text
+    shared.wait_until_healthy()
+
+
 @pytest.fixture
 def terminal():
     return Terminal()

@@ -28,7 +28,7 @@ const NOTHING: Span = Span { start: 0, end: Some(0) };
   quorate audit --user shop --since 1h
   quorate audit --path /photos/cat.jpg          who has read or changed this object?
   quorate audit --failed --follow
-  quorate audit --since 7d --json >week.jsonl")]
+  quorate audit --since 7d --json")]
 pub struct Audit {
     /// Only this user's lines
     #[arg(long, value_name = "NAME")]

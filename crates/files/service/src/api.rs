@@ -2,7 +2,7 @@
 #![expect(missing_docs, reason = "the dashboard's routes are internal")]
 
 use quorate_contracts::admin::Raw;
-use quorate_runtime::cluster::users::{ADMIN, BACKUP, STATUS};
+use quorate_runtime::cluster::users::{ADMIN, BACKUP};
 
 quorate_contracts::admin_routes! {
     pub const ROUTES;
@@ -15,10 +15,9 @@ quorate_contracts::admin_routes! {
     /// Applies a restore's edits in order. Each is `size 4, replication 2, length 8`, the edit, its bytes.
     WRITE = POST "/backup/files/write", Grant(ADMIN), Change, Raw => Raw;
 
-    // Non-admins see only the health.
-    ROOT = GET "/dashboard/webhdfs/v1/", Grant(STATUS), Read;
-    FILE = GET "/dashboard/webhdfs/v1/{*path}", Grant(ADMIN), Read;
-    // The handlers check the user's grants for S3.
+    // The handlers check the user's grants for files and for S3.
+    ROOT = GET "/dashboard/webhdfs/v1/", User, Read;
+    FILE = GET "/dashboard/webhdfs/v1/{*path}", User, Read;
     BUCKETS = GET "/dashboard/s3/", User, Read;
     S3_GET = GET "/dashboard/s3/{target}", User, Read;
     S3_PUT = PUT "/dashboard/s3/{target}", User, Change, Raw => Raw;

@@ -12,6 +12,7 @@ use hyper::Request;
 use quorate_files::Removal;
 use quorate_files::webhdfs::{FileAccess, Grant};
 use quorate_namespace::{Command, Extent};
+use quorate_runtime::cluster::users::User;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::data_path::Shared;
@@ -37,6 +38,7 @@ pub(crate) struct FileReply {
 /// A request to the file service. An empty `user` means the superuser.
 pub(crate) enum FileCommand {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
+    ReadAs { user: Arc<User>, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     S3 { call: Box<(DashboardUser, Request<Body>)>, answer: Answer<Response> },
     Grant { user: String, answer: Answer<Grant> },
     WouldLoseData { removal: Removal, answer: Answer<bool> },
@@ -71,6 +73,12 @@ impl FileSystem {
         let request = Request::builder().method(method).uri(target).body(body);
         let request = Box::new(request.map_err(io::Error::other)?);
         self.send(|answer| FileCommand::Call { user: user.into(), request, answer }).await
+    }
+
+    /// Makes a GET request for a user of the dashboard, whose grants and permissions apply.
+    pub(crate) async fn read_as(&self, user: Arc<User>, target: &str) -> io::Result<FileReply> {
+        let request = Box::new(Request::get(target).body(Bytes::new()).map_err(io::Error::other)?);
+        self.send(|answer| FileCommand::ReadAs { user, request, answer }).await
     }
 
     /// Makes an S3 request for a user of the dashboard.

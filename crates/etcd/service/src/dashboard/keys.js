@@ -3,6 +3,7 @@
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, rights, send } from "./edits.js";
+import { account, hasGrant, scopesOf } from "./requests.js";
 import { summarizeGroup, withFindings } from "./services.js";
 import { fetchWithKey } from "./session.js";
 import { askWatches } from "./watches.js";
@@ -21,7 +22,11 @@ export function summarize(cluster) {
   return withFindings("etcd", cluster, summarizeGroup(cluster, "kv", `Keys: ${whole(keys)}. Leases: ${whole(leases)}.`));
 }
 
+export const GRANT = "etcd";
+
 export function openPage() {
+  const [, named] = location.hash.split("/");
+  if (named !== undefined) byId("keys-prefix").value = decodeURIComponent(named);
   if (!begun) {
     begun = true;
     byId("keys-form").addEventListener("submit", (event) => {
@@ -32,7 +37,11 @@ export function openPage() {
     byId("keys-back").addEventListener("click", () => turn(null));
     actions(byId("keys-actions"), [["New key", showCreateForm]]);
   }
-  list();
+  account().then((user) => {
+    byId("keys-prefix").value ||= scopesOf(user, GRANT)[0] ?? "";
+    byId("keys-others").hidden = user.has_users && !hasGrant(user, "admin");
+    list();
+  });
 }
 
 /** The selected revision; 0 is the newest. */
@@ -40,15 +49,14 @@ function revision() {
   return Math.max(0, Math.floor(Number(byId("keys-revision").value) || 0));
 }
 
-async function ask(kind, key, at = revision(), query = "") {
-  const answer = await fetchWithKey(`/dashboard/${kind}/${at}/${encodeURIComponent(key)}${query}`);
-  return answer.json();
+/** A key or a prefix is sent in the query, because a browser resolves `..` in a path. `raw` has it in base64 already. */
+function placeOf(key, raw) {
+  return `-?raw=${raw || pack(new TextEncoder().encode(key)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}`;
 }
 
-/** The key is sent in the query, because a browser resolves `..` in a path. */
-function askKey(key, at, raw = null) {
-  const encoded = pack(new TextEncoder().encode(key)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
-  return ask("key", "-", at, `?raw=${raw || encoded}`);
+async function ask(kind, key, at, { raw, from } = {}) {
+  const answer = await fetchWithKey(`/dashboard/${kind}/${at}/${placeOf(key, raw)}${from ? `&from=${from}` : ""}`);
+  return answer.json();
 }
 
 /** Shows the list from its beginning. */
@@ -59,7 +67,7 @@ async function list() {
     first = { ...told, prefix, at: at || told.revision };
     turned = [{ from: null, before: 0 }];
     show(first);
-    showWatched(first);
+    if (!byId("keys-others").hidden) showWatched(first);
   } catch {
     say(byId("keys-note"), "The node did not respond. Try again.");
   }
@@ -70,7 +78,7 @@ async function turn(next) {
   const parts = next ? [...turned, next] : turned.slice(0, -1);
   const { from } = parts.at(-1);
   try {
-    const told = from ? await ask("keys", first.prefix, first.at, `?from=${from}`) : first;
+    const told = from ? await ask("keys", first.prefix, first.at, { from }) : first;
     if (!told.error) turned = parts;
     show(told);
   } catch {
@@ -110,12 +118,12 @@ function show(told) {
   fillTable(byId("keys"), COLUMNS, told.keys ?? [], told.error ? "Nothing is shown." : "No keys have this prefix.");
   fillTable(byId("leases"), LEASES, told.leases ?? [], told.error ? "Nothing is shown." : "There are no leases.");
   showTurns(told);
-  say(byId("leases-note"), told.error ? "" : count(told.leases_total, told.leases.length, "granted"));
+  say(byId("leases-note"), !told.leases ? "" : count(told.leases_total, told.leases.length, "granted"));
 }
 
 /** Shows the watches, on all nodes, that overlap the listed prefix. */
 async function showWatched(list) {
-  const { lists, total, silence } = list.error ? { lists: [] } : await askWatches(`keys/${encodeURIComponent(list.prefix)}`);
+  const { lists, total, silence } = list.error ? { lists: [] } : await askWatches(`keys/${placeOf(list.prefix)}`);
   if (list !== first) return;
   const watched = lists.flatMap(({ node, watches }) => watches.map((watch) => ({ ...watch, node })));
   watched.sort((a, b) => (a.key > b.key) - (a.key < b.key));
@@ -157,7 +165,7 @@ async function choose({ key, raw }) {
 /** Shows a key's value with `note` above it. `raw` holds the bytes of a key that is not UTF-8. */
 async function open(key, note = null, raw = null) {
   const request = ++requests;
-  const told = await askKey(key, revision(), raw).catch(() => ({ error: "The node did not respond. Try again." }));
+  const told = await ask("key", key, revision(), { raw }).catch(() => ({ error: "The node did not respond. Try again." }));
   if (request !== requests) return;
   const work = make("div", { class: "bar actions" });
   const head = make("div", { class: "title" }, make("h2", { class: "mono", text: key }), work);
@@ -193,7 +201,7 @@ function change({ key, value, mod_revision: changed }) {
     return result;
   };
   const newest = async () => {
-    const kv = (await askKey(key, 0)).keys?.[0];
+    const kv = (await ask("key", key, 0)).keys?.[0];
     [changed, before] = [kv?.mod_revision ?? 0, unpack(kv?.value)];
     return before;
   };

@@ -30,31 +30,36 @@ pub(crate) struct ReadContext {
     pub(crate) all: bool,
 }
 
-/// Decodes a binary query parameter: `from` (a page cursor) or `raw` (a key that is not UTF-8).
+/// Decodes a binary query parameter: `from` (a page cursor) or `raw` (a key or a prefix).
 pub(super) fn named(name: &str, query: Option<&str>) -> Option<Vec<u8>> {
-    CURSOR.decode(query?.strip_prefix(name)?.strip_prefix('=')?).ok()
+    let value = query?.split('&').find_map(|it| it.strip_prefix(name)?.strip_prefix('='))?;
+    CURSOR.decode(value).ok()
 }
 
-/// Returns one page of the keys that have this prefix, without their values. The result also
-/// includes the leases and a cursor for the next page.
-pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: ReadContext, store: &Store) -> Value {
+/// Returns one page of the keys that have this prefix, without their values, and a cursor for
+/// the next page.
+pub(super) fn list(prefix: &[u8], from: Option<&[u8]>, at: ReadContext, store: &Store) -> Value {
     // The API rejects an empty key, so a range over all keys starts at "\0".
-    let first = if prefix.is_empty() { b"\0".as_slice() } else { prefix.as_bytes() };
+    let first = if prefix.is_empty() { b"\0".as_slice() } else { prefix };
     let request = RangeRequest {
         key: from.unwrap_or(first).to_vec().into(),
-        range_end: prefix_end(prefix.as_bytes()).into(),
+        range_end: prefix_end(prefix).into(),
         revision: at.revision,
         limit: KEYS_MAX,
         keys_only: true,
         ..RangeRequest::default()
     };
-    let mut json_answer = read(store, &request, at);
-    if json_answer["error"].is_null() {
+    read(store, &request, at)
+}
+
+/// Adds the leases to a page of keys.
+pub(super) fn with_leases(mut page: Value, store: &Store) -> Value {
+    if page["error"].is_null() {
         let leases = store.leases().take(LEASES_MAX);
-        json_answer["leases"] = leases.map(|(id, ttl)| lease(id, ttl, store)).collect();
-        json_answer["leases_total"] = store.leases().len().into();
+        page["leases"] = leases.map(|(id, ttl)| lease(id, ttl, store)).collect();
+        page["leases_total"] = store.leases().len().into();
     }
-    json_answer
+    page
 }
 
 fn lease(id: LeaseId, ttl: i64, store: &Store) -> Value {
@@ -153,7 +158,7 @@ mod tests {
     }
 
     fn listed_from(prefix: &str, from: &Cursor, at: ReadContext, store: &Store) -> Value {
-        list(prefix, from.as_deref(), at, store)
+        with_leases(list(prefix.as_bytes(), from.as_deref(), at, store), store)
     }
 
     fn listed(prefix: &str, revision: i64, store: &Store) -> Value {

@@ -5,6 +5,7 @@
 import { pack, showData } from "./data.js";
 import { byId, bytes, fillTable, make, say, span, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";
+import { account, scopesOf } from "./requests.js";
 import { withFindings } from "./services.js";
 import { fetchWithKey } from "./session.js";
 
@@ -79,6 +80,8 @@ function summarizeUse(cluster) {
   return { state: "healthy", text: `${count(master.files, "file")} with ${bytes(master.bytes)}.` };
 }
 
+export const GRANT = "files";
+
 export function openPage() {
   browsed = "";
   byId("files-refresh")?.addEventListener("click", browse);
@@ -94,6 +97,12 @@ export function updatePage(cluster) {
   s3Address = cluster.nodes.map(({ ports }) => ports?.s3?.address).find(Boolean) ?? "";
   if (isServing && isHealthDue) updateHealth();
   if (isServing && browsed !== location.hash) browse();
+}
+
+/** For a user who does not see the cluster's state. */
+export function updateOwnPage() {
+  byId("files-browser")?.removeAttribute("hidden");
+  if (browsed !== location.hash) browse();
 }
 
 async function updateHealth() {
@@ -141,7 +150,8 @@ async function browse() {
   const address = (browsed = location.hash);
   const [path, after = ""] = address.slice("#files".length).split("?").map(decode);
   const names = path.split("/").filter(Boolean);
-  const content = await showPath(`/${names.join("/")}`, after).catch((error) => [make("p", { class: "error", text: error.message })]);
+  const tops = names.length ? [] : await grantedDirectories();
+  const content = tops.length ? [table([["Your directories", (top) => link(top, top)]], tops, "")] : await showPath(`/${names.join("/")}`, after).catch((error) => [make("p", { class: "error", text: error.message })]);
   if (address !== browsed) return;
   // Move the focus, because the link that the user followed is about to be replaced.
   if (document.activeElement?.matches("#files-browser a")) byId("files-path")?.focus();
@@ -149,6 +159,14 @@ async function browse() {
   byId("files-path")?.replaceChildren(link("Root", ""), ...crumbs);
   byId("files-content")?.replaceChildren(...content);
   say(byId("files-s3"), s3Address && describeInS3(names));
+}
+
+/** The directories of a user who may not list the root. */
+async function grantedDirectories() {
+  const user = await account();
+  const scopes = scopesOf(user, GRANT);
+  const hasHome = user.grants?.some((grant) => grant.startsWith(`${GRANT}:`));
+  return scopes.length && hasHome ? [...new Set([...scopes, `/user/${user.name}`])] : scopes;
 }
 
 /** Says what a path is to clients of S3. @param {string[]} names */

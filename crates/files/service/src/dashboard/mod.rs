@@ -9,11 +9,13 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use quorate_admin::{ApiError, Dashboard, Serve};
+use quorate_runtime::cluster::users::STATUS;
 use quorate_runtime::config::Caller;
 
 use super::adapter::GROUP;
 use super::queries::HandleRequest;
 use crate::api;
+use crate::http::scope::GRANT;
 
 /// The health request, which is the only request that does not reveal file names or contents.
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
@@ -28,18 +30,22 @@ async fn read(
     uri: Uri,
 ) -> Result<Response, ApiError> {
     let target = uri.path_and_query().and_then(|it| it.as_str().strip_prefix("/dashboard"));
-    let Some(target) = target.filter(|target| *target == HEALTH || dashboard.has_all(&caller))
-    else {
-        let text =
-            r#"{"error":"files are shown only to those who have the grant or the role `admin`"}"#;
-        return Ok((StatusCode::FORBIDDEN, text).into_response());
+    let target = target.unwrap_or_default();
+    let user = match &caller.user {
+        _ if target == HEALTH && caller.has(STATUS) || dashboard.has_all(&caller) => None,
+        Some(user) if user.may_enter(GRANT.name) => Some(user.clone()),
+        Some(_) => return Err(ApiError::forbidden("files are shown only with the grant `files`")),
+        None => return Err(ApiError::forbidden("files are shown only to an admin of this port")),
     };
     dashboard.check_shows_data()?;
     let Some(files) = dashboard.admin().query(GROUP, HandleRequest).await? else {
         return Err(ApiError::not_found("there is no such file"));
     };
-    let reply =
-        files.call("", "GET", target, Bytes::new()).await.map_err(|_| ApiError::unanswered())?;
+    let reply = match user {
+        Some(user) => files.read_as(user, target).await,
+        None => files.call("", "GET", target, Bytes::new()).await,
+    };
+    let reply = reply.map_err(|_| ApiError::unanswered())?;
     // These headers prevent the browser from running a stored HTML file under the dashboard's
     // origin.
     let no_sniffing = [

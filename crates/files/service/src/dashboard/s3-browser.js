@@ -1,8 +1,8 @@
 // Lists the buckets, or one folder of a bucket. The URL fragment `#s3/BUCKET/PREFIX` selects the folder.
 
 import { actionButton, loader } from "./actions.js";
-import { byId, make, say } from "./dom.js";
-import { account } from "./requests.js";
+import { byId, fillTable, make, say } from "./dom.js";
+import { account, scopesOf } from "./requests.js";
 import { CREATE, showBuckets, switchVersioning } from "./s3-buckets.js";
 import { showObjects, upload } from "./s3-objects.js";
 import { hashOf, listBuckets, listObjects, versioningOf } from "./s3-requests.js";
@@ -38,6 +38,12 @@ async function fetchPage() {
     const { buckets, next } = await listBuckets(filter.value, start);
     return { next, show: () => showBuckets(byId("s3-list"), buckets) };
   }
+  // A user whose grants begin further down cannot list this folder, so the page leads there.
+  const here = `${bucket}/${folder}${filter.value}`;
+  const scopes = scopesOf(await account(), "s3").map((scope) => (scope.includes("/") ? scope : `${scope}/`));
+  const below = scopes.some((scope) => here.startsWith(scope)) ? [] : scopes.filter((scope) => scope.startsWith(here));
+  const linkOf = (/** @type {string} */ scope) => make("a", { href: hashOf(bucket, scope.slice(bucket.length + 1)), text: scope });
+  if (below.length) return { show: () => fillTable(byId("s3-list"), [["Your grants begin at", linkOf]], below, "") };
   const place = { bucket, prefix: folder + filter.value, versions: versions.checked };
   // A user with a narrow grant may list objects, and not read the bucket's settings.
   const [{ items, next }, versioning] = await Promise.all([listObjects(place, start), versioningOf(bucket).catch(() => undefined)]);

@@ -10,6 +10,8 @@ export function summarize(cluster) {
   return files.state === "healthy" ? { state: "healthy", text: "It serves the files as objects." } : files;
 }
 
+export const GRANT = "s3";
+
 export function openPage() {
   import("./s3-browser.js").then(({ browse }) => browse());
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http_body::Body;
 use quorate_admin::ApiError;
 use quorate_files::webhdfs::{Context, Grant, Request};
+use quorate_runtime::cluster::users::User;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
@@ -37,7 +38,14 @@ pub(crate) async fn serve_services(
         let api = api.clone();
         match command {
             FileCommand::Call { user, request, answer } => {
-                spawn_local(async move { _ = answer.send(call(&api, &user, *request).await) });
+                spawn_local(
+                    async move { _ = answer.send(call(&api, &user, None, *request).await) },
+                );
+            }
+            FileCommand::ReadAs { user, request, answer } => {
+                spawn_local(async move {
+                    _ = answer.send(call(&api, &user.name, Some(&user), *request).await);
+                });
             }
             FileCommand::S3 { call, answer } => {
                 let (user, request) = *call;
@@ -68,15 +76,24 @@ pub(crate) async fn serve_services(
     }
 }
 
-async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::Result<FileReply> {
+/// With `confined`, the request must stay within that user's grants.
+async fn call(
+    api: &Rc<Api>,
+    user: &str,
+    confined: Option<&User>,
+    request: hyper::Request<Bytes>,
+) -> io::Result<FileReply> {
     let target = format!("{}&data=true", request.uri());
-    let operation = Request::parse(request.method().as_str(), &target).operation(Context {
+    let mut operation = Request::parse(request.method().as_str(), &target).operation(Context {
         caller: api.access.trusted(user),
         unix_ms: unix_ms().cast_signed(),
         tls: false,
         host: "localhost",
         settings: &api.settings(),
     });
+    if let Some((user, users)) = confined.zip(api.access.users.as_ref()) {
+        operation = super::scope::confine(operation, user, users.refusals());
+    }
     let mut source = RequestBody::whole(request.into_body());
     let reply = execute(api, operation, &mut source, b"").await;
     let (head, mut content) = reply.unwrap_or_else(|refusal| buffered(refusal, b"")).into_parts();

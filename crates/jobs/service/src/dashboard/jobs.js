@@ -1,8 +1,9 @@
 // The Jobs page: the list of jobs, and one job's attempts on a timeline with a row for each slot.
 
 import { byId, clock, draw, fillTable, make, say, span, whole } from "./dom.js";
+import { account, hasGrant, send } from "./requests.js";
 import { withFindings } from "./services.js";
-import { fetchWithKey, withTicket } from "./session.js";
+import { fetchWithKey } from "./session.js";
 
 /**
  * @typedef {{ total: number, done: number }} Tasks
@@ -23,6 +24,7 @@ const COLOURS = {
 const [WIDTH, LEFT, TOP, ROW] = [1100, 48, 30, 22];
 /** A timeline with more rows shows only the nodes that need attention most. */
 const ROWS_MAX = 32;
+const LOGS_MAX = 500;
 const SETBACKS = ["failed", "lost", "output_lost"];
 const LOCALITY = [["Data-local map tasks", "on a node with their input"], ["Rack-local map tasks", "in its rack"], ["Other local map tasks", "elsewhere"]];
 /** @type {[string, (job: Job) => string | Node, string?][]} */
@@ -63,6 +65,13 @@ export function updatePage(cluster) {
   else if (Date.now() >= shown.nextLoad) refresh(note);
 }
 
+/** For a user who does not see the cluster's state, nor the jobs of others. */
+export function updateOwnPage() {
+  if (Date.now() >= shown.nextLoad) refresh("");
+}
+
+export const GRANT = "jobs";
+
 /** Selects the job that the URL names. */
 export function openPage() {
   const id = Number(location.hash.split("/")[1]) || 0;
@@ -89,8 +98,10 @@ async function get(path) {
 }
 
 async function load() {
+  const viewer = await account();
   /** @type {Job[]} */
-  const jobs = (await get("/jobs")).reverse();
+  const all = await get("/jobs");
+  const jobs = all.reverse().filter(({ user }) => hasGrant(viewer, "status") || user === viewer.name);
   const job = jobs.find(({ id }) => id === shown.id) ?? jobs[0];
   const now = { list: JSON.stringify(jobs), job: JSON.stringify(job) };
   if (now.list !== shown.list) fillTable(byId("jobs-list"), COLUMNS, jobs, "No job has run yet.");
@@ -107,16 +118,43 @@ function fraction({ done, total }) {
 function showJob(attempts, job) {
   byId("jobs-detail")?.removeAttribute("hidden");
   say(byId("jobs-title"), `Job ${job.id}${job.name && `: ${job.name}`}`);
-  say(byId("jobs-facts"), `${fraction(job.maps)} maps and ${fraction(job.reduces)} reduces in ${span(job.elapsed_ms)}; ${job.state}. Each bar is an attempt, and links to its log.`);
+  say(byId("jobs-facts"), `${fraction(job.maps)} maps and ${fraction(job.reduces)} reduces in ${span(job.elapsed_ms)}; ${job.state}. Each bar is an attempt; click it for its log.`);
   const failure = job.cause ? [make("p", { text: describe(job.cause) }), make("pre", { class: "scroll", text: job.cause.failure?.stderr ?? "" })] : [];
   byId("jobs-failure")?.replaceChildren(...failure);
   const nodes = nodesOf(job, attempts);
   say(byId("jobs-spread"), spread(job, attempts, nodes.length));
   showTimeline(job, nodes);
+  offerLogs(job, attempts);
   const counters = Object.entries(job.counters).flatMap(([group, all]) => Object.entries(all).map(([name, value]) => [group, name, whole(value)]));
   /** @type {[string, (row: string[]) => string, string?][]} */
   const columns = [["Group", (row) => row[0]], ["Counter", (row) => row[1]], ["Value", (row) => row[2], "right"]];
   fillTable(byId("jobs-counters"), columns, counters, "There are no counters.");
+}
+
+/** Lists the attempts for the keyboard, the failed ones first. @param {Job} job @param {Attempt[]} attempts */
+function offerLogs(job, attempts) {
+  const list = /** @type {HTMLSelectElement} */ (byId("jobs-attempt"));
+  const chosen = attempts.find(({ id }) => id === list.value);
+  const listed = [...attempts].sort((a, b) => Number(!a.failure) - Number(!b.failure)).slice(0, LOGS_MAX);
+  const options = [...new Set([...listed, chosen ?? []].flat())].map(({ id, state }) => new Option(`${id}, ${state.replace("_", " ")}`, id, false, id === chosen?.id));
+  list.replaceChildren(new Option("Choose an attempt", ""), ...options);
+  list.onchange = () => showLog(job.id, list.value);
+  if (!chosen) showLog(job.id, "");
+}
+
+/** @param {number} job @param {string} attempt */
+async function showLog(job, attempt) {
+  const [list, place] = [/** @type {HTMLSelectElement} */ (byId("jobs-attempt")), byId("jobs-log")];
+  if (![...list.options].some(({ value }) => value === attempt)) list.append(new Option(attempt, attempt));
+  list.value = attempt;
+  place?.replaceChildren();
+  if (!attempt) return;
+  const log = await send("GET", `/jobs/${job}/logs/${attempt}`).then((answer) => answer.text()).then(
+    (text) => (text ? make("pre", { class: "data mono", tabindex: 0, text }) : make("p", { class: "soft", text: "The attempt has written nothing to its log." })),
+    (error) => make("p", { class: "error", text: error.message }));
+  if (list.value !== attempt) return;
+  place?.replaceChildren(log);
+  place?.scrollIntoView({ block: "nearest" });
 }
 
 /** Summarizes where the attempts ran, and how many went wrong. @param {Job} job @param {Attempt[]} attempts @param {number} nodes */
@@ -196,13 +234,11 @@ function timeline(job, rows) {
     for (const attempt of row) {
       const width = Math.max(1, x(attempt.ended_ms ?? end) - x(attempt.started_ms) - 1);
       const bar = draw("rect", { x: x(attempt.started_ms), y, width, height: ROW - 4, rx: 2, fill: `var(${COLOURS[category(attempt)]})` });
-      const href = `/jobs/${job.id}/logs/${attempt.id}`;
-      const link = draw("a", { href, tabindex: attempt.failure ? 0 : -1 }, draw("title", { text: describe(attempt) }), bar);
-      link.addEventListener("click", async (/** @type {Event} */ event) => {
+      const click = (/** @type {Event} */ event) => {
         event.preventDefault();
-        location.assign(await withTicket(href));
-      });
-      picture.append(link);
+        showLog(job.id, attempt.id);
+      };
+      picture.append(draw("a", { href: `#jobs/${job.id}`, tabindex: -1, click }, draw("title", { text: describe(attempt) }), bar));
     }
   });
   return picture;

@@ -23,7 +23,9 @@ pub struct Page {
     /// The page's JavaScript module, which exports either `openPage` or `updatePage`. `openPage`
     /// runs each time the user opens the page. While the page is open, `updatePage` is called with
     /// each update of the cluster's state. The module also exports `summarize` for the overview
-    /// page (`pages/services.js`).
+    /// page (`pages/services.js`). If it exports its service's `GRANT`, users with only that grant see the
+    /// page too, without its elements of the class `of-cluster`. For them, `updateOwnPage` is called
+    /// each second in place of `updatePage`.
     pub script: &'static str,
 }
 

@@ -6,7 +6,7 @@
 //! members' status and time series as server-sent events.
 //!
 //! The pages' actions use the routes that the command line uses. Of znodes and keys, the dashboard
-//! shows only world-readable data, because its users have not authenticated with the services.
+//! shows only world-readable data within the user's grants, because its users have not authenticated with the services.
 //! Data written by clients is sent to the browser as JSON and inserted into the page as
 //! plain text. The Content Security Policy allows only the scripts that are embedded in the binary.
 
@@ -31,7 +31,7 @@ use quorate_contracts::GroupId;
 use quorate_management::api::CLIENTS;
 use quorate_runtime::catalog::edits::{Author, EditError};
 use quorate_runtime::catalog::query::{Query, Watched};
-use quorate_runtime::cluster::users::{ADMIN, STATUS};
+use quorate_runtime::cluster::users::{ADMIN, Mode, STATUS, Scope};
 use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -188,6 +188,18 @@ impl Dashboard {
     /// a backup contains all data anyway.
     pub fn has_all(&self, caller: &Caller) -> bool {
         self.admin.may_back_up && caller.role == Role::Admin
+    }
+
+    /// The part of a service's data that the caller may read. A port that has roles and no users
+    /// shows its viewers whatever needs no credential.
+    pub fn readable(&self, caller: &Caller, service: &str) -> Result<Scope, ApiError> {
+        let scope = match &caller.user {
+            Some(user) => user.reach(service, Mode::Read),
+            None => (caller.has(ADMIN) || self.guarded && !self.has_users).then_some(Scope::All),
+        };
+        let name = &caller.name;
+        let cause = || format!("this needs the grant `{service}`, which {name} does not have");
+        scope.ok_or_else(|| ApiError::forbidden(cause()))
     }
 
     /// Whether admins may edit the displayed data.

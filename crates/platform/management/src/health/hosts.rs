@@ -65,16 +65,16 @@ fn examine_level<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
 
 fn examine_silent<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     let silent = || cluster.nodes.iter().filter(|node| !node.is_removed && node.status.is_none());
-    for (is_worker, kind, next) in [
-        (false, "", "start it; if its host is lost, see `quorate invite --help`"),
-        (true, "worker ", "start it; if its host is lost, run `quorate node remove`"),
-    ] {
+    for (is_worker, kind, if_lost) in
+        [(false, "", "see `quorate invite --help`"), (true, "worker ", "run `quorate node remove`")]
+    {
         let ids = silent().filter(|it| it.is_worker == is_worker).filter_map(|it| it.id);
-        let cause = match Vec::from_iter(ids)[..] {
+        let (cause, start) = match Vec::from_iter(ids)[..] {
             [] => continue,
-            [id] => format!("{kind}{id} does not answer"),
-            ref ids => format!("{} do not answer", names(ids)),
+            [id] => (format!("{kind}{id} does not answer"), "it; if its"),
+            ref ids => (format!("{} do not answer", names(ids)), "them; if a"),
         };
+        let next = format!("start {start} host is lost, {if_lost}");
         let services = cluster.replicated_services().filter(|_| !is_worker);
         found.about(services, |found| found.add(Name::NodeDown, cause, next));
     }

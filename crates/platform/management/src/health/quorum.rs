@@ -73,8 +73,10 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
         let next = "keep it running, and start or remove the voters that are down";
         found.add(Name::NoMajority, cause, next);
     } else if !is_available && !is_parked {
-        let cause =
-            format!("only {working} of {} voters serve, so no write can commit", judged.len());
+        let cause = match working {
+            0 => "no voter has a leader and serves, so no write can commit".into(),
+            _ => format!("only {working} of {} voters serve, so no write can commit", judged.len()),
+        };
         let next =
             "start or connect the others; if they are lost for good, see `quorate recover --help`";
         found

@@ -98,4 +98,4 @@ const COLUMNS = [
 
 byId("redis-named-actions")?.replaceChildren(actionButton("Create instance", "admin", CREATE));
 
-export const showInstances = loader("redis-named", "status", () => ask("GET", "/redis/instances"), (all) => fillTable(byId("redis-named"), COLUMNS, all, "There is none."));
+export const showInstances = loader("redis-named", "", () => ask("GET", "/redis/instances"), (all) => fillTable(byId("redis-named"), COLUMNS, all, "There is none."));

@@ -24,6 +24,8 @@ const FIGURES = [
   ["Keys", "keys", whole], ["Memory", "memory_bytes", bytes], ["Clients", "connections", whole],
 ];
 
+export const GRANT = "redis";
+
 export function openPage() {
   import("./redis-instances.js").then(({ showInstances }) => showInstances());
 }

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::NodeId;
-use quorate_runtime::cluster::users::{ADMIN, BACKUP, Grant, STATUS};
+use quorate_runtime::cluster::users::{ADMIN, BACKUP, Grant};
 use serde::{Deserialize, Serialize};
 
 use super::{Described, Options};
 
 quorate_contracts::admin_routes! {
     pub const ROUTES;
-    /// The Redis instances and their shards.
-    LIST = GET "/redis/instances", Grant(STATUS), Status, () => Vec<Described>;
+    /// The Redis instances and their shards: all with the grant `status`, and otherwise those that the user may use.
+    LIST = GET "/redis/instances", User, Status, () => Vec<Described>;
     /// Creates an instance. It takes `maxmemory` in bytes, `policy`, `durability`, `replicas` and `shards`.
     CREATE = POST "/redis/instances/{name}", Grant(ADMIN), Change, Options => InstanceReply;
     /// Changes `maxmemory`, `policy` or `replicas`, or begins a change of `shards`, where 0 means none.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::chains::InstanceChains;
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Extension, Path, RawQuery, State};
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_admin::{AdminHandle, Answer, ApiError, Json, Serve, send_backup};
@@ -14,6 +14,8 @@ use quorate_chain::{ChainsRole, Cluster, DEFAULT_INSTANCE, Instance, Instances, 
 use quorate_contracts::admin::ErrorCode;
 use quorate_contracts::{Feature, hex};
 use quorate_runtime::cluster::level::ClusterLevel;
+use quorate_runtime::cluster::users::STATUS;
+use quorate_runtime::config::Caller;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::threads::Remote;
 use quorate_views::Epoch;
@@ -108,12 +110,22 @@ async fn with_default(admin: &AdminHandle, instances: Instances) -> Instances {
     ask(admin, async move |manager| Ok(manager.with_default(copy))).await.unwrap_or(instances)
 }
 
-async fn list(State(admin): Admin) -> Answer<Vec<Described>> {
+async fn list(State(admin): Admin, Extension(caller): Extension<Caller>) -> Answer<Vec<Described>> {
+    let is_shown = |name: &str| {
+        let service =
+            if name == DEFAULT_INSTANCE { "redis".into() } else { format!("redis@{name}") };
+        caller.has(STATUS) || caller.user.as_ref().is_some_and(|user| user.may_enter(&service))
+    };
     let instances = with_default(&admin, Instances::read_all(&admin.records().current())?).await;
     let all = instances
         .current()
+        .filter(|(name, _)| is_shown(name))
         .map(|(name, instance)| Described::new(name, instance, instances.next(name)));
-    Ok(Json(all.collect::<Result<_, _>>()?))
+    let all: Vec<_> = all.collect::<Result<_, _>>()?;
+    if all.is_empty() && !caller.has(STATUS) {
+        return Err(ApiError::forbidden("this needs the grant `status`, or one for an instance"));
+    }
+    Ok(Json(all))
 }
 
 async fn list_for_backup(State(admin): Admin) -> Answer<Vec<Listed>> {

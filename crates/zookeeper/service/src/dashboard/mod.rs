@@ -9,12 +9,14 @@ mod edits;
 mod znodes;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path, State};
+use axum::http::StatusCode;
 use axum::response::Response;
-use quorate_admin::{ApiError, Dashboard, Page, Serve};
+use quorate_admin::{ApiError, Dashboard, Page, Serve, json_response};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_runtime::catalog::query::{ListClients, ListSessions, PendingQuery, Query, Watched};
-use quorate_runtime::cluster::users::ADMIN;
+use quorate_runtime::cluster::users::{ADMIN, Scope, is_below};
+use quorate_runtime::config::Caller;
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;
@@ -31,8 +33,9 @@ pub(super) const PAGE: Page = Page {
 
 quorate_contracts::admin_routes! {
     pub(crate) const ROUTES;
-    ROOT = GET "/dashboard/znodes/", Grant(ADMIN), Read;
-    ZNODE = GET "/dashboard/znodes/{*path}", Grant(ADMIN), Read;
+    // The handler checks the user's grants for ZooKeeper.
+    ROOT = GET "/dashboard/znodes/", User, Read;
+    ZNODE = GET "/dashboard/znodes/{*path}", User, Read;
     ROOT_WATCHES = GET "/dashboard/watches/znodes/", Grant(ADMIN), Read;
     /// Each node's watcher count and up to 100 watchers, or null if it is down.
     WATCHES = GET "/dashboard/watches/znodes/{*path}", Grant(ADMIN), Read;
@@ -56,9 +59,19 @@ impl Query for ZnodeAt {
 
 async fn give_znode(
     State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
     below: Option<Path<String>>,
 ) -> Result<Response, ApiError> {
-    dashboard.show_data(GroupId::COORDINATION, "znode", ZnodeAt(path(below))).await
+    let path = path(below);
+    match dashboard.readable(&caller, crate::users::GRANT)? {
+        Scope::Only(tops) if !tops.iter().any(|top| is_below(&path, top)) => {
+            dashboard.check_shows_data()?;
+            let cause = || format!("your grants cover only {}", tops.join(", "));
+            let way = znodes::way_down(&path, &tops).ok_or_else(|| ApiError::forbidden(cause()))?;
+            Ok(json_response(StatusCode::OK, way))
+        }
+        _ => dashboard.show_data(GroupId::COORDINATION, "znode", ZnodeAt(path)).await,
+    }
 }
 
 async fn give_watches(

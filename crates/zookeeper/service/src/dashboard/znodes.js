@@ -3,6 +3,7 @@
 import { byId, bytes, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, send } from "./edits.js";
+import { account, hasGrant } from "./requests.js";
 import { summarizeGroup, withFindings } from "./services.js";
 import { fetchWithKey } from "./session.js";
 import { askWatches } from "./watches.js";
@@ -16,6 +17,8 @@ export function summarize(cluster) {
   const { znodes = 0, sessions = 0 } = cluster.nodes[0] ?? {};
   return withFindings("zookeeper", cluster, summarizeGroup(cluster, "coordination", `Znodes: ${whole(znodes)}. Sessions: ${whole(sessions)}.`));
 }
+
+export const GRANT = "zookeeper";
 
 /** Shows the znode that the URL names, and reads its ancestors again. */
 export function openPage() {
@@ -48,10 +51,11 @@ async function ask(path) {
   return answer.json();
 }
 
+/** `children` is their number, or true if that is not known. */
 function item(path, name, children, ephemeral) {
   const twist = make("span", { class: "twist", "aria-hidden": "true", text: children ? "▸" : "" });
   const line = make("div", { class: "item" }, twist, make("span", { text: name }),
-    make("span", { class: "count", text: ephemeral ? "ephemeral" : children && path !== "/" ? whole(children) : "" }));
+    make("span", { class: "count", text: ephemeral ? "ephemeral" : children && children !== true && path !== "/" ? whole(children) : "" }));
   const element = make("li", { role: "treeitem", tabindex: -1, "aria-expanded": children ? "false" : null, "aria-selected": "false" }, line);
   element.path = path;
   line.addEventListener("click", (event) => {
@@ -69,7 +73,7 @@ async function open(element) {
   if (!answer?.children) return;
   const base = element.path === "/" ? "" : element.path;
   const items = answer.children.map((child) => item(`${base}/${child.name}`, child.name, child.children, child.ephemeral));
-  const more = answer.stat.num_children - items.length;
+  const more = (answer.stat?.num_children ?? 0) - items.length;
   if (more > 0) items.push(make("li", { class: "soft item", text: `and ${whole(more)} more; type a path` }));
   element.querySelector("ul")?.remove();
   if (items.length === 0) return;
@@ -140,13 +144,13 @@ async function show(path, note = null) {
   try {
     const znode = await ask(path);
     if (request !== requests) return;
-    place.replaceChildren(...(note ? [note] : []), ...(znode.error || znode.hidden ? nothing(path, znode) : describe(znode)));
+    place.replaceChildren(...(note ? [note] : []), ...(!znode.stat ? nothing(path, znode) : describe(znode)));
   } catch (error) {
     if (request === requests) place.replaceChildren(...nothing(path, { error: error.message }));
   }
 }
 
-function nothing(path, { hidden, error }) {
+function nothing(path, { hidden, error = "Your grants begin below this znode." }) {
   const why = hidden ? "This znode's access control list does not allow anonymous reads, and the dashboard has no ZooKeeper credentials." : error;
   return [make("h2", { class: "mono", text: path }), make("p", { class: "soft", text: why })];
 }
@@ -175,6 +179,8 @@ function describe(znode) {
 
 /** Describes the watches on a znode, across all nodes. */
 async function watchesOf(path) {
+  const user = await account();
+  if (user.has_users && !hasGrant(user, "admin")) return "shown only to administrators";
   const { lists, total, silence } = await askWatches(placeOf(path));
   const listed = lists.flatMap(({ node, watches }) => watches.map(({ kind, session }) => `${kind}${session ? ` by ${session}` : ""} at ${node}`));
   const more = total > listed.length ? ` and ${whole(total - listed.length)} more` : "";

@@ -1,6 +1,8 @@
 //! Dashboard views of znodes, sessions and clients. Znodes are read as `world:anyone`, because users of the admin port
 //! have no ZooKeeper identity.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use quorate_runtime::catalog::query::{Clients, LISTED_MAX, Sessions};
@@ -33,6 +35,17 @@ pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
         "children": children(path, &readable, tree),
         "descendants": readable.descendants(),
     }))
+}
+
+/// Shows an ancestor of granted subtrees with only the children that lead to them. It reads no znode.
+pub(super) fn way_down(path: &str, tops: &[String]) -> Option<Value> {
+    let base = format!("{}/", path.trim_end_matches('/'));
+    let names = BTreeSet::from_iter(
+        tops.iter().filter_map(|top| top.strip_prefix(&base)?.split('/').next()),
+    );
+    let children =
+        Vec::from_iter(names.iter().map(|name| json!({ "name": name, "children": true })));
+    (!names.is_empty()).then(|| json!({ "path": path, "is_above": true, "children": children }))
 }
 
 /// Returns the `LISTED_MAX` most recently created children, sorted by name.

@@ -1,4 +1,4 @@
-// The first page of a user without the grant `status`: each grant, and how to use it.
+// Shows a user each grant, and how to use it.
 
 import { quote } from "./actions.js";
 import { byId, fillTable, make, say } from "./dom.js";
@@ -31,11 +31,16 @@ function commandOf({ service, instance, scope }, user, addressOf) {
   return commands[service] ?? "";
 }
 
-/** A grant for S3 links to its folder, because its user may be unable to list the bucket. @param {Grant} grant */
+/** Links a grant to the place that it opens. @param {Grant} grant */
 function linkOf({ text, service, scope }) {
   const [bucket, ...names] = scope.split("/");
+  /** @type {Record<string, string>} */
+  const pages = {
+    s3: path`#s3/${bucket}/${names.join("/")}`, etcd: path`#keys/${scope}`, zookeeper: path`#znodes/${scope}`,
+    files: `#files${scope.split("/").map(encodeURIComponent).join("/")}`, redis: "#redis", jobs: "#jobs",
+  };
   const label = make("code", { text });
-  return service === "s3" ? make("a", { href: path`#s3/${bucket}/${names.join("/")}` }, label) : label;
+  return pages[service] ? make("a", { href: pages[service] }, label) : label;
 }
 
 export async function openPage() {

@@ -20,6 +20,7 @@ import { ACTED, account, hasGrant } from "./requests.js";
  * @property {boolean} [destroys] Whether the text is a warning.
  * @property {string} [confirmation] What the user must type first.
  * @property {Field[]} [fields]
+ * @property {(values: Values) => string} [warning] What speaks against these values in this cluster, if anything.
  * @property {(values: Values, files: File[]) => string[][]} commands
  * @property {(values: Values, files: File[], report: (progress: string) => void) => Promise<Node[] | void>} run It may return a result to show.
  */
@@ -72,11 +73,12 @@ function openDialog(verb, action) {
   const { title, text, destroys, confirmation, fields = [] } = action;
   const command = copyable("The same on the command line", "");
   const outcome = make("p", { role: "alert" });
+  const warning = make("p", { class: "warning", role: "status" });
   const submit = make("button", { type: "submit", class: destroys ? "primary danger" : "primary", text: verb });
   const cancel = make("button", { type: "button", text: "Cancel", autofocus: destroys && !confirmation && !fields.length, click: () => dialog.close() });
   const asked = confirmation ? [...fields, { name: "confirmation", label: `Type ${confirmation} to confirm` }] : fields;
   const form = make("form", { class: "stack" }, text ? make("p", { class: destroys ? "warning" : "soft", text }) : null, ...asked.map(control),
-    command, outcome, make("div", { class: "bar end" }, cancel, submit));
+    warning, command, outcome, make("div", { class: "bar end" }, cancel, submit));
   const dialog = make("dialog", { class: "card", "aria-label": title, close: () => dialog.remove() }, make("h2", { text: title }), form);
   let isRunning = false;
 
@@ -90,6 +92,8 @@ function openDialog(verb, action) {
     const lines = action.commands(...read()).map((words) => words.map(quote).join(" "));
     const more = lines.length > COMMANDS_SHOWN ? [`# and ${lines.length - COMMANDS_SHOWN} more`] : [];
     say(command.lastChild, [...lines.slice(0, COMMANDS_SHOWN), ...more].join("\n"));
+    say(warning, action.warning?.(read()[0]) ?? "");
+    warning.hidden = !warning.textContent;
     submit.disabled = isRunning || read()[0].confirmation !== confirmation;
   };
   const report = (/** @type {string} */ message, tone = "soft") => Object.assign(outcome, { className: tone, textContent: message });
@@ -143,7 +147,7 @@ export function buttons(...all) {
  * and a failure or a missing grant in the element `NAME-problem`.
  * @template Data
  * @param {string} name
- * @param {string} grant
+ * @param {string} grant If it is empty, the node decides what the user sees.
  * @param {() => Promise<Data>} load
  * @param {(data: Data) => void} show
  */
@@ -153,7 +157,7 @@ export function loader(name, grant, load, show) {
     const own = ++newest;
     const note = document.getElementById(`${name}-problem`);
     try {
-      if (!hasGrant(await account(), grant)) throw new Error(`This needs the grant “${grant}”.`);
+      if (grant && !hasGrant(await account(), grant)) throw new Error(`This needs the grant “${grant}”.`);
       const data = await load();
       if (own !== newest) return;
       show(data);

@@ -22,6 +22,7 @@ const RETRY_MS = 1000;
 /** A page that is hidden for this long closes its stream. That frees a browser connection and saves the node work. */
 const HIDDEN_MS = 5 * 60_000;
 const AUDIT_EVERY_MS = 15_000;
+const PAGES_OF_FINDINGS = { backup_old: "backups", backup_failing: "backups", node_down: "nodes", voters_missing: "nodes", few_voters: "nodes", not_started: "nodes" };
 
 const loading = loadServices([...LINKS.values()]);
 /** The services' modules, once they have loaded. */
@@ -116,8 +117,15 @@ function tellUnknown(kind, word) {
   Object.assign(byId("headline"), { className: "warn" }).dataset.finding = "";
   say(byId("headline"), "The cluster's health is not known.");
   say(byId("since"), "");
+  byId("remedy").replaceChildren();
   byId("troubles").hidden = true;
   document.title = `${word} – Quorate`;
+}
+
+/** A link to the page that can deal with a finding, if there is one. */
+function linkFor(finding) {
+  const page = PAGES_OF_FINDINGS[finding];
+  return page ? [" ", make("a", { href: `#${page}`, text: `Open ${LINKS.get(page).text}` })] : [];
 }
 
 /** Shows the problems, the worst as the headline. */
@@ -131,6 +139,7 @@ function tellHealth(cluster) {
   byId("health").title = found.map(({ text }) => text).join("\n");
   const headline = byId("headline");
   headline.className = worst?.kind ?? "";
+  if (headline.dataset.finding !== worst?.name) byId("remedy").replaceChildren(...linkFor(worst?.name));
   headline.dataset.finding = worst?.name ?? "";
   say(headline, worst?.text ?? "Nothing needs attention.");
   say(byId("since"), `${worst?.next ?? (nodes === 1 ? "The only node serves." : `All ${nodes} nodes serve.`)} ${tolerance(cluster)}`);
@@ -138,7 +147,7 @@ function tellHealth(cluster) {
   list.hidden = !others.length;
   const lines = others.map(({ kind, text, next }) => `${kind} ${text} ${next}`).join("\n");
   // Update only on change, or screen readers would announce it every second.
-  if (list.dataset.lines !== lines) list.replaceChildren(...others.map(({ name, kind, text, next }) => make("li", { class: kind, "data-finding": name }, make("b", { text }), ` ${next}`)));
+  if (list.dataset.lines !== lines) list.replaceChildren(...others.map(({ name, kind, text, next }) => make("li", { class: kind, "data-finding": name }, make("b", { text }), ` ${next}`, ...linkFor(name))));
   list.dataset.lines = lines;
   document.title = `${worst?.word ?? "healthy"} – Quorate`;
 }
@@ -205,14 +214,21 @@ function followCluster() {
 }
 
 /** A user without the grant `status` sees nothing of the cluster, only what the other grants open. */
-function showOwnPages(user) {
+async function showOwnPages(user) {
   firstPage = "access";
-  for (const [name, link] of LINKS) link.hidden = name !== firstPage && !(name === "s3" && hasGrant(user, "s3"));
-  byId("health").remove();
+  document.body.classList.add("own");
+  for (const [name, link] of LINKS) {
+    const { GRANT } = link.dataset.script ? await moduleOf(name) : {};
+    link.hidden = name !== firstPage && !(GRANT && hasGrant(user, GRANT));
+  }
+  const update = () => document.hidden || moduleOf(current()).then((module) => module.updateOwnPage?.());
+  addEventListener("hashchange", () => setTimeout(update));
+  setInterval(update, 1000);
 }
 
 const user = await account();
-if (user.name && !hasGrant(user, "status")) showOwnPages(user);
+LINKS.get("access").hidden = !user.has_users || hasGrant(user, "admin");
+if (user.name && !hasGrant(user, "status")) await showOwnPages(user);
 else followCluster();
 addEventListener("hashchange", turnPage);
 turnPage();

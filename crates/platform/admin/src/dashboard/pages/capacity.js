@@ -6,6 +6,7 @@ import { serviceTitle } from "./members.js";
 /**
  * @typedef {{ service: string, name: string, unit: string, used: number, limit: number, refusals: number }} Meter
  * @typedef {{ id: number, budgets?: Meter[], jobs?: { slots: number | null, busy_slots: number },
+ *   redis?: { instances?: { chain: string, standby?: boolean, memory_bytes: number, maxmemory: number }[] },
  *   files?: { bytes: number, chunks: number, replicas: number, free_bytes: number } }} Status
  * @typedef {{ nodes: Status[], workers?: Record<string, { status: Status | null }> }} Cluster
  * @typedef {{ title: string, used: string, free: string, percent: number }} Gauge
@@ -18,7 +19,7 @@ export const NEAR_PERCENT = 80;
 const STORES = [
   ["ZooKeeper data", "zookeeper", ["data"]],
   ["etcd data", "etcd", ["quota", "data_memory"]],
-  ["Redis data", "redis", ["data"]],
+  ["Redis, instance default", "redis", ["data"]],
   ["File metadata", "files", ["namespace"]],
 ];
 
@@ -54,8 +55,12 @@ export function gauges(cluster) {
   // The status counts replicas, not their bytes, so this assumes chunks of the average size.
   const chunkBytes = Math.max(0, ...nodes.map(({ files }) => (files?.chunks ? files.bytes / files.chunks : 0)));
   const stored = chunkBytes * sum(({ files }) => files?.replicas);
+  const replicas = nodes.flatMap(({ redis }) => redis?.instances ?? []).filter(({ standby }) => !standby).sort((a, b) => a.memory_bytes - b.memory_bytes);
+  const shards = [...new Map(replicas.map((replica) => [replica.chain, replica])).values()];
+  const ofShards = (/** @type {"memory_bytes" | "maxmemory"} */ figure) => shards.reduce((total, shard) => total + shard[figure], 0);
   return [
     ...STORES.flatMap(ofBudget),
+    ...gauge("Redis, other instances", ofShards("memory_bytes"), ofShards("maxmemory"), bytes),
     ...gauge("File data, all replicas", stored, stored + sum(({ files }) => files?.free_bytes), bytes),
     ...gauge("Job slots", sum(({ jobs }) => jobs?.busy_slots), sum(({ jobs }) => jobs?.slots), whole),
     ...ofBudget(["Memory of the fullest node", "node", ["memory"]]),

@@ -5,7 +5,8 @@ import { byId, bytes, date, fillTable, make, say, span } from "./dom.js";
 import { ACTED, ask, path } from "./requests.js";
 
 /**
- * @typedef {{ id: number, rack?: string, draining?: boolean, version?: string, disk_free_bytes?: number | null, uptime_ms: number }} Status
+ * @typedef {{ id: number, rack?: string, draining?: boolean, version?: string, disk_free_bytes?: number | null, uptime_ms: number,
+ *   redis?: { state: string, placed?: number[], instances?: { chain: string, placed: number[] }[] } }} Status
  * @typedef {{ address: string, votes?: boolean, rack?: string, draining?: boolean, status?: Status | null }} Listed
  * @typedef {{ nodes: Status[], members: Record<string, Listed>, workers?: Record<string, Listed> }} Cluster
  * @typedef {{ id: string, role: string, host: string, rack: string, draining: boolean, status?: Status | null }} Row
@@ -49,12 +50,22 @@ function revoke({ id }) {
   };
 }
 
+/** Names the chains of Redis on a node that have a replica on every other node that is not draining. @param {string} id */
+function warnOfReplicas(id) {
+  const redis = rows.find((row) => row.id === id)?.status?.redis;
+  const others = rows.filter((row) => row.id !== id && !row.draining).map((row) => Number(row.id));
+  const chains = [...redis?.state === "serving" ? [{ chain: "default", placed: redis.placed ?? others }] : [], ...redis?.instances ?? []];
+  const stuck = chains.filter(({ placed }) => others.every((other) => placed.includes(other))).map(({ chain }) => chain);
+  return stuck.length ? `No other node can take its replicas of Redis (${stuck.join(", ")}). The drain waits until you add a node, or lower their number.` : "";
+}
+
 /** @param {Row} row @returns {Action} */
 function drain({ id }) {
   return {
     title: `Drain n${id}`,
     text: "The node's data, work and leadership move to other nodes. You can cancel the drain.",
     destroys: true,
+    warning: () => warnOfReplicas(id),
     commands: () => [["quorate", "node", "drain", id, "--no-wait"]],
     run: async () => void await ask("POST", path`/drain/${id}`),
   };

@@ -2,6 +2,7 @@
 
 import { byId, brief, bytes, clock, date, fillTable, make, span, whole } from "./dom.js";
 import { budgetRows, gauges, NEAR_PERCENT } from "./capacity.js";
+import { troubles } from "./health.js";
 import { membersOf, serviceTitle, troubleOf } from "./members.js";
 
 /**
@@ -10,7 +11,7 @@ import { membersOf, serviceTitle, troubleOf } from "./members.js";
  *   uptime_ms: number, serving: boolean, kv?: { serving: boolean }, writes?: { refused?: string }[], ports?: Record<string, Port>,
  *   budgets?: import("./capacity.js").Meter[], groups?: { name: string, stalled_ms?: number, outage?: { kind: string } }[] }} Status
  * @typedef {{ id: number, node: Status | null, listed: { address: string, votes: boolean, admin: string | null } | null }} Member
- * @typedef {{ nodes: Status[] }} Cluster
+ * @typedef {{ nodes: Status[], health?: import("./health.js").Health }} Cluster
  * @typedef {{ now: (key: string, node: number) => number | null }} History
  */
 /** @template Row @typedef {[string, (row: Row) => string | Node, string?][]} Columns */
@@ -26,14 +27,15 @@ export function showOverview(cluster, history, events) {
   updateTable("events", [["Time", ({ at }) => (Date.now() - at < DAY_MS ? clock(at) : date(at))], ["Event", ({ kind, text }) => make("span", { class: kind, text })]], events);
 }
 
-/** A member's state and its colour. @param {Member} member @returns {[string, string]} */
-function stateOf({ node, listed }) {
+/** A member's state and its colour. @param {Member} member @param {boolean} hasMajority @returns {[string, string]} */
+function stateOf({ node, listed }, hasMajority) {
   if (!listed) return ["removed", ""];
   if (!node) return listed.admin ? ["down", "bad"] : ["not started", "warn"];
   const failed = node.groups?.find(troubleOf);
   if (failed) return [`${serviceTitle(failed.name)} ${troubleOf(failed)}`, "bad"];
   if ((node.room ?? "enough") !== "enough") return ["disk full", "bad"];
   if (node.writes?.some(({ refused }) => refused)) return ["writes fail", "bad"];
+  if (!hasMajority) return ["no majority", "warn"];
   if (!node.serving || node.kv?.serving === false) return ["catching up", "warn"];
   return node.draining ? ["draining", "warn"] : ["serves", "good"];
 }
@@ -47,11 +49,12 @@ function shown(value, format) {
 function showNodes(cluster, history) {
   /** @type {Member[]} */
   const members = membersOf(cluster, "system");
+  const hasMajority = !troubles(cluster).some(({ name }) => name === "no_majority");
   const now = (/** @type {string} */ key, /** @type {Member} */ { id, node }) => node && history.now(key, id);
   /** @type {Columns<Member>} */
   const columns = [
     ["Node", ({ id }) => make("b", { text: `n${id}` })],
-    ["State", (member) => make("span", { class: `pill ${stateOf(member)[1]}`, text: stateOf(member)[0] })],
+    ["State", (member) => make("span", { class: `pill ${stateOf(member, hasMajority)[1]}`, text: stateOf(member, hasMajority)[0] })],
     ["Role", ({ listed }) => (listed ? (listed.votes ? "voter" : "learner") : "–")],
     ["Host", ({ listed }) => listed?.address.replace(/:\d+$/, "") ?? "–"],
     ["Rack", ({ node }) => node?.rack || "–"],

@@ -24,7 +24,14 @@ export function account() {
 
 /** Whether the user has a grant for this service or task, in any mode or scope. The node decides. @param {Account} user @param {string} name */
 export function hasGrant({ grants = [] }, name) {
-  return grants.some((grant) => ["admin", name].includes(grant.replace(/^(read|write):/, "").split(":")[0]));
+  return grants.some((grant) => ["admin", name].includes(grant.replace(/^(read|write):/, "").split(/[:@]/)[0]));
+}
+
+/** The parts of a service that the user may read. It is empty if no grant limits the user to a part. @param {Account} user @param {string} service */
+export function scopesOf({ grants = [] }, service) {
+  const readable = grants.map((grant) => grant.replace(/^read:/, ""));
+  if (readable.includes("admin") || readable.includes(service)) return [];
+  return [...new Set(readable.flatMap((grant) => (grant.startsWith(`${service}:`) ? grant.slice(service.length + 1) : [])))];
 }
 
 /** The admin port's errors are JSON, and those of S3 are XML. @param {Response} answer */

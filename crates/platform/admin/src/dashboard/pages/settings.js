@@ -14,6 +14,16 @@ const TAKE_UP_MS = 1000;
 const filter = /** @type {HTMLInputElement} */ (byId("settings-filter"));
 /** @type {Setting[]} */
 let settings = [];
+let nodes = Infinity;
+
+/** @param {string} key @param {number} count */
+function warningOf(key, count) {
+  if (key === "files.replication" && count > nodes) return `The cluster has ${nodes} of the ${count} nodes that this needs, so new files would lack replicas.`;
+  if (key !== "voters") return "";
+  if (count === 1 || count === 2) return "With fewer than three voters, the cluster stops whenever one of them is down.";
+  if (count > nodes) return `The cluster has only ${nodes} of these ${count} nodes.`;
+  return count > 0 && count % 2 === 0 ? `${count} voters survive no more failures than ${count - 1}.` : "";
+}
 
 /** @param {Setting} setting */
 function whenItApplies({ at_once: atOnce }) {
@@ -32,6 +42,7 @@ function change(setting) {
     title: `Set ${setting.key}`,
     text: `The value overrides the nodes' files. ${whenItApplies(setting)}`,
     fields: [{ name: "value", label: "Value", value: String(setting.value ?? ""), hint: "Sizes and durations take a unit, as in 512MiB or 7d." }],
+    warning: ({ value }) => warningOf(setting.key, Number(value)),
     commands: ({ value }) => [["quorate", "config", "set", setting.key, value]],
     run: ({ value }) => store(setting.key, value),
   };
@@ -62,6 +73,11 @@ function show() {
 }
 
 filter.addEventListener("input", show);
+
+/** @param {{ members: object, workers?: object }} cluster */
+export function updatePage({ members, workers = {} }) {
+  nodes = Object.keys({ ...members, ...workers }).length;
+}
 
 export const openPage = loader("settings", "status", () => ask("GET", "/dashboard/settings"), (all) => {
   settings = all;
