@@ -31,7 +31,9 @@ LOADS = {
     "put": ["kv", "--clients", "32"],
     "get": ["kv", "--clients", "32", "--reads", "100"],
     "get-serializable": ["kv", "--clients", "32", "--reads", "100", "--serializable"],
+    "s3-get": ["s3", "--clients", "16", "--reads", "100"],
 }
+PORTS = {"zk": "zookeeper", "kv": "etcd", "s3": "s3"}
 
 PARTS = ["http2-call", "tree-set", "store-put", "store-range"]
 PART_TIMES = 20_000
@@ -57,7 +59,7 @@ def under_callgrind(quorate):
 
 def count_load(node, name, seconds):
     """Instructions and system calls per request, by their names in the baseline, and the profile. Subtracting a short run from a long one cancels out the setup cost."""
-    send(node, name, 1)  # warm up
+    send(node, name, 1, "--fill" if name == "s3-get" else "")  # warm up
     few, short, _ = counted(node, name, 1)
     many, long, profile = counted(node, name, 1 + seconds)
     each = ((more - less) / (many - few) for more, less in zip(long, short, strict=True))
@@ -72,9 +74,9 @@ def counted(node, name, seconds):
     return operations, list(map(int, re.search(r"^(?:totals|summary): (\d+) (\d+)", newest.read_text(), re.MULTILINE).groups())), newest
 
 
-def send(node, name, seconds):
-    server = node.address("zookeeper" if LOADS[name][0] == "zk" else "etcd")
-    seen = json.loads(run(node.binary, "bench", *LOADS[name], "--servers", server, "--duration", seconds, "--warmup", 0, "--keys", 200, "--json"))
+def send(node, name, seconds, flags=""):
+    server = node.address(PORTS[LOADS[name][0]])
+    seen = node.cluster.admin.json(f"bench {' '.join(LOADS[name])} {flags} --servers {server} --duration {seconds} --warmup 0 --keys 200")
     assert not seen["errors"], seen
     return seen["operations"]
 
