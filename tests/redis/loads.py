@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from redis.crc import key_slot
+
 from tests.harness import PATIENCE_S, Nodes, background, wait_until
 from tests.workloads import Client, RedisLoad
 
@@ -43,7 +45,10 @@ class ShardLoad(RedisLoad):
         if client.number % 2:
             return [client.connection] * len(self.tags)
         if client.number not in self.routes or self.routes[client.number][0] is not client.connection:
-            primaries = [f"{row[2][0].decode()}:{row[2][1]}" for row in sorted(client.connection.execute_command("CLUSTER", "SLOTS"))]
+            # The number of shards may have changed since the tags were chosen.
+            rows = client.connection.execute_command("CLUSTER", "SLOTS")
+            slots = [key_slot(tag.encode()) for tag in self.tags]
+            primaries = [f"{row[2][0].decode()}:{row[2][1]}" for slot in slots for row in rows if row[0] <= slot <= row[1]]
             own = self.user.address("redis", client.node)
             connections = [client.connection if it == own else self.user.redis(it, self.instance, self.timeout_s) for it in primaries]
             self.routes[client.number] = client.connection, connections
