@@ -94,6 +94,9 @@ impl Client {
         let subscribed = (self.subscriptions.shards() & self.open_shards()).first();
         let state =
             subscribed.and_then(|shard| old.gateway(shard).state_of(self.sessions[&shard].id));
+        // If this node has missed a whole change, a subscriber has missed the messages of the shards in between.
+        // Without its state, it is disconnected.
+        let state = state.filter(|_| new.map.switches == self.switches + 1);
         self.close_sessions(old.all(), old);
         self.switches = new.map.switches;
         self.is_leaving = false;

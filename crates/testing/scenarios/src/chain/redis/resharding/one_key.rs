@@ -19,6 +19,8 @@ use crate::chain::workload::Chains;
 use crate::script::Keep;
 
 const NAMES: &[&str] = &["s-0-00000001", "s-0-00000002", "s-1-00000002"];
+/// Stands for the reply once a connection is closed.
+const DISCONNECTED: &str = "(disconnected)";
 const MOVER: NodeId = NodeId(1);
 /// Each request is answered within this time, unless it is held.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
@@ -170,8 +172,10 @@ impl OneKey {
         }
         for id in self.run.cluster.ids() {
             for response in self.nodes.run_router(now, id, shards).unwrap_or_default() {
-                if let Response::Send(_, bytes) = response {
-                    self.replies.entry(id).or_default().extend_from_slice(&bytes);
+                match response {
+                    Response::Send(_, bytes) => self.replies.entry(id).or_default().extend(bytes),
+                    Response::Close(_) => _ = self.replies.insert(id, DISCONNECTED.into()),
+                    _ => {}
                 }
             }
         }
@@ -198,6 +202,33 @@ mod tests {
         instance.announce_switch(&late);
         let found = instance.reply(late[0]);
         assert!(found.as_deref() == Some("first"), "No missed message: it has got {found:?}");
+    }
+
+    #[test]
+    fn a_subscriber_whose_node_misses_a_whole_change_is_disconnected() {
+        let mut instance = OneKey::start();
+        let (late, _) = instance.nodes();
+        instance.send(late[0], "SUBSCRIBE news");
+        instance.move_until(MoveStep::Ready);
+        let record = instance.nodes.all.get_mut(&late[0]).unwrap().instances.live.get_mut(INSTANCE);
+        record.unwrap().resharding.switches += 1;
+        instance.announce_switch(&late[..1]);
+        let found = instance.reply(late[0]);
+        assert!(found.as_deref() == Some(DISCONNECTED), "No missed message: it has got {found:?}");
+    }
+
+    #[test]
+    fn a_node_that_hears_of_the_switch_late_holds_a_read_until_then() {
+        let mut instance = OneKey::start();
+        let (late, early) = instance.nodes();
+        instance.send(late[0], &format!("SET {} 1", OneKey::KEY));
+        instance.move_until(MoveStep::Ready);
+        instance.announce_switch(&early);
+        instance.send(early[0], &format!("SET {} 2", OneKey::KEY));
+        instance.send(late[0], &format!("GET {}", OneKey::KEY));
+        instance.announce_switch(&late);
+        let found = instance.reply(late[0]);
+        assert!(found.as_deref() == Some("2"), "No stale read: it has got {found:?}");
     }
 
     /// The mover uses the tail, and the middle replica hears no acknowledgements.
