@@ -59,7 +59,8 @@ def test_up_names_a_damaged_log_and_does_not_change_it():
         cluster.down()
         segment = max(cluster.data_dir.glob("n1/log/*.log"), key=used_bytes)
         content = bytearray(segment.read_bytes())
-        content[used_bytes(segment) // 2] ^= 0x10
+        # An entry's data exists only once. A node can read past a damaged header.
+        content[content.index(b"150" * 300)] ^= 0x10
         segment.write_bytes(content)
         before = contents()
         expect_error(segment.name)
