@@ -92,11 +92,13 @@ impl Client {
     /// Closes the sessions at the old shards, and continues at the new ones.
     pub(super) fn migrate(&mut self, old: &mut Shards, new: &mut Shards) {
         let subscribed = (self.subscriptions.shards() & self.open_shards()).first();
-        let state =
+        let mut state =
             subscribed.and_then(|shard| old.gateway(shard).state_of(self.sessions[&shard].id));
-        // If this node has missed a whole change, a subscriber has missed the messages of the shards in between.
-        // Without its state, it is disconnected.
-        let state = state.filter(|_| new.map.switches == self.switches + 1);
+        let has_missed_a_change = new.map.switches != self.switches + 1;
+        if has_missed_a_change {
+            // The messages of the shards in between are lost. A subscriber without a state is disconnected.
+            state = None;
+        }
         self.close_sessions(old.all(), old);
         self.switches = new.map.switches;
         self.is_leaving = false;
