@@ -8,7 +8,7 @@
 //! compaction works through the history incrementally and never has to scan all keys. The
 //! versions that the compaction revision has replaced are freed last, by a command of its own.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -226,6 +226,34 @@ impl Mvcc {
     /// All versions written at or after `from`, in order. `from` must not have been compacted.
     pub(crate) fn written_since(&self, from: Revision) -> impl ExactSizeIterator<Item = VersionId> {
         self.history.range(self.start_of(from)..).copied()
+    }
+
+    /// The revisions from `from` on that have written a key in a range, unless finding them takes
+    /// more than `steps_max` steps. Also returns the steps taken. `from` must not have been compacted.
+    pub(crate) fn revisions_of(
+        &self,
+        range: KeyRange<'_>,
+        from: Revision,
+        steps_max: usize,
+    ) -> (usize, Option<BTreeSet<Revision>>) {
+        let mut steps = 0;
+        let mut revisions = BTreeSet::new();
+        let mut visit = |newest| {
+            let mut version = Some(newest);
+            while steps < steps_max {
+                steps += 1;
+                let revision = version.map(|id| self.versions.position(id).revision);
+                let Some(revision) = revision.filter(|it| *it >= from) else {
+                    return ControlFlow::Continue(());
+                };
+                revisions.insert(revision);
+                version = self.versions.as_of(newest, Revision(revision.0 - 1));
+            }
+            ControlFlow::Break(())
+        };
+        let walk = Walk { range, order: Order::Ascending, live_only: false };
+        let is_complete = self.index.walk(&self.versions, walk, &mut visit).is_continue();
+        (steps, is_complete.then_some(revisions))
     }
 
     /// The place in the history at which a revision begins.

@@ -10,7 +10,7 @@ use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
 use crate::server::pacing::POLL;
 use crate::server::{Server, Step};
-use crate::store::Mvcc;
+use crate::store::{Mvcc, VersionId};
 use crate::{Refusal, Revision, server::call::StreamId};
 
 /// The maximum number of versions scanned per step, across all watches.
@@ -128,6 +128,25 @@ impl super::WatchRegistry {
     }
 }
 
+/// The versions from the watch's next revision on that may match it. If its range has few keys and
+/// few changes, their versions say which revisions to visit, and the rest of the history is skipped.
+/// Adds the cost of finding that out to `looked_at`.
+fn candidates<'a>(
+    watch: &'a Watch,
+    mvcc: &'a Mvcc,
+    budget: usize,
+    looked_at: &mut usize,
+) -> Box<dyn Iterator<Item = VersionId> + 'a> {
+    let since = move |from| mvcc.written_since_near(from, (!watch.no_delete).then(|| watch.keys()));
+    let steps_max = budget.min(mvcc.written_since(watch.next).len()) / 8;
+    let (steps, revisions) = mvcc.revisions_of(watch.keys(), watch.next, steps_max);
+    *looked_at += steps;
+    let Some(revisions) = revisions else { return Box::new(since(watch.next)) };
+    Box::new(revisions.into_iter().flat_map(move |revision| {
+        since(revision).take_while(move |id| mvcc.key_and_position(*id).1.revision == revision)
+    }))
+}
+
 /// Collects a watch's events from the next slice of history. The slice ends at a revision boundary,
 /// so that a revision is never split across responses. If the events of one revision take more than
 /// `memory_max`, or are more than `events_max`, the slice is left incomplete.
@@ -136,7 +155,7 @@ fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64, events_max:
     // The number of events, and their memory, before the revision that is being read.
     let mut bytes = 0;
     let mut earlier = (0, 0);
-    for id in mvcc.written_since_near(watch.next, (!watch.no_delete).then(|| watch.keys())) {
+    for id in candidates(watch, mvcc, budget, &mut slice.looked_at) {
         let (key, at) = mvcc.key_and_position(id);
         if at.revision >= slice.next {
             if slice.looked_at >= budget || bytes >= RESPONSE_BYTES {

@@ -105,14 +105,16 @@ impl WatchRegistry {
     ) -> Option<BTreeMap<WatchRef, Vec<Event>>> {
         let mut room = self.events.room();
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
+        let mut watching = Vec::new();
         for id in mvcc.written_since(first) {
             let mut shared_events = SharedEvents::new(mvcc, id);
             let (key, at) = mvcc.key_and_position(id);
             if *matches > MATCHES_MAX {
                 return None;
             }
-            *matches += 1 + self.by_range.len() / 8;
-            for to in self.watching(key) {
+            watching.extend(self.by_key.get(key).into_iter().flatten().copied());
+            *matches += 1 + self.by_range.containing(key, |to| watching.push(to)) / 8;
+            for to in watching.drain(..) {
                 *matches += 1;
                 let Some(stream) =
                     self.streams.get(&to.0).filter(|stream| !stream.lagging.contains(&to.1))
@@ -158,31 +160,23 @@ impl WatchRegistry {
     fn touched_since(&self, first: Revision, mvcc: &Mvcc) -> (usize, Vec<WatchRef>) {
         let keys: BTreeSet<_> =
             mvcc.written_since(first).map(|id| mvcc.key_and_position(id).0).collect();
-        let of_ranges = self.by_range.iter().filter(|((start, end), _)| {
-            let next = keys.range::<&[u8], _>(&start[..]..).next();
+        let of_ranges = self.by_range.all().filter(|(start, end, _)| {
+            let next = keys.range::<&[u8], _>(*start..).next();
             next.is_some_and(|key| KeyRange::of(start, end).contains(key))
         });
         let of_keys = keys.iter().filter_map(|key| self.by_key.get(*key));
-        let watches = of_ranges.map(|(_, watches)| watches).chain(of_keys).flatten();
-        (keys.len() + self.by_range.len(), watches.copied().collect())
+        let watches = of_ranges.map(|(.., watches)| watches).chain(of_keys).flatten();
+        (keys.len() + self.by_range.all().count(), watches.copied().collect())
     }
 
     /// Like [`touched_since`](Self::touched_since), but the work does not grow with the keys.
     fn touched_by_deletion(&self, revision: Revision, mvcc: &Mvcc) -> (usize, Vec<WatchRef>) {
         let touches = mvcc.deleted_in(revision);
-        let ranges =
-            self.by_range.iter().map(|((start, end), all)| (KeyRange::of(start, end), all));
+        let ranges = self.by_range.all().map(|(start, end, all)| (KeyRange::of(start, end), all));
         let keys = self.by_key.iter().map(|(key, all)| (KeyRange::of(key, &[]), all));
         let watches =
             ranges.chain(keys).filter(|(keys, _)| touches(*keys)).flat_map(|(_, all)| all);
-        (self.by_range.len() + self.by_key.len(), watches.copied().collect())
-    }
-
-    fn watching(&self, key: &[u8]) -> impl Iterator<Item = WatchRef> {
-        let of_ranges =
-            self.by_range.iter().filter(|((start, end), _)| KeyRange::of(start, end).contains(key));
-        let of_key = self.by_key.get(key).into_iter().flatten();
-        of_ranges.flat_map(|(_, watches)| watches).chain(of_key).copied()
+        (self.by_range.all().count() + self.by_key.len(), watches.copied().collect())
     }
 }
 

@@ -14,10 +14,12 @@
 //! | --- | --- |
 //! | `requests` | creates and cancels watches |
 //! | `deliver` | delivers new events to up-to-date watches |
+//! | `ranges` | finds the watched ranges that contain a key |
 //! | `catch_up` | catches up lagging watches from history |
 
 mod catch_up;
 mod deliver;
+mod ranges;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +34,7 @@ use super::round::Round;
 use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::{Event, KeyValue};
 use crate::{Buffers, KeyRange, Revision};
+use ranges::Ranges;
 
 /// The maximum number of unsent bytes per stream. Above this limit, delivery to the stream's
 /// watches is paused.
@@ -55,8 +58,7 @@ pub(super) struct WatchRegistry {
     streams: BTreeMap<StreamId, Stream>,
     /// Single-key watches, grouped by key.
     by_key: BTreeMap<Bytes, BTreeSet<WatchRef>>,
-    /// Range watches, grouped by (key, range end) so that each distinct range is tested once.
-    by_range: BTreeMap<(Bytes, Bytes), BTreeSet<WatchRef>>,
+    by_range: Ranges,
     /// Streams that have a lagging watch and also have free space in their send buffer.
     ready: BTreeSet<StreamId>,
     /// The stream that was served last during catch-up.
@@ -116,7 +118,7 @@ impl WatchRegistry {
     /// watch.
     pub(super) fn watched(&self) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
         let keys = self.by_key.iter().map(|(key, all)| (&key[..], &[][..], all.len()));
-        keys.chain(self.by_range.iter().map(|((key, end), all)| (&key[..], &end[..], all.len())))
+        keys.chain(self.by_range.all().map(|(key, end, all)| (key, end, all.len())))
     }
 
     /// The streams whose clients require a leader.
@@ -161,8 +163,7 @@ impl WatchRegistry {
         if watch.range_end.is_empty() {
             self.by_key.entry(watch.key.clone()).or_default().insert(reference);
         } else {
-            let range = (watch.key.clone(), watch.range_end.clone());
-            self.by_range.entry(range).or_default().insert(reference);
+            self.by_range.insert(&watch.key, &watch.range_end, reference);
         }
         let (stream, id) = reference;
         if let Some(stream) = self.streams.get_mut(&stream) {
@@ -177,14 +178,9 @@ impl WatchRegistry {
     fn unlist(&mut self, reference: WatchRef, watch: &Watch) {
         self.count -= 1;
         self.memory_bytes -= watch.memory_bytes();
-        let range = (watch.key.clone(), watch.range_end.clone());
-        if let Some(references) = self.by_range.get_mut(&range) {
-            references.remove(&reference);
-            if references.is_empty() {
-                self.by_range.remove(&range);
-            }
-        }
-        if let Some(references) = self.by_key.get_mut(&watch.key) {
+        if !watch.range_end.is_empty() {
+            self.by_range.remove(&watch.key, &watch.range_end, reference);
+        } else if let Some(references) = self.by_key.get_mut(&watch.key) {
             references.remove(&reference);
             if references.is_empty() {
                 self.by_key.remove(&watch.key);

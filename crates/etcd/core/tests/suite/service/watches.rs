@@ -38,6 +38,29 @@ fn the_events_of_one_revision_arrive_in_one_response() {
     );
 }
 
+/// Such a watch finds its revisions through its keys, and skips the rest of the history.
+#[test]
+fn a_narrow_watch_catches_up_through_the_writes_of_others() {
+    let mut fixture = Fixture::new();
+    let others =
+        |fixture: &mut Fixture| (0..100).for_each(|n| _ = fixture.put("b", &n.to_string()));
+    fixture.put("a1", "too old");
+    let start_revision = fixture.put("a2", "1");
+    others(&mut fixture);
+    let puts = ["a3", "b", "a1"].map(|key| Op::RequestPut(put(key, "2")));
+    fixture.call(Request::Txn(txn(puts))).expect("it is done");
+    others(&mut fixture);
+    fixture.call(delete("a2", "")).expect("it is done");
+    others(&mut fixture);
+    compact(&mut fixture, start_revision);
+    fixture.open_watches(1, Context::default());
+    fixture.watch(1, pb::WatchCreateRequest { start_revision, ..prefix("a") });
+    assert_eq!(
+        lines(&fixture.take_responses(1)),
+        ["0 created at 305", "0 put a2=1@3, put a3=2@104, put a1=2@104, delete a2@205 at 305"]
+    );
+}
+
 /// KV-1: a watch starts at the requested revision, whether past or future.
 #[test]
 fn a_watch_begins_at_any_revision_that_is_kept() {
