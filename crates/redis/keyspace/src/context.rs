@@ -235,7 +235,7 @@ impl<'a> Context<'a> {
             return Ok(());
         }
         let keys = keys.iter().map(|key| key.to_vec()).collect();
-        Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: None })))
+        Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: None, group: None })))
     }
 
     /// Deletes the key if it has expired, and otherwise its expired fields.

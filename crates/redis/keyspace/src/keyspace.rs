@@ -69,6 +69,8 @@ pub struct Block {
     /// Replacement arguments for the next attempt, if any. XREAD uses this to replace `$` with a
     /// concrete ID.
     pub retry: Option<Vec<Vec<u8>>>,
+    /// The consumer group of XREADGROUP. Its other consumers would have found no entry either.
+    pub group: Option<Vec<u8>>,
 }
 
 /// An effect of a command on other clients.

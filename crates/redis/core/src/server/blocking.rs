@@ -3,7 +3,8 @@
 //! The set of blocked clients is not replicated, so elements are not handed to clients of a node
 //! that has died. When a key receives data, each node retries the commands of its own blocked
 //! clients, oldest first. Retries are proposed in small groups, called waves, so that a single
-//! element does not wake thousands of clients.
+//! element does not wake thousands of clients. Each consumer group of a stream has waves of its own,
+//! which end when one of its consumers finds no entry.
 //!
 //! A pipeline may add an element and then remove it. Its node therefore puts the retries of its own
 //! blocked clients between the two commands, without waiting for the result of the first. For the
@@ -33,16 +34,19 @@ const TIMEOUT_MAX_MS: u64 = 1 << 40;
 
 /// A database and a key in it.
 pub(super) type Key = (usize, Vec<u8>);
+/// The name of a consumer group, or `None` for the clients of all other commands.
+pub(super) type Group = Option<Vec<u8>>;
 /// A waiter's sequence number, assigned in order of arrival and starting at 1.
 type Ticket = u64;
 
 /// For each key, how many elements may have been added.
 pub(super) type FedKeys = BTreeMap<Key, usize>;
 
-/// A round of retries for the clients blocked on one key, starting with the ticket `from`.
+/// A round of retries for one group of the clients blocked on a key, starting with the ticket `from`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RetryRound {
     key: Key,
+    group: Group,
     from: Ticket,
 }
 
@@ -53,6 +57,7 @@ struct Waiter {
     /// The keys that the client is blocked on. The list is empty until the first attempt has found
     /// no data.
     keys: Vec<Key>,
+    group: Group,
     deadline: Option<Time>,
     /// Whether an attempt is in flight. The waiter must not time out until the result arrives,
     /// because the attempt may pop an element.
@@ -62,7 +67,7 @@ struct Waiter {
 #[derive(Default)]
 pub(super) struct Waiters {
     all: BTreeMap<ConnectionId, Waiter>,
-    by_key: BTreeMap<Key, BTreeMap<Ticket, ConnectionId>>,
+    by_key: BTreeMap<Key, BTreeMap<Group, BTreeMap<Ticket, ConnectionId>>>,
     deadlines: BTreeSet<(Time, ConnectionId)>,
     waves: Vec<RetryRound>,
     last_ticket: Ticket,
@@ -79,16 +84,24 @@ impl Waiters {
 
     pub(super) fn start_wave(&mut self, db: usize, key: &[u8]) {
         if !self.by_key.is_empty() {
-            self.waves.push(RetryRound { key: (db, key.to_vec()), from: 0 });
+            self.waves.extend(self.first_waves(&(db, key.to_vec())));
         }
     }
 
     pub(super) fn start_all_waves(&mut self) {
-        self.waves.extend(self.by_key.keys().map(|key| RetryRound { key: key.clone(), from: 0 }));
+        self.waves.extend(Vec::from_iter(self.by_key.keys().flat_map(|key| self.first_waves(key))));
     }
 
-    pub(super) fn continue_wave(&mut self, wave: Option<Box<RetryRound>>) {
-        self.waves.extend(wave.map(|wave| *wave));
+    fn first_waves(&self, key: &Key) -> Vec<RetryRound> {
+        let groups = self.by_key.get(key).into_iter().flat_map(BTreeMap::keys);
+        groups.map(|group| RetryRound { key: key.clone(), group: group.clone(), from: 0 }).collect()
+    }
+
+    /// Starts the wave that has waited for the result of an attempt, unless that attempt has found
+    /// that its consumer group has no entry left.
+    pub(super) fn continue_wave(&mut self, wave: Option<Box<RetryRound>>, is_blocked: bool) {
+        self.waves
+            .extend(wave.filter(|wave| !is_blocked || wave.group.is_none()).map(|wave| *wave));
     }
 
     pub(super) fn remove(&mut self, id: ConnectionId) {
@@ -97,8 +110,14 @@ impl Waiters {
             self.deadlines.remove(&(at, id));
         }
         for key in waiter.keys {
-            self.by_key.entry(key.clone()).and_modify(|queue| _ = queue.remove(&waiter.ticket));
-            if self.by_key.get(&key).is_some_and(BTreeMap::is_empty) {
+            let Some(groups) = self.by_key.get_mut(&key) else { continue };
+            if let Some(queue) = groups.get_mut(&waiter.group)
+                && queue.remove(&waiter.ticket).is_some()
+                && queue.is_empty()
+            {
+                groups.remove(&waiter.group);
+            }
+            if groups.is_empty() {
                 self.by_key.remove(&key);
             }
         }
@@ -112,8 +131,10 @@ impl Waiters {
         if let Some(block) = block.filter(|_| waiter.keys.is_empty()) {
             waiter.deadline = deadline_of(&block, now);
             waiter.keys = block.keys.into_iter().map(|key| (connection.db, key)).collect();
+            waiter.group = block.group;
             for key in &waiter.keys {
-                self.by_key.entry(key.clone()).or_default().insert(waiter.ticket, id);
+                let groups = self.by_key.entry(key.clone()).or_default();
+                groups.entry(waiter.group.clone()).or_default().insert(waiter.ticket, id);
             }
             if let Some(args) = block.retry {
                 waiter.args = args;
@@ -123,8 +144,15 @@ impl Waiters {
         self.deadlines.extend(waiter.deadline.map(|at| (at, id)));
     }
 
-    /// Returns the waiters to wake, and the next wave if more remain. Stream readers do not count
-    /// towards the wave's size, because they can all read the same entry.
+    /// The clients of a wave and of all that follow it, oldest first.
+    fn queue(&self, wave: &RetryRound) -> impl Iterator<Item = (&Ticket, &ConnectionId)> {
+        let queue = self.by_key.get(&wave.key).and_then(|groups| groups.get(&wave.group));
+        let from = wave.from;
+        queue.into_iter().flat_map(move |it| it.range(from..))
+    }
+
+    /// Returns the waiters to wake, and the next wave if more remain. The clients of `XREAD` do not
+    /// count towards the wave's size, because they can all read the same entry.
     fn split(
         &self,
         wave: &RetryRound,
@@ -132,17 +160,14 @@ impl Waiters {
     ) -> (Vec<ConnectionId>, Option<Box<RetryRound>>) {
         let mut woken = Vec::new();
         let mut consumers = 0;
-        for (ticket, id) in
-            self.by_key.get(&wave.key).into_iter().flat_map(|it| it.range(wave.from..))
-        {
+        for (ticket, id) in self.queue(wave) {
             if consumers == size {
-                return (
-                    woken,
-                    Some(Box::new(RetryRound { key: wave.key.clone(), from: *ticket })),
-                );
+                let next =
+                    RetryRound { key: wave.key.clone(), group: wave.group.clone(), from: *ticket };
+                return (woken, Some(Box::new(next)));
             }
             if let Some(waiter) = self.all.get(id).filter(|waiter| !waiter.is_trying) {
-                consumers += usize::from(!waiter.command.name.starts_with("xread"));
+                consumers += usize::from(waiter.command.name != "xread");
                 woken.push(*id);
             }
         }
@@ -165,8 +190,15 @@ impl Server {
         connection.blocked_bytes = args.iter().map(|arg| 3 * arg.len() + WAITED_KEY_BYTES).sum();
         self.waiters.last_ticket += 1;
         let ticket = self.waiters.last_ticket;
-        let waiter =
-            Waiter { command, args, ticket, keys: Vec::new(), deadline: None, is_trying: true };
+        let waiter = Waiter {
+            command,
+            args,
+            ticket,
+            keys: Vec::new(),
+            group: None,
+            deadline: None,
+            is_trying: true,
+        };
         self.waiters.all.insert(connection.id, waiter);
     }
 
@@ -175,9 +207,10 @@ impl Server {
         let mut seen = BTreeSet::new();
         let mut has_retried = false;
         for wave in &std::mem::take(&mut self.waiters.waves) {
-            // A paused script may have deleted the key, and may still be undone.
-            let is_gone =
-                || wave.from > 0 && !self.head.has_partial_batch() && !exists(store, &wave.key);
+            // A paused script may have deleted the key, and may still be undone. The consumers of a
+            // deleted stream must all get an error.
+            let may_end = wave.from > 0 && wave.group.is_none();
+            let is_gone = || may_end && !self.head.has_partial_batch() && !exists(store, &wave.key);
             if !seen.insert(wave) || is_gone() {
                 continue;
             }
@@ -284,16 +317,20 @@ impl Turn<'_> {
     /// An attempt in flight may have run before the elements came, so `next` must wait for its
     /// result. It also waits if another node has a client blocked on the key.
     fn retry_waiters(&mut self, key: Key, elements: usize, next: &Command) -> Result<(), Stop> {
-        let Waiters { all, by_key, .. } = &self.server.waiters;
-        let mut oldest = by_key.get(&key).into_iter().flat_map(BTreeMap::values).take(elements);
-        let is_trying = oldest.any(|id| all.get(id).is_some_and(|it| it.is_trying));
+        let waiters = &self.server.waiters;
+        let waves = waiters.first_waves(&key);
+        let mut oldest = waves.iter().flat_map(|wave| waiters.queue(wave).take(elements));
+        let is_trying = oldest.any(|(_, id)| waiters.all.get(id).is_some_and(|it| it.is_trying));
+        drop(oldest);
         if !self.follows_script(next) && (is_trying || self.server.remote_waiters.awaits(&key)) {
             self.require_answered()?;
         }
         self.connection.fed_keys.remove(&key);
         let size = if self.follows_script(next) { 1 } else { elements };
-        let (woken, _) = self.server.waiters.split(&RetryRound { key, from: 0 }, size);
-        woken.into_iter().for_each(|id| self.server.retry(id, None));
+        for wave in &waves {
+            let (woken, _) = self.server.waiters.split(wave, size);
+            woken.into_iter().for_each(|id| self.server.retry(id, None));
+        }
         Ok(())
     }
 
@@ -317,6 +354,12 @@ impl Turn<'_> {
             }
         }
     }
+}
+
+/// Whether a command may have to wait. `XREADGROUP` does so only if it is asked to.
+pub(super) fn may_block(command: &Command, args: Args<'_>) -> bool {
+    command.is_blocking()
+        && (command.name != "xreadgroup" || args.iter().any(|arg| is(arg, "block")))
 }
 
 pub(super) fn deadline_of(block: &Block, now: Time) -> Option<Time> {

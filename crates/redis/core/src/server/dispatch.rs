@@ -7,6 +7,7 @@ use quorate_contracts::Object;
 use quorate_keyspace::{Args, Caller, Command, Dialect, Outcome, Protocol, Route, lookup};
 
 use super::Port;
+use super::blocking::may_block;
 use super::connection::{Access, Wait, own};
 use super::executor::{Stop, Turn};
 use super::local::{is, number};
@@ -228,7 +229,7 @@ impl Turn<'_> {
             return self.propose_staged(command, args);
         }
         self.yield_to_waiters(command, args)?;
-        if command.is_blocking() {
+        if may_block(command, args) {
             self.server.start_blocking(self.connection, command, own(args));
         } else {
             let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));

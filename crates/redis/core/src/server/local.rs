@@ -37,7 +37,8 @@ impl Turn<'_> {
         command: &'static Command,
         args: Args<'_>,
     ) -> Result<(), Stop> {
-        if !(command.name.ends_with("subscribe") && self.may_change_subscriptions()) {
+        let only_registers = command.name.ends_with("subscribe") || command.name == "watch";
+        if !(only_registers && self.may_register_early()) {
             self.require_answered()?;
         }
         match command.name {

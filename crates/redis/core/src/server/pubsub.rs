@@ -110,9 +110,10 @@ pub(super) fn write_if_subscribed(
 }
 
 impl Turn<'_> {
-    /// Whether subscriptions may change before the earlier changes are confirmed. Clients rely on
-    /// that: they subscribe, and at once read on another connection what they might have missed.
-    pub(super) fn may_change_subscriptions(&self) -> bool {
+    /// Whether subscriptions and watches may change before the earlier changes are confirmed. Clients
+    /// rely on that: they subscribe, and at once read on another connection what they might have
+    /// missed. It also lets a pipeline of them share one sync.
+    pub(super) fn may_register_early(&self) -> bool {
         let Connection { in_flight, unconfirmed, held_until, reply, .. } = &*self.connection;
         in_flight == unconfirmed && held_until.is_none() && reply.bytes.len() < HELD_BYTES_MAX
     }

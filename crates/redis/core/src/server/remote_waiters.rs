@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_keyspace::{Args, ClientId, Command};
+use quorate_keyspace::{Args, Block, ClientId, Command};
 
-use super::blocking::{self, Key, WAITED_KEY_BYTES};
+use super::blocking::{self, Group, Key, WAITED_KEY_BYTES};
 use super::connection::Wait;
 use super::executor::{Stop, Turn};
 use super::{ConnectionId, Server};
@@ -30,7 +30,7 @@ pub(super) type BatchCount = u64;
 pub(super) struct RemoteWaiters {
     pub(super) batches: BatchCount,
     all: BTreeMap<ClientId, RemoteWaiter>,
-    by_key: BTreeMap<Key, Queue>,
+    by_key: BTreeMap<Key, BTreeMap<Group, Queue>>,
     deadlines: BTreeSet<(Time, ClientId)>,
     bytes: usize,
     /// The connections that wait for a retry.
@@ -41,6 +41,7 @@ pub(super) struct RemoteWaiters {
 
 struct RemoteWaiter {
     keys: Vec<Key>,
+    group: Group,
     session: SessionId,
     /// The batch with its last attempt.
     tried_in: BatchCount,
@@ -51,13 +52,15 @@ struct RemoteWaiter {
 struct Queue {
     /// The clients, in the order of their last attempts.
     clients: BTreeSet<(BatchCount, ClientId)>,
-    /// The last batch that added to the key.
+    /// The last batch that added to the key. It is 0 once a consumer group has taken all of that,
+    /// because its other consumers then do not try.
     fed_in: BatchCount,
 }
 
 impl RemoteWaiter {
     fn bytes(&self) -> usize {
-        self.keys.iter().map(|(_, name)| 2 * name.len() + WAITED_KEY_BYTES).sum()
+        let group = self.group.as_ref().map_or(0, Vec::len);
+        self.keys.iter().map(|(_, name)| 2 * (name.len() + group) + WAITED_KEY_BYTES).sum()
     }
 }
 
@@ -76,15 +79,26 @@ impl RemoteWaiters {
 
     pub(super) fn note_element(&mut self, db: usize, key: &[u8]) {
         if !self.is_empty()
-            && let Some(queue) = self.by_key.get_mut(&(db, key.to_vec()))
+            && let Some(groups) = self.by_key.get_mut(&(db, key.to_vec()))
         {
-            queue.fed_in = self.batches;
+            groups.values_mut().for_each(|queue| queue.fed_in = self.batches);
+        }
+    }
+
+    /// Notes that a consumer of any node has found no entry for its group.
+    fn note_drained(&mut self, db: usize, block: &Block) {
+        for key in block.keys.iter().filter(|_| block.group.is_some()) {
+            let groups = self.by_key.get_mut(&(db, key.clone()));
+            if let Some(queue) = groups.and_then(|groups| groups.get_mut(&block.group)) {
+                queue.fed_in = 0;
+            }
         }
     }
 
     fn insert(&mut self, id: ClientId, waiter: RemoteWaiter) {
         for key in &waiter.keys {
-            self.by_key.entry(key.clone()).or_default().clients.insert((waiter.tried_in, id));
+            let groups = self.by_key.entry(key.clone()).or_default();
+            groups.entry(waiter.group.clone()).or_default().clients.insert((waiter.tried_in, id));
         }
         self.deadlines.extend(waiter.deadline.map(|at| (at, id)));
         self.bytes += waiter.bytes();
@@ -98,10 +112,14 @@ impl RemoteWaiters {
             self.deadlines.remove(&(at, id));
         }
         for key in &waiter.keys {
-            if let Some(queue) = self.by_key.get_mut(key)
+            let Some(groups) = self.by_key.get_mut(key) else { continue };
+            if let Some(queue) = groups.get_mut(&waiter.group)
                 && queue.clients.remove(&(waiter.tried_in, id))
                 && queue.clients.is_empty()
             {
+                groups.remove(&waiter.group);
+            }
+            if groups.is_empty() {
                 self.by_key.remove(key);
             }
         }
@@ -109,7 +127,7 @@ impl RemoteWaiters {
 
     /// The clients of a key that have not tried to take what was added up to the batch `until`.
     fn due(&self, key: &Key, until: BatchCount) -> impl Iterator<Item = ClientId> {
-        self.by_key.get(key).into_iter().flat_map(move |queue| {
+        self.by_key.get(key).into_iter().flat_map(BTreeMap::values).flat_map(move |queue| {
             let fed_in = queue.fed_in.min(until);
             queue.clients.iter().take_while(move |(tried_in, _)| *tried_in < fed_in).map(|it| it.1)
         })
@@ -120,13 +138,18 @@ impl Server {
     pub(super) fn note_attempts(&mut self, results: &Results, store: &Store) {
         let waiters = &mut self.remote_waiters;
         waiters.batches += 1;
-        for attempt in results.attempts.iter().filter(|it| it.client.node != self.config.node.0) {
+        for attempt in &results.attempts {
             waiters.remove(attempt.client);
             let Some((_, Ending::Blocked(block))) = results.endings.get(attempt.result) else {
                 continue;
             };
+            waiters.note_drained(attempt.db, block);
+            if attempt.client.node == self.config.node.0 {
+                continue;
+            }
             let waiter = RemoteWaiter {
                 keys: block.keys.iter().map(|key| (attempt.db, key.clone())).collect(),
+                group: block.group.clone(),
                 session: store.newest_session(NodeId(attempt.client.node)),
                 tried_in: waiters.batches,
                 deadline: blocking::deadline_of(block, self.now),

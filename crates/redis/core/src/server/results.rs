@@ -49,7 +49,7 @@ impl Server {
             // waiting for one of them must still start.
             for (_, pending, ..) in of_connection {
                 if let Pending::Blocking(wave) = pending {
-                    self.waiters.continue_wave(wave);
+                    self.waiters.continue_wave(wave, false);
                 }
             }
             self.update(id, |_| {});
@@ -91,7 +91,7 @@ impl Turn<'_> {
         match pending {
             Pending::Nothing => return,
             Pending::Blocking(wave) if matches!(ending, Ending::Fenced) => {
-                self.server.waiters.continue_wave(wave);
+                self.server.waiters.continue_wave(wave, false);
                 self.connection.close();
             }
             _ if matches!(ending, Ending::Fenced) => self.connection.close(),
@@ -104,8 +104,9 @@ impl Turn<'_> {
             Pending::Confirmation => self.connection.unconfirmed -= 1,
             Pending::Transaction(commands) => self.finish_transaction(&commands, reply, ending),
             Pending::Blocking(wave) => {
+                let is_blocked = matches!(ending, Ending::Blocked(_));
                 self.finish_attempt(reply, ending);
-                self.server.waiters.continue_wave(wave);
+                self.server.waiters.continue_wave(wave, is_blocked);
             }
         }
         self.connection.relay.iter_mut().for_each(|relay| relay.kept_bytes += reply.len());

@@ -1,5 +1,6 @@
 //! Scripted conversations with the server. `script` explains the notation.
 
+mod consumers;
 mod gateway;
 mod head;
 mod limits;

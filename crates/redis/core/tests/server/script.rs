@@ -9,6 +9,7 @@
 //! | `1a streams 3 100` | the client adds an `MSET` of three values of 100 bytes to its stream, which sends 50 kB every 10 ms unless it is throttled |
 //! | `hold`, `release` | delays proposals and strong read barriers until `release` |
 //! | `delay`, `commit` | the head executes proposals, but their entries wait until `commit` |
+//! | `count`, `logged 2` | begins to count the entries of the log; expects at most this many since then |
 //! | `fatal` | tells the nodes that a head died on the last operation that it began |
 //! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
 //! | `pass` | passes the newest waiting barrier |
@@ -44,6 +45,7 @@ pub(crate) struct Cluster {
     nodes: BTreeMap<NodeId, (Server, Store)>,
     pub(crate) now_ms: u64,
     applied: LogIndex,
+    counted_from: LogIndex,
     is_held: bool,
     proposals: VecDeque<Proposal>,
     /// The paused proposal, its events so far, and its resume time.
@@ -115,6 +117,14 @@ impl Cluster {
             "hold" | "release" => self.is_held = word == "hold",
             "delay" | "commit" => self.is_delayed = word == "delay",
             "old" => {}
+            "count" => self.counted_from = self.applied,
+            "logged" => {
+                let entries = self.applied.0 - self.counted_from.0;
+                assert!(
+                    entries <= numbers.next().expect("a count"),
+                    "{entries} entries are logged"
+                );
+            }
             "upgrade" => {
                 let request = Request::UpgradeDialect(quorate_redis::Dialect::NEWEST);
                 self.step(NODES[1], ServiceInput::Requested(vec![request]));

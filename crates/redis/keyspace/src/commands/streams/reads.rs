@@ -191,7 +191,9 @@ impl<'a> Request<'a> {
             0 if self.block_ms.is_some() && caller.may_block => {
                 let keys = self.keys.iter().map(|key| key.to_vec()).collect();
                 let timeout_ms = self.block_ms.filter(|&ms| ms > 0);
-                return Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: retry() })));
+                let group = self.reader.map(|(group, _)| group.to_vec());
+                let block = Block { keys, timeout_ms, retry: retry(), group };
+                return Err(Error::Blocked(Box::new(block)));
             }
             0 => reply.null_array(),
             streams if reply.is_resp3() => reply.insert_header(served.start, |it| it.map(streams)),
