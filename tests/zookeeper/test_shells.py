@@ -72,6 +72,21 @@ def test_the_verbs_of_quorate_zk_have_their_output_and_exit_codes(app):
         assert text in done.stdout + done.stderr, arguments
 
 
+def test_rm_r_removes_a_large_tree_in_pipelines_and_says_what_it_has_left(app):
+    with app.zookeeper() as session:
+        paths = ["/tree", *(f"/tree/{number}" for number in range(50)), *(f"/tree/{number % 50}/{number}" for number in range(2_000))]
+        for created in [session.create_async(path) for path in paths]:
+            created.get()
+        app.fails("quorate zk rm -r /tree --version 7", "version", "nothing was changed")
+        assert session.exists("/tree/0/0")
+        app.quorate("zk set-acl /tree/7 world:anyone:ra")
+        app.fails("quorate zk rm -r /tree", "a part may have been removed")
+        assert session.get_children("/tree") == ["7"]
+        app.quorate("zk set-acl /tree/7 world:anyone:cdrwa")
+        assert app.quorate("zk rm -r /tree").strip() == "42 removed"
+        app.fails("quorate zk rm -r /tree", "no such")
+
+
 def test_bench_zk_runs_a_load(app):
     assert app.json("bench zk --clients 10 --in-flight 4 --reads 50 --duration 1 --warmup 1")["operations_per_second"] > 0
 

@@ -39,6 +39,11 @@ pub struct Connection {
 const PACKET_BYTES_MAX: usize = 64 << 20;
 /// The error code for a znode that does not exist.
 const NO_NODE: i32 = -101;
+/// The error code for a znode that has another version.
+const BAD_VERSION: i32 = -103;
+/// A pipeline reads its replies once it has sent this many bytes. They fit in a socket's buffer, so
+/// the sender never waits for a server that is waiting for it to read.
+const PIPELINE_BYTES: usize = 16 << 10;
 /// The error code for a reply that would not fit in one packet.
 const TOO_LONG: i32 = -5;
 
@@ -186,6 +191,84 @@ impl Connection {
         self.call(opcode::DELETE, |out| op.encode_request(out)).map(drop)
     }
 
+    /// Deletes a znode and all its descendants, and returns their number. `version` is that of the
+    /// znode itself. The requests are pipelined, so this is not atomic: if one is refused, the others
+    /// are still carried out.
+    pub fn delete_tree(&mut self, path: &str, version: i32) -> Result<u64, ClientError> {
+        if version != -1 && self.exists(path, false)?.is_some_and(|it| it.version != version) {
+            return Err(ClientError::Refused(BAD_VERSION));
+        }
+        let mut descendants = self.descendants(path)?;
+        descendants.reverse();
+        let replies = self.pipeline(opcode::DELETE, &descendants, |path, out| {
+            Op::Delete { path, version: -1 }.encode_request(out);
+        })?;
+        let mut deleted = 0;
+        for reply in replies {
+            match reply {
+                Ok(_) => deleted += 1,
+                Err(NO_NODE) => {}
+                Err(code) => return Err(ClientError::Refused(code)),
+            }
+        }
+        self.delete(path, version).map(|()| deleted + 1)
+    }
+
+    /// The paths below a znode, level by level.
+    fn descendants(&mut self, path: &str) -> Result<Vec<String>, ClientError> {
+        let mut all = Vec::new();
+        let mut level = vec![path.to_owned()];
+        while !level.is_empty() {
+            let replies = self.pipeline(opcode::GET_CHILDREN, &level, |path, out| {
+                out.str(path);
+                out.bool(false);
+            })?;
+            let mut next = Vec::new();
+            for (parent, reply) in level.iter().zip(replies) {
+                let names = match reply {
+                    Ok(reply) => names_of(&reply)?,
+                    Err(TOO_LONG) => self.children_in_pieces(parent)?,
+                    Err(NO_NODE) => Vec::new(),
+                    Err(code) => return Err(ClientError::Refused(code)),
+                };
+                let parent = parent.trim_end_matches('/');
+                next.extend(names.iter().map(|name| format!("{parent}/{name}")));
+            }
+            all.extend_from_slice(&next);
+            level = next;
+        }
+        Ok(all)
+    }
+
+    /// Sends a request for each path without waiting for the one before. Returns each reply's body
+    /// or error code.
+    fn pipeline(
+        &mut self,
+        opcode: i32,
+        paths: &[String],
+        body: impl Fn(&str, &mut JuteWriter),
+    ) -> Result<Vec<Result<Bytes, i32>>, ClientError> {
+        let mut replies = Vec::with_capacity(paths.len());
+        let mut paths = paths.iter().peekable();
+        while paths.peek().is_some() {
+            let mut packets = Vec::new();
+            let mut xids = Vec::new();
+            while let Some(path) = paths.next_if(|_| packets.len() < PIPELINE_BYTES) {
+                let xid = self.take_xid();
+                packets.extend_from_slice(&packet(xid, opcode, |out| body(path, out)));
+                xids.push(xid);
+            }
+            self.stream.write_all(&packets).map_err(ClientError::Unknown)?;
+            for xid in xids {
+                replies.push(match self.reply(xid) {
+                    Err(ClientError::Refused(code)) => Err(code),
+                    reply => Ok(reply?),
+                });
+            }
+        }
+        Ok(replies)
+    }
+
     /// Returns a znode's access control list and Stat.
     pub fn acl(&mut self, path: &str) -> Result<(Vec<AclEntry>, Stat), ClientError> {
         crate::reply::acl(&self.call(opcode::GET_ACL, |out| out.str(path))?).map_err(malformed)
@@ -245,11 +328,13 @@ impl Connection {
         opcode: i32,
         body: impl FnOnce(&mut JuteWriter),
     ) -> io::Result<()> {
-        let mut out = JuteWriter::with_capacity(128);
-        out.int(xid);
-        out.int(opcode);
-        body(&mut out);
-        self.stream.write_all(&out.finish())
+        self.stream.write_all(&packet(xid, opcode, body))
+    }
+
+    fn take_xid(&mut self) -> i32 {
+        let xid = self.next_xid;
+        self.next_xid = xid.checked_add(1).unwrap_or(1);
+        xid
     }
 
     /// Sends a request and returns the reply body.
@@ -258,8 +343,7 @@ impl Connection {
         opcode: i32,
         body: impl FnOnce(&mut JuteWriter),
     ) -> Result<Bytes, ClientError> {
-        let xid = self.next_xid;
-        self.next_xid = xid.checked_add(1).unwrap_or(1);
+        let xid = self.take_xid();
         self.call_with_xid(xid, opcode, body)
     }
 
@@ -270,6 +354,11 @@ impl Connection {
         body: impl FnOnce(&mut JuteWriter),
     ) -> Result<Bytes, ClientError> {
         self.send(xid, opcode, body).map_err(ClientError::Unknown)?;
+        self.reply(xid)
+    }
+
+    /// Waits for the next reply, which must be the one to this request.
+    fn reply(&mut self, xid: i32) -> Result<Bytes, ClientError> {
         self.socket.set_read_timeout(Some(self.session_timeout)).map_err(ClientError::Unknown)?;
         loop {
             let packet = read_packet(&mut self.stream).map_err(ClientError::Unknown)?;
@@ -301,6 +390,14 @@ impl Connection {
             _ => Ok(Some((header, packet.slice(16..)))),
         }
     }
+}
+
+fn packet(xid: i32, opcode: i32, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
+    let mut out = JuteWriter::with_capacity(128);
+    out.int(xid);
+    out.int(opcode);
+    body(&mut out);
+    out.finish()
 }
 
 fn names_of(reply: &[u8]) -> Result<Vec<String>, ClientError> {

@@ -4,10 +4,11 @@
 use std::io;
 
 use quorate_cli::failure::print_result;
-use quorate_client::files::{Delete, Error, Files, Result, Status, Summary, join};
+use quorate_client::files::{Delete, Error, Files, Result, Status, Summary, join, parent};
 use serde_json::Value;
 
 use super::problems::Problems;
+use super::transfer::THREADS;
 
 /// The state of one invocation of a file command.
 pub(crate) struct Session {
@@ -103,6 +104,33 @@ impl Session {
     ) -> Result<()> {
         let mut entries = self.files.walk(top).take(if recursive { usize::MAX } else { 1 });
         entries.try_for_each(|entry| self.problems.tolerate(entry.and_then(&mut *act)))
+    }
+
+    /// Changes each entry, and returns what `change` has returned for those that succeed, in order.
+    /// Neighbours in one directory cannot affect each other, so they are changed at once, and share
+    /// the cluster's syncs.
+    pub(crate) fn change_each<T: Sync>(
+        &self,
+        entries: &[T],
+        path: fn(&T) -> &str,
+        change: &(dyn Fn(&T) -> Result<String> + Sync),
+    ) -> Result<Vec<String>> {
+        let in_turn = |entries: &[T]| -> Result<Vec<String>> {
+            entries.iter().filter_map(|it| self.problems.value(change(it)).transpose()).collect()
+        };
+        let are_neighbours = |a: &T, b: &T| path(a) < path(b) && parent(path(a)) == parent(path(b));
+        let mut changed = Vec::new();
+        for neighbours in entries.chunk_by(are_neighbours) {
+            let shares = neighbours.chunks(neighbours.len().div_ceil(THREADS.into()));
+            let results = std::thread::scope(|scope| {
+                let threads = Vec::from_iter(shares.map(|share| scope.spawn(|| in_turn(share))));
+                Vec::from_iter(threads.into_iter().map(|it| it.join().expect("no change panics")))
+            });
+            for result in results {
+                changed.extend(result?);
+            }
+        }
+        Ok(changed)
     }
 
     /// Returns the entries of `top` if it is a directory, or `top` itself if it is a file.

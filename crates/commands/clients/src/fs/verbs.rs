@@ -11,6 +11,9 @@ use super::session::{Session, invalid};
 use super::transfer::Upload;
 use super::{copying, fsck, health, listing, rewind, streams};
 
+/// The most entries of a tree that wait to be changed together.
+const PENDING_MAX: usize = 1_000;
+
 pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
     match verb {
         Verb::Put { copy, replication, part_size } => copying::put(
@@ -59,9 +62,13 @@ fn report_changed(session: &Session, paths: &[String]) {
 }
 
 /// Makes each change, and reports the paths of those that succeed.
-fn change_each(session: &Session, changes: impl Iterator<Item = Result<String>>) -> Result<()> {
-    let changed = changes.filter_map(|change| session.problems.value(change).transpose());
-    report_changed(session, &changed.collect::<Result<Vec<_>>>()?);
+fn change_each<T: Sync>(
+    session: &Session,
+    entries: &[T],
+    path: fn(&T) -> &str,
+    change: &(dyn Fn(&T) -> Result<String> + Sync),
+) -> Result<()> {
+    report_changed(session, &session.change_each(entries, path, change)?);
     Ok(())
 }
 
@@ -94,16 +101,17 @@ fn append(session: &Session, path: &str, from: Option<String>, records: bool) ->
 
 fn mkdir(session: &Session, paths: &[String]) -> Result<()> {
     let paths: Vec<String> = paths.iter().map(|path| session.path(path)).collect::<Result<_>>()?;
-    change_each(session, paths.into_iter().map(|path| session.files.mkdirs(&path).map(|()| path)))
+    change_each(session, &paths, String::as_str, &|path| {
+        session.files.mkdirs(path).map(|()| path.clone())
+    })
 }
 
 fn mv(session: &Session, route: &Route) -> Result<()> {
     let rename = if route.force { Files::replace } else { Files::rename };
-    let pairs = session.targets(&route.sources, &route.destination)?.into_iter();
-    change_each(
-        session,
-        pairs.map(|(source, to)| rename(&session.files, &source.path, &to).map(|()| to)),
-    )
+    let pairs = session.targets(&route.sources, &route.destination)?;
+    change_each(session, &pairs, |(source, _)| &source.path, &|(source, to)| {
+        rename(&session.files, &source.path, to).map(|()| to.clone())
+    })
 }
 
 fn rm(session: &Session, paths: &[String], force: bool, how: Delete) -> Result<()> {
@@ -113,10 +121,9 @@ fn rm(session: &Session, paths: &[String], force: bool, how: Delete) -> Result<(
         }
         false => session.available(paths)?,
     };
-    change_each(
-        session,
-        found.into_iter().map(|it| session.remove(&it.path, how).map(|()| it.path)),
-    )
+    change_each(session, &found, |it| &it.path, &|it| {
+        session.remove(&it.path, how).map(|()| it.path.clone())
+    })
 }
 
 fn trash(session: &Session, path: &str, empty: bool) -> Result<()> {
@@ -148,16 +155,24 @@ fn change_all(
     session: &Session,
     paths: &[String],
     recursive: bool,
-    change: &dyn Fn(&Status) -> Result<()>,
+    change: &(dyn Fn(&Status) -> Result<()> + Sync),
 ) -> Result<()> {
     let mut changed = Vec::new();
+    let mut change_pending = |pending: &mut Vec<Status>| -> Result<()> {
+        let change = |entry: &Status| change(entry).map(|()| entry.path.clone());
+        changed.extend(session.change_each(&std::mem::take(pending), |it| &it.path, &change)?);
+        Ok(())
+    };
+    let mut pending = Vec::new();
     for top in session.available(paths)? {
         session.visit(top, recursive, &mut |entry| {
-            change(&entry)?;
-            changed.push(entry.path);
-            Ok(())
+            // A directory is changed before it is listed, because the change may permit that.
+            let is_due = (recursive && entry.is_directory) || pending.len() >= PENDING_MAX;
+            pending.push(entry);
+            if is_due { change_pending(&mut pending) } else { Ok(()) }
         })?;
     }
+    change_pending(&mut pending)?;
     report_changed(session, &changed);
     Ok(())
 }

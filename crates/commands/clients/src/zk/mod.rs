@@ -196,6 +196,9 @@ impl Zk {
         match &self.act {
             Action::Shell => shell(&mut connection, self.json),
             Action::Lock(_) | Action::Elect(_) => {}
+            Action::Command(command @ Command::Rm { recursive: true, .. }) => {
+                command.run(&mut connection, self.json).map_err(explain_removal)?;
+            }
             Action::Command(command) => command.run(&mut connection, self.json).map_err(explain)?,
         }
         connection.close().map_err(explain)?;
@@ -221,6 +224,18 @@ fn explain(error: ClientError) -> Failure {
         ClientError::Malformed(_) => {
             Failure::new(Kind::BadInput, what, error, "is it the port of a ZooKeeper server?")
         }
+    }
+}
+
+/// Explains the failure of `rm -r`, which is not atomic.
+fn explain_removal(error: ClientError) -> Failure {
+    const BEFORE_ANY_CHANGE: [i32; 2] = [ErrorCode::NoNode as i32, ErrorCode::BadVersion as i32];
+    match error {
+        ClientError::Refused(code) if !BEFORE_ANY_CHANGE.contains(&code) => {
+            let help = advice(code).replace("nothing was changed", "a part may have been removed");
+            Failure::new(Kind::Refused, "complete the request", error, help)
+        }
+        error => explain(error),
     }
 }
 
@@ -312,7 +327,11 @@ impl Command {
                 print(json, &stat_json(&stat), &stat_text(&stat));
             }
             Self::Rm { path, recursive, version } => {
-                let removed = remove(connection, path, *recursive, *version)?;
+                let removed = if *recursive {
+                    connection.delete_tree(path, *version)?
+                } else {
+                    connection.delete(path, *version).map(|()| 1)?
+                };
                 print(json, &json!({"removed": removed}), &format!("{removed} removed"));
             }
             Self::Watch { path, events } => watch(connection, path, *events, json)?,
@@ -338,22 +357,6 @@ fn list(c: &mut Connection, path: &str, recursive: bool, json: bool) -> Result<(
         }
     }
     Ok(())
-}
-
-fn remove(
-    c: &mut Connection,
-    path: &str,
-    recursive: bool,
-    version: i32,
-) -> Result<u64, ClientError> {
-    let mut removed = 0;
-    if recursive {
-        for name in c.children(path, false)? {
-            removed += remove(c, &child_path(path, &name), true, -1)?;
-        }
-    }
-    c.delete(path, version)?;
-    Ok(removed + 1)
 }
 
 /// Prints watch events. Watches fire only once, so they are registered again on each iteration.

@@ -233,7 +233,7 @@ impl Side for Local {
     fn sync_directory(&self, directory: &str, names: &BTreeSet<String>) -> Result<()> {
         // A directory that cannot be read, such as a drop box, can be neither listed nor synced.
         let Ok(opened) = File::open(directory) else { return Ok(()) };
-        let mut partials = self.names(directory)?;
+        let mut partials = if names.is_empty() { Vec::new() } else { self.names(directory)? };
         partials.retain(|name| name.starts_with(PREFIX) && !names.contains(name));
         if !partials.is_empty() {
             let paths = names.iter().map(|name| join(directory, name));

@@ -124,7 +124,7 @@ impl<'a> Transfer<'a> {
     pub(crate) fn run_exactly(&self, pairs: Vec<(Status, String)>) -> Result<Progress> {
         let plan = Plan::new(self, pairs)?;
         self.execute(&plan).inspect_err(|_| {
-            for (staged, _) in &plan.staged {
+            for staged in plan.staged.keys() {
                 print_message(&format!(
                     "{} keeps what was copied; repeat the command to resume",
                     parent(staged)
@@ -156,7 +156,9 @@ impl<'a> Transfer<'a> {
         for level in plan.levels.iter().rev() {
             self.each(plan, level, &|item, _| self.finish_directory(plan, item))?;
         }
-        for (directory, names) in plan.loose_files().into_iter().filter(|_| !self.options.dry_run) {
+        for (directory, names) in
+            plan.receiving_directories().into_iter().filter(|_| !self.options.dry_run)
+        {
             self.problems.tolerate(self.destination().sync_directory(directory, &names))?;
         }
         Ok(progress)
@@ -253,9 +255,9 @@ impl<'a> Transfer<'a> {
             return Ok(());
         }
         side.sync_directory(&item.to, item.names.as_ref().unwrap_or(&BTreeSet::new()))?;
-        let published = plan.staged.iter().find(|(staged, _)| item.is_top && *staged == item.to);
-        published.map_or(Ok(()), |(staged, to)| self.publish(staged, to))?;
-        let path = published.map_or(&item.to, |(_, to)| to);
+        let published = plan.staged.get(&item.to).filter(|_| item.is_top);
+        published.map_or(Ok(()), |to| self.publish(&item.to, to))?;
+        let path = published.unwrap_or(&item.to);
         if self.options.preserve {
             let attributes = self.attributes(item, None)?;
             side.apply(path, &attributes)?;
@@ -270,8 +272,7 @@ impl<'a> Transfer<'a> {
         match side.rename(staged, to) {
             Err(error) if is_fatal(&error) => Err(error),
             renamed => renamed.and(side.discard(parent(staged))),
-        }?;
-        side.sync_directory(parent(to), &BTreeSet::new())
+        }
     }
 
     fn copy(&self, item: &Item, progress: &Progress) -> Result<()> {

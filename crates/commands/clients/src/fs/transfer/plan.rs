@@ -24,8 +24,8 @@ pub(super) struct Plan {
     /// The directories, by their depth below the sources.
     pub(super) levels: Vec<Vec<Item>>,
     pub(super) files: Vec<Item>,
-    /// The staging path and the final path of each new tree.
-    pub(super) staged: Vec<(String, String)>,
+    /// The final path of each new tree, by its staging path.
+    pub(super) staged: BTreeMap<String, String>,
 }
 
 impl Plan {
@@ -46,7 +46,7 @@ impl Plan {
         let entries = scan(transfer, top)?;
         if is_staged {
             let staged = join(&staging_path(&target), &fingerprint(entries.iter().map(|it| &it.0)));
-            self.staged.push((staged.clone(), std::mem::replace(&mut target, staged)));
+            self.staged.insert(staged.clone(), std::mem::replace(&mut target, staged));
         }
         for (source, depth, names) in entries {
             let to = join(&target, source.path[prefix..].trim_start_matches('/'));
@@ -61,9 +61,11 @@ impl Plan {
         Ok(())
     }
 
-    /// The names of the files that are not copied as part of a tree, by their new directory.
-    pub(super) fn loose_files(&self) -> BTreeMap<&str, BTreeSet<String>> {
-        let mut directories = BTreeMap::<_, BTreeSet<_>>::new();
+    /// The directories that receive the entries that the user has named, each with the names of the
+    /// files among those.
+    pub(super) fn receiving_directories(&self) -> BTreeMap<&str, BTreeSet<String>> {
+        let of_trees = self.staged.values().map(|to| (parent(to), BTreeSet::new()));
+        let mut directories = BTreeMap::from_iter(of_trees);
         for Item { to, .. } in self.files.iter().filter(|item| item.is_top) {
             directories
                 .entry(parent(to))
