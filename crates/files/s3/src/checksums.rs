@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use crc::{CRC_64_NVME, Crc, Table};
-use md5::{Digest as _, Md5};
+use crc_fast::CrcAlgorithm;
+use fast_md5::Md5;
 use quorate_namespace::objects::{Algorithm, Checksum, Digest, Etag};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
@@ -12,8 +12,6 @@ use crate::error::{Result, error};
 use crate::request::Request;
 use crate::response::{Response, WithHeaders};
 use crate::xml::Xml;
-
-static NVME: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_NVME);
 
 pub(crate) const ALGORITHMS: [Algorithm; 5] =
     [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme, Algorithm::Sha1, Algorithm::Sha256];
@@ -27,7 +25,7 @@ pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn md5(bytes: &[u8]) -> [u8; 16] {
-    Md5::digest(bytes).into()
+    fast_md5::digest(bytes)
 }
 
 pub(crate) fn name(algorithm: Algorithm) -> &'static str {
@@ -96,18 +94,18 @@ impl Xml {
 }
 
 enum ChecksumState {
-    Crc32(crc32fast::Hasher),
-    Crc32c(u32),
-    Crc64(crc::Digest<'static, u64, Table<16>>),
+    /// A CRC, and its size in bytes.
+    Crc(Box<crc_fast::Digest>, usize),
     Sha(Box<Context>),
 }
 
 impl ChecksumState {
     fn new(algorithm: Algorithm) -> Self {
+        let crc = |algorithm, bytes| Self::Crc(crc_fast::Digest::new(algorithm).into(), bytes);
         match algorithm {
-            Algorithm::Crc32 => Self::Crc32(crc32fast::Hasher::new()),
-            Algorithm::Crc32c => Self::Crc32c(0),
-            Algorithm::Crc64Nvme => Self::Crc64(NVME.digest()),
+            Algorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc, 4),
+            Algorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi, 4),
+            Algorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme, 8),
             Algorithm::Sha1 => Self::Sha(Context::new(&SHA1_FOR_LEGACY_USE_ONLY).into()),
             Algorithm::Sha256 => Self::Sha(Context::new(&SHA256).into()),
         }
@@ -115,30 +113,33 @@ impl ChecksumState {
 
     fn update(&mut self, bytes: &[u8]) {
         match self {
-            Self::Crc32(hasher) => hasher.update(bytes),
-            Self::Crc32c(sum) => *sum = crc32c::crc32c_append(*sum, bytes),
-            Self::Crc64(digest) => digest.update(bytes),
+            Self::Crc(digest, _) => digest.update(bytes),
             Self::Sha(context) => context.update(bytes),
         }
     }
 
     fn finish(self) -> Bytes {
         match self {
-            Self::Crc32(hasher) => hasher.finalize().to_be_bytes().to_vec().into(),
-            Self::Crc32c(sum) => sum.to_be_bytes().to_vec().into(),
-            Self::Crc64(digest) => digest.finalize().to_be_bytes().to_vec().into(),
+            Self::Crc(digest, bytes) => {
+                digest.finalize().to_be_bytes()[8 - bytes..].to_vec().into()
+            }
             Self::Sha(context) => context.finish().as_ref().to_vec().into(),
         }
     }
 }
 
 /// Everything that is computed over a body. It can move to another thread.
-#[derive(Default)]
 pub struct Digests {
     md5: Md5,
     /// The hash that the signature covers.
     sha256: Option<ChecksumState>,
     checksum: Option<(Algorithm, ChecksumState)>,
+}
+
+impl Default for Digests {
+    fn default() -> Self {
+        Self::new(false, None)
+    }
 }
 
 impl Digests {
@@ -161,7 +162,7 @@ impl Digests {
             is_composite: false,
             value: it.finish(),
         });
-        let etag = Etag { hash: self.md5.finalize().into(), parts: 0 };
+        let etag = Etag { hash: self.md5.finalize(), parts: 0 };
         (Digest { etag, checksum, parts: None }, self.sha256.map(ChecksumState::finish))
     }
 }
@@ -226,6 +227,18 @@ impl Field {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn etags_agree_with_another_md5_however_the_body_is_split() {
+        let random = &mut quorate_contracts::Random::new(1);
+        for length in (0..300).chain([100_003]) {
+            let body = Vec::from_iter((0..length).map(|_| random.next_u64() as u8));
+            let mut digests = Digests::default();
+            body.chunks(random.between(1, 200) as usize).for_each(|piece| digests.update(piece));
+            let expected = <::md5::Md5 as ::md5::Digest>::digest(&body);
+            assert_eq!(digests.finish().0.etag.hash[..], expected[..], "{length} bytes");
+        }
+    }
 
     #[test]
     fn crcs_have_their_check_values_and_combine() {

@@ -1,7 +1,9 @@
 //! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. A
 //! search of its own advances the steady clocks of the buckets with object lock.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use futures_util::future::join_all;
 use quorate_namespace::objects::{
@@ -17,6 +19,8 @@ use crate::rules::{self, Rule, SETTING, after_days};
 
 /// Pages are small, so that expiry leaves room for clients.
 const PAGE_KEYS: u16 = 200;
+/// The most stored text whose parsed rules are kept.
+const CACHED_BYTES_MAX: usize = 1 << 20;
 
 impl Rule {
     fn first_page(&self) -> Selection {
@@ -25,13 +29,36 @@ impl Rule {
 }
 
 /// The value of `x-amz-expiration`.
-pub(crate) fn expiration(settings: &Settings, key: &str, object: &Object) -> Option<String> {
-    let rules = rules::enabled(settings.get(SETTING)?)
-        .into_iter()
-        .flatten()
-        .filter(|rule| rule.has_tags(object));
-    let (due_ms, id) = rules.filter_map(|rule| Some((rule.due_ms(key, object)?, rule.id))).min()?;
-    Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", dates::http(due_ms), encode(&id)))
+pub(crate) fn expiration(
+    bucket: &str,
+    settings: &Settings,
+    key: &str,
+    object: &Object,
+) -> Option<String> {
+    let rules = parsed(bucket, settings.get(SETTING)?);
+    let due = |rule: &Rule| rule.due_ms(key, object).filter(|_| rule.has_tags(object));
+    let (due_ms, id) = rules.iter().filter_map(|rule| Some((due(rule)?, &rule.id))).min()?;
+    Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", dates::http(due_ms), encode(id)))
+}
+
+/// A bucket's valid and enabled rules. Every GET needs them, so each thread keeps what it has parsed,
+/// and uses it while the stored text is the same.
+fn parsed(bucket: &str, stored: &[u8]) -> Rc<[Rule]> {
+    /// The stored text and the rules of each bucket.
+    type Cache = BTreeMap<String, (Vec<u8>, Rc<[Rule]>)>;
+    thread_local!(static CACHE: RefCell<Cache> = RefCell::default());
+    CACHE.with_borrow_mut(|cache| {
+        if let Some((_, rules)) = cache.get(bucket).filter(|(text, _)| text == stored) {
+            return rules.clone();
+        }
+        let cached_bytes = cache.values().map(|(text, _)| text.len()).sum::<usize>();
+        if cached_bytes + stored.len() > CACHED_BYTES_MAX {
+            cache.clear();
+        }
+        let rules: Rc<[Rule]> = rules::enabled(stored).into_iter().flatten().collect();
+        cache.insert(bucket.to_owned(), (stored.to_vec(), rules.clone()));
+        rules
+    })
 }
 
 /// Deletes the objects and uploads that have expired, in all buckets. A failure holds up no other

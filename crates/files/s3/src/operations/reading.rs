@@ -180,9 +180,10 @@ impl<E: Exchange> Call<'_, E> {
             )
             .with_some(
                 "x-amz-expiration",
-                lifecycle::expiration(settings, &self.request.key, object).filter(|_| {
-                    self.version.is_none() || !settings.contains_key(Versioning::SETTING)
-                }),
+                lifecycle::expiration(&self.request.bucket, settings, &self.request.key, object)
+                    .filter(|_| {
+                        self.version.is_none() || !settings.contains_key(Versioning::SETTING)
+                    }),
             );
         response = attributes
             .headers
