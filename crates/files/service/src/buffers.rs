@@ -1,9 +1,11 @@
 //! A pool of large buffers. Without the pool, the allocator would return freed buffers to the
-//! kernel, and the resulting page faults would cost more than copying the data.
+//! kernel, and the resulting page faults would cost more than copying the data. Pooled buffers
+//! are aligned for direct writes.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use quorate_bulk::direct::ALIGNMENT;
 use quorate_files::{BLOCK_BYTES, PIECE_BYTES_MAX};
 use quorate_runtime::threads::sync::lock;
 
@@ -20,6 +22,7 @@ pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 /// A buffer that returns to its pool when it is dropped.
 pub(super) struct Buffer {
     memory: Vec<u8>,
+    start: usize,
     length: usize,
     pool: Option<Buffers>,
 }
@@ -33,14 +36,12 @@ impl Buffers {
     /// Returns a buffer with arbitrary content, which the caller must overwrite.
     pub(super) fn take(&self, length: usize) -> Buffer {
         if !(POOLED_BYTES_MIN..=POOLED_BYTES).contains(&length) {
-            return Buffer { memory: vec![0; length], length, pool: None };
+            return Buffer { memory: vec![0; length], start: 0, length, pool: None };
         }
         let spare = self.spare().pop();
-        Buffer {
-            memory: spare.unwrap_or_else(|| vec![0; POOLED_BYTES]),
-            length,
-            pool: Some(self.clone()),
-        }
+        let memory = spare.unwrap_or_else(|| vec![0; POOLED_BYTES + ALIGNMENT]);
+        let start = memory.as_ptr().align_offset(ALIGNMENT);
+        Buffer { memory, start, length, pool: Some(self.clone()) }
     }
 
     /// Frees some of the spare buffers, so that the pool eventually becomes empty on an idle node.
@@ -63,13 +64,13 @@ impl Buffer {
 
 impl AsRef<[u8]> for Buffer {
     fn as_ref(&self) -> &[u8] {
-        &self.memory[..self.length]
+        &self.memory[self.start..][..self.length]
     }
 }
 
 impl AsMut<[u8]> for Buffer {
     fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[..self.length]
+        &mut self.memory[self.start..][..self.length]
     }
 }
 

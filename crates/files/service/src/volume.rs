@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use quorate_bulk::direct::{self, ALIGNMENT};
 use quorate_bulk::{free_deleted, write_back};
 use quorate_files::{Space, Volume};
 use quorate_storage::is_shortage;
@@ -18,6 +19,9 @@ use super::spreading::Spreading;
 /// copying the next part. It also prevents a later sync from causing a burst of writes that would
 /// delay the consensus log.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
+/// A part of this size bypasses the page cache, so its first read comes from the disk. Smaller parts
+/// are cheaper to cache, and more likely to be read soon.
+const DIRECT_BYTES_MIN: usize = 512 << 10;
 
 /// Gives every shortage of descriptors or memory the kind by which a [`Volume`] reports it.
 pub(super) fn classified(error: io::Error) -> io::Error {
@@ -99,6 +103,22 @@ impl<'a> ChunkFiles<'a> {
     }
 }
 
+/// Writes the whole blocks of a large part directly, and its two ends through the page cache.
+fn write_directly(file: &File, part: &[u8], offset: u64, buffers: &Buffers) -> io::Result<()> {
+    let start = offset.next_multiple_of(ALIGNMENT as u64);
+    let (head, rest) = part.split_at((start - offset) as usize);
+    let (blocks, tail) = rest.split_at(rest.len() - rest.len() % ALIGNMENT);
+    file.write_all_at(head, offset)?;
+    if blocks.as_ptr().align_offset(ALIGNMENT) == 0 {
+        direct::write(file, blocks, start)?;
+    } else {
+        let mut aligned = buffers.take(blocks.len());
+        aligned.as_mut().copy_from_slice(blocks);
+        direct::write(file, aligned.as_ref(), start)?;
+    }
+    file.write_all_at(tail, start + blocks.len() as u64)
+}
+
 impl Volume for ChunkFiles<'_> {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let listing = self.spreading.list(self.directory()?).map_err(classified)?;
@@ -121,10 +141,16 @@ impl Volume for ChunkFiles<'_> {
     }
 
     fn write(&mut self, name: &str, mut offset: u64, parts: &[Bytes]) -> io::Result<()> {
+        let buffers = self.buffers;
         let file = self.file(name, Mode::Write)?;
         let mut dirty_from = offset;
         for part in parts {
-            file.write_all_at(part, offset)?;
+            if part.len() >= DIRECT_BYTES_MIN && direct::is_supported(file) {
+                write_directly(file, part, offset, buffers)?;
+                dirty_from = offset + part.len() as u64;
+            } else {
+                file.write_all_at(part, offset)?;
+            }
             offset += part.len() as u64;
             if offset - dirty_from >= WRITE_BACK_BYTES {
                 write_back(file, std::mem::replace(&mut dirty_from, offset)..offset)?;
@@ -192,6 +218,25 @@ mod tests {
         files.write("copy.staged", 0, &[text.into()]).unwrap();
         files.rename("copy.staged", name).unwrap();
         files.sync_directory().unwrap();
+    }
+
+    /// The test's own directory is on a disk, whereas the temporary one may be in memory.
+    #[test]
+    fn large_and_small_parts_at_any_offset_are_read_as_they_were_written() {
+        let temporary = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap());
+        let temporary = temporary.unwrap();
+        let (spreading, buffers) = (Spreading::default(), Buffers::default());
+        let mut files = ChunkFiles::new(Ok(temporary.path()), &spreading, &buffers);
+        files.create(NEW).unwrap();
+        let mut expected = Vec::new();
+        for length in [1 << 20, 5, 1 << 20, DIRECT_BYTES_MIN, 4_091, 700_001, 300_000, 1 << 20] {
+            let offset = expected.len();
+            expected.extend((offset..offset + length).map(|at| (at % 251) as u8));
+            let mut part = buffers.take(length);
+            part.as_mut().copy_from_slice(&expected[offset..]);
+            files.write(NEW, offset as u64, &[part.freeze()]).unwrap();
+            assert!(files.read(NEW, 0, expected.len() + 1).unwrap() == expected, "at {offset}");
+        }
     }
 
     #[test]

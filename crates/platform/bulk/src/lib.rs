@@ -6,6 +6,7 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
+//! | [`direct`] | writes that bypass the page cache |
 //! | `gate/` | holds the steps back while they delay a log |
 //! | `rename` | replaces a file of any size in one step |
 //! | `shared` | memory that a node shares with its child processes |
@@ -13,6 +14,7 @@
 //!
 //! Out of scope: a fixed limit on the rate.
 
+pub mod direct;
 mod gate;
 mod rename;
 mod shared;

@@ -11,19 +11,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use rustix::fs::{OFlags, SeekFrom, fcntl_setfl, fstatfs, seek};
+use quorate_bulk::direct::{self, ALIGNMENT as BLOCK_BYTES, without_cache};
+use rustix::fs::{SeekFrom, seek};
 
-/// The alignment of a direct write's offset, length and buffer.
-const BLOCK_BYTES: usize = 4 << 10;
 /// Larger appends use the page cache, because an aligned copy would take too much memory.
 const DIRECT_BYTES_MAX: usize = 2 << 20;
 const ZEROS_BYTES: u64 = 256 << 10;
 /// The largest append that triggers zeroing. For larger appends, the speedup is too small to
 /// justify writing each block twice.
 const ZEROING_BYTES_MAX: usize = 32 << 10;
-/// The magic numbers of ext4 and XFS. On a copy-on-write file system, zeroing would only waste
-/// space.
-const FILE_SYSTEMS: [u64; 2] = [0xef53, 0x5846_5342];
 
 /// The end of one segment. Nothing else may change the file while this exists.
 pub(super) struct Appender {
@@ -39,7 +35,7 @@ pub(super) struct Appender {
 
 impl Appender {
     pub(super) fn new(name: &str, file: &File) -> io::Result<Self> {
-        let is_direct = fstatfs(file).is_ok_and(|it| FILE_SYSTEMS.contains(&(it.f_type as u64)));
+        let is_direct = direct::is_supported(file);
         let direct_end = if is_direct { block_start(file.metadata()?.len()) } else { 0 };
         Ok(Self { name: name.into(), direct_end, zeroed_end: 0, last_blocks: Vec::new() })
     }
@@ -48,7 +44,6 @@ impl Appender {
     pub(super) fn append(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
         if data.len() <= DIRECT_BYTES_MAX && offset + data.len() as u64 <= self.direct_end {
             match without_cache(file, || self.write_blocks(file, offset, data)) {
-                // The mount forbids direct writes, or the device needs larger blocks.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.direct_end = 0,
                 result => return result,
             }
@@ -98,14 +93,6 @@ impl Appender {
 
 fn block_start(offset: u64) -> u64 {
     offset - offset % BLOCK_BYTES as u64
-}
-
-/// The descriptor also serves unaligned reads, so it is direct only for the time of `work`.
-fn without_cache(file: &File, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    fcntl_setfl(file, OFlags::DIRECT)?;
-    let result = work();
-    fcntl_setfl(file, OFlags::empty())?;
-    result
 }
 
 #[cfg(test)]
