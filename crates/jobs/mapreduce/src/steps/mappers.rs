@@ -2,6 +2,7 @@
 
 use super::pattern::Pattern;
 use super::reducers::put_number;
+use super::word_block::{BLOCK_BYTES, WordBlock, is_space};
 use super::words::Words;
 use crate::context::Context;
 use crate::error::{Result, excerpt};
@@ -70,9 +71,11 @@ pub(super) fn words(
     let mut has_field = false;
     counts.are_words = !is_table || field.is_none();
     each_text(context, input, |_, text| {
-        let mut words =
-            text.split(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).filter(|word| !word.is_empty());
+        let mut words = text.split(|byte| is_space(*byte)).filter(|word| !word.is_empty());
         let found = match field.map(|field| field.saturating_sub(1)) {
+            None if text.len() <= BLOCK_BYTES => {
+                return utf8.see(text).and_then(|_| counts.add_words(text));
+            }
             None => {
                 return utf8.see(text).and_then(|_| words.try_for_each(|word| counts.add(word)));
             }
@@ -131,13 +134,14 @@ struct Counts<'a> {
     context: &'a Context<'a>,
     /// Whether the keys are words between ASCII spaces.
     are_words: bool,
+    block: WordBlock,
     table: Table<i64>,
     out: &'a mut dyn Sink,
 }
 
 impl<'a> Counts<'a> {
     fn new(context: &'a Context<'a>, out: &'a mut dyn Sink) -> Self {
-        Self { context, are_words: false, table: Table::new(), out }
+        Self { context, are_words: false, block: WordBlock::default(), table: Table::new(), out }
     }
 
     #[inline]
@@ -146,7 +150,16 @@ impl<'a> Counts<'a> {
         if self.table.is_full() { self.flush() } else { Ok(()) }
     }
 
+    #[inline]
+    fn add_words(&mut self, line: &[u8]) -> Result<()> {
+        if self.block.push(line) {
+            self.block.count_into(&mut self.table);
+        }
+        if self.table.is_full() { self.flush() } else { Ok(()) }
+    }
+
     fn flush(&mut self) -> Result<()> {
+        self.block.count_into(&mut self.table);
         self.table.drain(|key, count| {
             if self.are_words
                 && !key.is_ascii()

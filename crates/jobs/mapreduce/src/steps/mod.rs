@@ -9,6 +9,7 @@ mod pipes;
 mod process;
 mod reducers;
 mod stdin;
+mod word_block;
 mod words;
 
 pub(crate) use environment::{INPUT_FILE, Role, variable_name};
