@@ -1,8 +1,9 @@
 //! The contract between a node and a task process.
 //!
 //! The node starts `quorate mr-task` in an empty folder and sends a [`TaskOrder`]. The process prints one [`Report`] per
-//! line on stdout, as JSON, and exits after `Done`, `Failed` or `BadSegment`. Its stderr is the attempt's log. The node
-//! closes stdin when the attempt ends, which kills all its processes.
+//! line on stdout, as JSON, and ends the attempt with `Done`, `Failed` or `BadSegment`. Its stderr is the attempt's log.
+//! The node then closes stdin, which kills all the attempt's processes. After a built-in map, it may instead send the
+//! order for another map of that job.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `quorate mr-task`: the child process that a worker starts to run one task attempt.
+//! `quorate mr-task`: the child process that a worker starts to run task attempts.
 
 use std::io;
 use std::sync::Arc;
@@ -16,16 +16,17 @@ use super::storage::Places;
 
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 
-/// Runs the task that a worker has ordered. This process must already be inside its sandbox.
-pub fn run_task(order: io::Result<TaskOrder>) -> Result<Done, Failure> {
-    let order = order.map_err(|error| {
-        Failure::new(
-            Kind::Config,
-            "start the task",
-            error,
-            "a worker runs this command; see docs/using/jobs.md",
-        )
-    })?;
+/// Runs the tasks that a worker orders. This process must already be inside its sandbox.
+pub fn run_task(first: io::Result<TaskOrder>) -> Result<Done, Failure> {
+    let more = io::stdin().lines().map(|line| Ok(serde_json::from_str(&line?)?));
+    for order in std::iter::once(first).chain(more) {
+        let help = "a worker runs this command; see docs/using/jobs.md";
+        run(&order.map_err(|error| Failure::new(Kind::Config, "start the task", error, help))?);
+    }
+    Ok(Done::Yes)
+}
+
+fn run(order: &TaskOrder) {
     let options = Options {
         user: order.assignment.user.clone(),
         token: Some(order.token.clone()),
@@ -39,9 +40,8 @@ pub fn run_task(order: io::Result<TaskOrder>) -> Result<Done, Failure> {
         }
     };
     let last =
-        with_timer(REPORT_PERIOD, report, || task::run(&order, places.host(), progress.clone()));
+        with_timer(REPORT_PERIOD, report, || task::run(order, places.host(), progress.clone()));
     send(&last);
-    Ok(Done::Yes)
 }
 
 fn send(report: &Report) {

@@ -4,6 +4,8 @@
 //! equal prefixes are then sorted by the next bytes of their keys, and so on. Each key is therefore
 //! read once per level instead of once per comparison.
 
+use std::cell::Cell;
+
 use super::prefix::Prefix;
 use crate::error::Result;
 use crate::record::{self, Source, Span};
@@ -16,6 +18,11 @@ const DEPTH_MAX: usize = 20 * Prefix::BYTES;
 /// The number of records that a cursor looks up at once, so that the CPU can overlap the cache
 /// misses.
 const LOOKAHEAD: usize = 32;
+
+thread_local! {
+    /// The memory of this thread's last buffer. Touching new pages costs a map more than sorting them.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 #[derive(Clone, Copy)]
 #[repr(C, packed(4))]
@@ -52,7 +59,13 @@ impl Buffer {
     pub(super) const BYTES_MAX: u64 = 2 << 30;
 
     pub(super) fn new(partitions: usize) -> Self {
-        Self { records: Vec::new(), partitions: vec![Vec::new(); partitions], count: 0 }
+        Self { records: SPARE.take(), partitions: vec![Vec::new(); partitions], count: 0 }
+    }
+
+    /// Leaves the records' memory to this thread's next buffer.
+    pub(super) fn recycle(mut self) {
+        self.records.clear();
+        SPARE.set(self.records);
     }
 
     /// The memory in use, including the scratch space that sorting needs.

@@ -143,9 +143,11 @@ impl<'a> Sorter<'a> {
         let mut writer = RunWriter::create(self.context, Some(path))?;
         // Output that fits into the buffer stays in the page cache. The node writes it back later.
         writer.syncs = !self.spills.is_empty();
-        (0..self.partitions())
+        let lengths = (0..self.partitions())
             .map(|at| Ok(writer.write(&mut *self.partition(at)?)?.length()))
-            .collect()
+            .collect();
+        self.buffer.recycle();
+        lengths
     }
 }
 

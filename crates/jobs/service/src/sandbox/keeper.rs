@@ -10,8 +10,8 @@
 #![expect(unsafe_code, reason = "no safe interface forks, or resets the action of a signal")]
 
 use std::fs::{self, File};
-use std::io;
-use std::os::fd::AsRawFd;
+use std::io::{self, Write};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::mpsc;
 use std::thread;
 
@@ -22,13 +22,25 @@ use rustix::process::{
     waitpid,
 };
 
-/// Forks, and returns only in the task's process. The caller must have no other thread.
-pub(super) fn start() -> io::Result<()> {
+/// Forks, and returns only in the task's process. The caller must have no other thread. With
+/// `passes_stdin`, the keeper passes on what the node writes later.
+pub(super) fn start(passes_stdin: bool) -> io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
+    // The task never gets the node's pipe. Through `/proc`, it could open that for writing, and so
+    // hide its closing.
+    let (task_stdin, passed): (OwnedFd, Box<dyn Write + Send>) = if passes_stdin {
+        let (reader, writer) = io::pipe()?;
+        (reader.into(), Box::new(writer))
+    } else {
+        (File::open("/dev/null")?.into(), Box::new(io::sink()))
+    };
     // SAFETY: the process has one thread, so the child inherits no lock that is held.
     match checked(unsafe { libc::fork() }).map(Pid::from_raw)? {
-        Some(task) => keep(task),
-        None => detach(),
+        Some(task) => {
+            drop(task_stdin);
+            keep(task, passed)
+        }
+        None => detach(&task_stdin),
     }
 }
 
@@ -36,18 +48,16 @@ fn checked(result: i32) -> io::Result<i32> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-fn detach() -> io::Result<()> {
+fn detach(stdin: &OwnedFd) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     setpgid(None, None)?;
-    // Through `/proc`, a task could open the node's pipe for writing, and so hide its closing.
-    let nothing = File::open("/dev/null")?;
     // SAFETY: both descriptors are open, and stdin stays open.
-    checked(unsafe { libc::dup2(nothing.as_raw_fd(), libc::STDIN_FILENO) }).map(drop)
+    checked(unsafe { libc::dup2(stdin.as_raw_fd(), libc::STDIN_FILENO) }).map(drop)
 }
 
-fn keep(task: Pid) -> ! {
+fn keep(task: Pid, passed: Box<dyn Write + Send>) -> ! {
     // Without threads, the task cannot be watched, so it is killed at once.
-    _ = wait_for_the_end(task);
+    _ = wait_for_the_end(task, passed);
     // The task's process has not been reaped, so no other process can have its id.
     _ = kill_process_group(task, Signal::KILL);
     let status = kill_and_reap(task);
@@ -63,11 +73,11 @@ fn keep(task: Pid) -> ! {
 }
 
 /// Waits until the task's process has exited, or the node has closed stdin or died.
-fn wait_for_the_end(task: Pid) -> io::Result<()> {
+fn wait_for_the_end(task: Pid, mut passed: Box<dyn Write + Send>) -> io::Result<()> {
     let (closed, end) = mpsc::channel();
     let exited = closed.clone();
     thread::Builder::new().spawn(move || {
-        _ = io::copy(&mut io::stdin(), &mut io::sink());
+        _ = io::copy(&mut io::stdin(), &mut passed);
         closed.send(())
     })?;
     thread::Builder::new().spawn(move || {

@@ -59,6 +59,8 @@ pub(super) struct Sandbox {
     /// Whether the admin ports must be closed, and the inherited rules that do so.
     pub(super) closes_ports: bool,
     pub(super) port_rules: Option<std::os::fd::RawFd>,
+    /// Whether the process gets further orders on its stdin. Otherwise that is empty.
+    pub(super) takes_more_orders: bool,
     /// Where the task finds the gates of the node's disks, before it is confined.
     pub(super) disk_gates: Option<String>,
 }
@@ -79,7 +81,7 @@ pub fn enter_task() -> io::Result<TaskOrder> {
     let (sandbox, may_filter, order): Instructions<TaskOrder> = serde_json::from_str(&line)?;
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     sandbox.disk_gates.iter().for_each(|path| quorate_bulk::join_gates(path, true));
-    keeper::start()?;
+    keeper::start(sandbox.takes_more_orders)?;
     // Ignore errors, because some containers forbid changing the OOM score. The node still enforces
     // the memory limit.
     _ = std::fs::write("/proc/self/oom_score_adj", "1000");

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::file_outages::OutageWatch;
+use super::launcher::Launcher;
 use super::process::Process;
 use super::restarts::Reports;
 use super::setup::Setup;
@@ -32,6 +33,7 @@ struct Input {
 pub(super) struct Attempts {
     setup: Arc<Setup>,
     reports: Arc<Reports>,
+    launcher: Launcher,
     inputs: RefCell<BTreeMap<AttemptId, Input>>,
     /// For each attempt, a notifier that stops its process.
     stops: RefCell<BTreeMap<AttemptId, Rc<Notify>>>,
@@ -43,7 +45,8 @@ pub(super) fn failed(message: impl Into<String>) -> Event {
 
 impl Attempts {
     pub(super) fn new(setup: Arc<Setup>, reports: Arc<Reports>) -> Self {
-        Self { setup, reports, inputs: RefCell::default(), stops: RefCell::default() }
+        let (launcher, inputs, stops) = Default::default();
+        Self { setup, reports, launcher, inputs, stops }
     }
 
     pub(super) fn act(self: &Rc<Self>, action: Action) {
@@ -141,7 +144,7 @@ impl Attempts {
             memory_bytes,
         };
         let progress = |share| self.report(id, Event::Progress(share));
-        let ending = Process::run(setup, &order, stop, &progress).await?;
+        let ending = Process::run(setup, &self.launcher, &order, stop, &progress).await?;
         setup.folders.write_back_output(id, setup.limits().unwritten_bytes()).await;
         tokio::select! {
             biased;

@@ -4,6 +4,7 @@
 //! jobs/logs/JOB/ATTEMPT                   the end of its stderr, if it wrote any
 //! jobs/work/SESSION/JOB/shared/           side files
 //! jobs/work/SESSION/JOB/ATTEMPT/          fetched input, working folder and output, until the attempt ends
+//! jobs/work/SESSION/JOB/ATTEMPT.idle/     the emptied folder, while its process waits for another map
 //! jobs/work/SESSION/JOB/ATTEMPT.out       the output of a finished map
 //! jobs/work/SESSION/JOB/ATTEMPT.index     the boundaries of its partitions, 8 bytes each
 //! ```

@@ -7,7 +7,8 @@
 //! | `restarts` | restarts the thread after a failure |
 //! | `attempts` | carries out the service's actions |
 //! | `file_outages` | makes attempts wait for the file service |
-//! | `process` | runs one task process |
+//! | `launcher` | starts, reuses and ends task processes |
+//! | `process` | watches one attempt in its process |
 //! | `usage` | measures memory and disk space |
 //! | `folders` | where map output and logs are kept |
 //! | `transfer` | sends map output and logs between nodes |
@@ -18,6 +19,7 @@ mod attempts;
 mod definition;
 mod file_outages;
 mod folders;
+mod launcher;
 mod process;
 mod restarts;
 mod setup;

@@ -1,10 +1,10 @@
-//! Runs one task process (see `quorate_jobs::task`). This module reads the process's reports and
-//! stderr, enforces its resource limits, and ends all its processes when the task ends.
+//! Runs one attempt in a task process (see `quorate_jobs::task`). This module reads the process's reports and
+//! stderr, and enforces its resource limits.
 
 use std::collections::VecDeque;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,17 +12,17 @@ use std::time::Duration;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Report, TaskOrder};
 use quorate_jobs::{Ending, Kind};
-use quorate_runtime::threads::sync::lock;
+use rustix::io::ioctl_fionread;
 use rustix::process::Signal;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStderr, ChildStdout, Command};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::definition::is_builtin;
+use super::launcher::Launcher;
 use super::setup::Setup;
 use super::usage::{check_disk, check_memory, check_space, extra_memory};
-use crate::sandbox::{GAP, Instructions, Sandbox};
+use crate::sandbox::GAP;
 
 /// The interval for checking limits and for forwarding progress and log output.
 const TICK: Duration = Duration::from_millis(200);
@@ -30,10 +30,6 @@ const TICK: Duration = Duration::from_millis(200);
 /// fill such a node within one tick.
 const MEMORY_TICK: Duration = Duration::from_millis(15);
 const AMPLE_BYTES: u64 = 512 << 20;
-/// How long a process may take to read its task description.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the keeper may take to kill a task's processes.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_BYTES_MAX: usize = 256 << 10;
 const REPORT_BYTES_MAX: u64 = 4 << 20;
 
@@ -53,6 +49,8 @@ pub(super) struct Process<'a> {
     record: Option<u64>,
     log: VecDeque<u8>,
     is_log_saved: bool,
+    /// Whether the process has reported a gap in its sandbox. Each attempt's log must say so.
+    has_gap: bool,
 }
 
 /// Removes a process from the tasks' total memory when dropped, also after a panic.
@@ -70,6 +68,7 @@ impl Drop for RecordedMemory<'_> {
 impl<'a> Process<'a> {
     pub(super) async fn run(
         setup: &'a Setup,
+        launcher: &Launcher,
         order: &'a TaskOrder,
         stop: &Notify,
         progress: &dyn Fn(f64),
@@ -80,29 +79,26 @@ impl<'a> Process<'a> {
         };
         let may_filter = !IS_SECCOMP_FATAL.load(Relaxed);
         let (ending, is_call_forbidden) =
-            Self::run_once(setup, order, may_filter, stop, progress).await?;
+            Self::run_once(setup, launcher, order, may_filter, stop, progress).await?;
         if !(may_filter && is_call_forbidden) {
             return Ok(ending);
         }
         IS_SECCOMP_FATAL.store(true, Relaxed);
-        Ok(Self::run_once(setup, order, false, stop, progress).await?.0)
+        Ok(Self::run_once(setup, launcher, order, false, stop, progress).await?.0)
     }
 
     /// Also returns whether a forbidden system call killed the process before its first report.
     async fn run_once(
         setup: &'a Setup,
+        launcher: &Launcher,
         order: &'a TaskOrder,
         may_filter: bool,
         stop: &Notify,
         progress: &dyn Fn(f64),
     ) -> io::Result<(Ending, bool)> {
         let started = Instant::now();
-        let mut child = start(setup, order, may_filter).await?;
-        let (Some(pid), Some(stdout), Some(mut stderr)) =
-            (child.id(), child.stdout.take(), child.stderr.take())
-        else {
-            unreachable!("the process has pipes, and was not waited for")
-        };
+        let mut task = launcher.launch(setup, order, may_filter).await?;
+        let pid = task.pid;
         let mut process = Self {
             setup,
             order,
@@ -114,15 +110,31 @@ impl<'a> Process<'a> {
             record: None,
             log: VecDeque::new(),
             is_log_saved: true,
+            has_gap: false,
         };
         let recorded = RecordedMemory { setup, pid };
         let ending = tokio::select! {
-            ending = process.watch(stdout, &mut stderr, progress) => ending,
+            ending = process.watch(&mut task.stdout, &mut task.stderr, progress) => ending,
             () = stop.notified() => Some(Ending::Stopped),
         };
         drop(recorded);
-        let status = end(&mut child).await?;
-        _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
+        if let Some(done @ Ending::Done { .. }) = &ending
+            && !process.has_gap
+        {
+            // The process has written its whole log before its last report.
+            let is_unread = |stderr: &ChildStderr| ioctl_fionread(stderr).is_ok_and(|it| it > 0);
+            let read = async {
+                while is_unread(&task.stderr) && process.read_log(&mut task.stderr).await {}
+            };
+            _ = timeout(TICK, read).await;
+            process.save_log();
+            match launcher.keep(setup, order, task) {
+                Some(returned) => task = returned,
+                None => return Ok((done.clone(), false)),
+            }
+        }
+        let status = task.end().await?;
+        _ = timeout(TICK, async { while process.read_log(&mut task.stderr).await {} }).await;
         let is_call_forbidden =
             status.signal() == Some(Signal::SYS.as_raw()) && process.reported == started;
         Ok((process.conclude(ending, status), is_call_forbidden))
@@ -131,11 +143,11 @@ impl<'a> Process<'a> {
     /// Monitors the running task. Returns `None` if the process ends without a result.
     async fn watch(
         &mut self,
-        stdout: ChildStdout,
+        stdout: &mut BufReader<ChildStdout>,
         stderr: &mut ChildStderr,
         progress: &dyn Fn(f64),
     ) -> Option<Ending> {
-        let mut reports = BufReader::new(stdout).take(REPORT_BYTES_MAX).lines();
+        let mut reports = stdout.take(REPORT_BYTES_MAX).lines();
         let mut tick = self.started + TICK;
         let mut has_stderr = true;
         let is_tight = self.setup.limits().worker_memory_bytes < AMPLE_BYTES;
@@ -177,6 +189,7 @@ impl<'a> Process<'a> {
             GAP_WARNING.call_once(|| tracing::warn!("{gap}"));
             self.log.extend(format!("warning: {gap}\n").bytes());
             self.is_log_saved = false;
+            self.has_gap = true;
             return Ok(None);
         }
         match serde_json::from_str(line)
@@ -262,57 +275,4 @@ impl<'a> Process<'a> {
         }
         ending
     }
-}
-
-async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result<Child> {
-    let id = order.assignment.id;
-    let mut sandbox = setup.sandbox.clone();
-    sandbox.job_folder = Some(setup.folders.job(id.job));
-    sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
-    std::fs::create_dir_all(&order.folder)?;
-    std::fs::create_dir_all(&order.shared)?;
-    let files_port = order.file_system.rsplit(':').next().and_then(|port| port.parse().ok());
-    let only = files_port.filter(|_| is_builtin(&order.assignment.definition, id.kind));
-    let (mut child, port_rules) =
-        lock(&setup.closed_ports).pass(setup.admin_ports(), only, || command(order).spawn())?;
-    let instructions: Instructions<_> = (Sandbox { port_rules, ..sandbox }, may_filter, order);
-    let line = serde_json::to_string(&instructions)? + "\n";
-    if let Some(stdin) = &mut child.stdin {
-        // Ignore write errors. If the process has died, its exit status and stderr are more
-        // informative than a broken pipe error.
-        _ = timeout(START_TIMEOUT, stdin.write_all(line.as_bytes())).await?;
-    }
-    Ok(child)
-}
-
-/// Closes the keeper's stdin, which makes it kill the task's processes and exit.
-async fn end(keeper: &mut Child) -> io::Result<ExitStatus> {
-    drop(keeper.stdin.take());
-    if timeout(END_TIMEOUT, keeper.wait()).await.is_err() {
-        tracing::warn!(keeper = keeper.id(), "some processes of a task have not ended");
-        keeper.start_kill()?;
-    }
-    keeper.wait().await
-}
-
-/// Builds a command that runs the same binary as the node, even if an upgrade has replaced the
-/// file. The task does not inherit the node's environment, which may hold secrets.
-fn command(order: &TaskOrder) -> Command {
-    let is_public = |name: &str| ["PATH", "LANG", "TZ"].contains(&name) || name.starts_with("LC_");
-    // Java ignores TMPDIR, and would keep its counters in /tmp.
-    let java = format!("-Djava.io.tmpdir=\"{}\" -XX:+PerfDisableSharedMem", order.folder.display());
-    let mut command = Command::new("/proc/self/exe");
-    command
-        .arg0("quorate")
-        .arg("mr-task")
-        .env_clear()
-        .envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_public)))
-        .envs([("HOME", &order.folder), ("TMPDIR", &order.folder)])
-        .env("JAVA_TOOL_OPTIONS", java)
-        .current_dir(&order.folder)
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    command
 }

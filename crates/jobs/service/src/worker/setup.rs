@@ -64,6 +64,7 @@ impl Setup {
                 is_strict: node.config.managed,
                 closes_ports: node.config.admin_trusts_owner(),
                 port_rules: None,
+                takes_more_orders: false,
                 disk_gates: quorate_bulk::path_of_gates(),
             },
             closed_ports: Mutex::default(),
