@@ -32,7 +32,9 @@ impl Raft {
     /// leader appears to be gone, because failure detection can be wrong.
     pub(crate) fn not_before_lease(&self, at: Time) -> Time {
         match self.config.lease {
-            Some(_) => at.max(self.leader_heard_at + self.config.timing.election_min),
+            Some(lease) => {
+                at.max(self.leader_heard_at + lease.promise(self.config.timing.election_min))
+            }
             None => at,
         }
     }
@@ -105,7 +107,7 @@ impl Raft {
             Some(leader) if leader == self.config.node => true,
             Some(_) => lately || self.sleeping,
             // The lease still applies after this server has lost track of the leader.
-            None => self.config.lease.is_some() && lately && self.last_leader != Some(from),
+            None => now < self.not_before_lease(now) && self.last_leader != Some(from),
         }
     }
 

@@ -115,13 +115,27 @@ impl Default for Limits {
 pub struct Lease {
     /// The maximum clock drift between any two servers, in parts per million. Greater drift can cause stale reads.
     pub drift_ppm: u32,
+    /// Makes the lease shorter than the election timeout. A failover waits for the lease, and the
+    /// leader needs a heartbeat round whenever it has run out.
+    pub length_max: Duration,
 }
 
 impl Lease {
+    /// A lease that lasts as long as the election timeout allows.
+    pub const fn new(drift_ppm: u32) -> Self {
+        Self { drift_ppm, length_max: Duration::MAX }
+    }
+
+    /// For how long a voter that has heard from a leader helps to elect no other.
+    pub fn promise(self, election_min: Duration) -> Duration {
+        election_min.min(self.length_max)
+    }
+
     /// The lease duration on the leader's clock, counted from the start of a round that a majority acknowledged. It is
-    /// shorter than `election_min` because a voter's clock may run faster.
+    /// shorter than the voters' promise because a voter's clock may run faster.
     pub fn length(self, election_min: Duration) -> Duration {
-        let nanos = election_min.as_nanos() * 1_000_000 / (1_000_000 + u128::from(self.drift_ppm));
+        let promise = self.promise(election_min);
+        let nanos = promise.as_nanos() * 1_000_000 / (1_000_000 + u128::from(self.drift_ppm));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
@@ -184,9 +198,11 @@ mod tests {
     /// RAFT-21: the lease gets shorter as the allowed clock drift increases.
     #[test]
     fn a_lease_is_shortened_by_the_clock_drift_bound() {
-        let length = |ppm| Lease { drift_ppm: ppm }.length(Duration::from_secs(1));
+        let length = |ppm| Lease::new(ppm).length(Duration::from_secs(1));
         assert_eq!(length(0), Duration::from_secs(1));
         assert_eq!(length(250_000), Duration::from_millis(800));
         assert!(length(500) < Duration::from_nanos(999_500_250));
+        let short = Lease { drift_ppm: 250_000, length_max: Duration::from_millis(20) };
+        assert_eq!(short.length(Duration::from_secs(1)), Duration::from_millis(16));
     }
 }

@@ -19,7 +19,7 @@
 //! leader had been elected when the reads arrived, and the leader answers without a round.
 //!
 //! Correctness depends on clocks only if `Config::lease` is set. After acknowledging a round, a
-//! voter refuses to vote for another server until `election_min` has passed (see `candidate`).
+//! voter refuses to vote for another server for the length of the lease (see `candidate`).
 //! During that period, shortened to allow for clock drift, the leader can serve reads without
 //! starting a new round. This holds even if the process is paused, because `now` is always sampled
 //! after the read arrives.

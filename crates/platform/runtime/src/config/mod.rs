@@ -101,6 +101,10 @@ pub struct NodeConfig {
     /// larger; 500 leaves a wide margin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_lease_drift_ppm: Option<u32>,
+    /// How long such a lease lasts, if that is less than `election_timeout_min_ms`. A failover waits
+    /// this long; 20 suits a LAN. It must be the same on all members, so stop all of them to change it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_lease_ms: Option<u64>,
     /// A group that is idle for this long stops sending heartbeats. Set this to 0 to disable
     /// hibernation.
     pub hibernate_after_ms: u64,
@@ -179,6 +183,7 @@ crate::settings!(NodeConfig {
     heartbeat_ms: Setting::ms(5).at_restart(),
     election_timeout_min_ms: Setting::ms(10).at_restart(),
     election_timeout_max_ms: Setting::ms(10).at_restart(),
+    read_lease_ms: Setting::ms(1),
     hibernate_after_ms: Setting::ms(100).or_zero().at_restart(),
     digest_interval_ms: Setting::ms(100).or_zero().at_restart(),
     replace_dead_voters: Setting::ms(1_000).or_zero().at_once(),
@@ -253,6 +258,7 @@ impl Default for NodeConfig {
             adaptive_failure_detection: None,
             connection_threads: None,
             read_lease_drift_ppm: None,
+            read_lease_ms: None,
             hibernate_after_ms: 5_000,
             digest_interval_ms: None,
             shutdown_grace_ms: None,
@@ -367,6 +373,9 @@ impl NodeConfig {
             if !(0.0..=1.0).contains(share) {
                 return invalid("`share` of `tracing` must be between 0 and 1".to_string());
             }
+        }
+        if self.read_lease_ms.is_some() && self.read_lease_drift_ppm.is_none() {
+            return invalid("`read_lease_ms` needs `read_lease_drift_ppm`".to_string());
         }
         if self.election_timeout_min_ms / 2 < self.heartbeat_ms
             || self.election_timeout_max_ms <= self.election_timeout_min_ms
@@ -483,7 +492,8 @@ impl NodeConfig {
         config.timing.heartbeat = Duration::from_millis(self.heartbeat_ms);
         config.timing.election_min = Duration::from_millis(self.election_timeout_min_ms);
         config.timing.election_max = Duration::from_millis(self.election_timeout_max_ms);
-        config.lease = self.read_lease_drift_ppm.map(|drift_ppm| Lease { drift_ppm });
+        let length_max = self.read_lease_ms.map_or(Duration::MAX, Duration::from_millis);
+        config.lease = self.read_lease_drift_ppm.map(|drift_ppm| Lease { drift_ppm, length_max });
         let hibernate_after = Duration::from_millis(self.hibernate_after_ms);
         config.timing.hibernate_after = Some(hibernate_after).filter(|after| !after.is_zero());
         config.limits.snapshot_log_bytes = self.snapshot_log_bytes;
@@ -531,6 +541,8 @@ mod tests {
         let raft = |text| parse(text).unwrap().raft(Incarnation::FOUNDER);
         assert_eq!(raft("node = 1").lease, None);
         let lease = raft("node = 1\nread_lease_drift_ppm = 500").lease;
-        assert_eq!(lease, Some(Lease { drift_ppm: 500 }));
+        assert_eq!(lease, Some(Lease::new(500)));
+        let lease = raft("node = 1\nread_lease_drift_ppm = 500\nread_lease_ms = 20").lease;
+        assert_eq!(lease.map(|it| it.length_max), Some(Duration::from_millis(20)));
     }
 }

@@ -204,7 +204,11 @@ impl FaultProfile {
         let drift_ppm_max = self.drift_ppm_max;
         // Double the drift, because two clocks can drift in opposite directions. Add a 10% margin,
         // because the two rates compound.
-        let lease = Lease { drift_ppm: 2 * drift_ppm_max as u32 * 11 / 10 };
+        let mut lease = Lease::new(2 * drift_ppm_max as u32 * 11 / 10);
+        // The storage has no bearing on leases, so it divides the runs between both lengths.
+        if self.real_storage {
+            lease.length_max = Duration::from_millis(20);
+        }
         let lease = self.leases.then_some(lease);
         WorldOptions {
             nodes,

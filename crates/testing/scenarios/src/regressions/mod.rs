@@ -131,13 +131,13 @@ fn real_disks(options: &mut WorldOptions) {
 }
 
 fn leases(options: &mut WorldOptions) {
-    options.lease = Some(Lease { drift_ppm: 1_000 });
+    options.lease = Some(Lease::new(1_000));
 }
 
 /// Enables leases with the maximum clock drift that they tolerate.
 fn bad_clocks(options: &mut WorldOptions) {
     options.drift_ppm_max = 100_000;
-    options.lease = Some(Lease { drift_ppm: 230_000 });
+    options.lease = Some(Lease::new(230_000));
 }
 
 /// Makes restarted servers read their logs from a slow disk.

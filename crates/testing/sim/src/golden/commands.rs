@@ -167,7 +167,11 @@ impl Runner {
                 self.setting.timing.hibernate_after = Some(Duration::from_millis(value as u64));
             }
             "reads" => limits.reads = value,
-            "lease_drift_ppm" => self.setting.lease = Some(Lease { drift_ppm: value as u32 }),
+            "lease_drift_ppm" => self.setting.lease = Some(Lease::new(value as u32)),
+            "lease_ms" => {
+                let length_max = Duration::from_millis(value as u64);
+                self.setting.lease = self.setting.lease.map(|it| Lease { length_max, ..it });
+            }
             "tail_entries" => self.setting.tail_entries = value,
             _ => return Err(format!("there is no setting {name}")),
         }
