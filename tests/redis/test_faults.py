@@ -41,6 +41,22 @@ def inject(load, fault, victim, others):
     return pause_s
 
 
+def test_a_killed_node_is_removed_before_it_counts_as_silent(cluster):
+    """On a busy machine, the other reasons can come first, so there are several kills."""
+
+    def has_noticed():
+        return any("because its connections have closed" in node.log.read() for node in cluster)
+
+    with ChainLoad(cluster, pause_s=0.05) as load:
+        for number in range(6):
+            line = settle(load)
+            victim = line.pop(number % 3)
+            inject(load, faults.killed, victim, line)
+            if has_noticed():
+                break
+    assert has_noticed()
+
+
 @pytest.mark.parametrize(("rounds", "blackouts"), [
     (5, 1), pytest.param(30, 5, marks=pytest.mark.release), pytest.param(255, 20, marks=pytest.mark.long),
 ])

@@ -365,7 +365,7 @@ fn start(
     } else {
         groups.service = "system";
         host_own_groups(config, catalog, Registry::new(membership, known.clone()), &mut groups)?;
-        views.host(&mut groups, links)?;
+        views.host(&mut groups, links, &known)?;
     }
     let (manager, calls) =
         handles.start_manager(&groups, &services, published.subscribe(), skips, opened.records.1);

@@ -187,7 +187,7 @@ impl Report {
         let counters = replica.service().counters();
         let status = Status {
             state: match chain.serving {
-                true if now < chain.lease_until => State::Serving,
+                true if now < chain.present_until => State::Serving,
                 true => State::NoLease,
                 false => State::Joining,
             },

@@ -75,14 +75,18 @@ impl<S: ChainService> LeasedReplica<S> {
         self.holder.receive(update);
         match self.holder.views().get(&self.name).cloned() {
             Some(view) => {
-                let silent = self.holder.silent().clone();
-                let lease_until = self.holder.until();
-                let leased_view = LeasedView { view, silent, lease_until };
+                let leased_view = LeasedView {
+                    view,
+                    silent: self.holder.silent().clone(),
+                    disconnected: self.holder.disconnected().clone(),
+                    lease_until: self.holder.until(),
+                    present_until: self.holder.present_until(),
+                };
                 self.drive(now, Input::Requested(ChainRequest::ViewChanged(leased_view)), out);
             }
             // The chain has been deleted. The replica's lease runs out.
             None if self.replica.view().epoch > Epoch(0) => {}
-            None if now >= self.found_at && now < self.holder.until() => {
+            None if now >= self.found_at && now < self.holder.present_until() => {
                 self.found_at = now + FOUND_AGAIN;
                 let first = self.replica.founder();
                 out.extend(first.map(|it| self.change(Epoch(0), vec![it], Reason::Creates)));
@@ -108,6 +112,9 @@ impl<S: ChainService> LeasedReplica<S> {
     fn drive(&mut self, now: Time, input: Input<Replica<S>>, out: &mut Vec<Output<Self>>) {
         let mut wanted = std::mem::take(&mut self.out);
         self.replica.step(now, input, &mut wanted);
+        if std::mem::take(&mut self.replica.needs_lease) {
+            self.holder.keep_lease();
+        }
         for output in wanted.drain(..) {
             out.push(match output {
                 Output::Persist { mark, record } => Output::Persist { mark, record },

@@ -6,7 +6,7 @@ use quorate_views::{Epoch, Member, Role, View};
 
 use crate::replica::now_reply;
 use crate::view_change::{Place, ReplicaState};
-use crate::{Body, ChainReply, Reason, Replica};
+use crate::{Body, ChainReply, LeasedView, Reason, Replica};
 
 /// The members of the next view, and why they differ from the current ones.
 type Plan = (Vec<Member>, Reason);
@@ -96,7 +96,7 @@ impl<S: ChainService> Replica<S> {
                 self.may_restore(now).then(alone)
             }
             ReplicaState::Outside { join_at } => self.joined(now, *join_at),
-            ReplicaState::Serving if self.has_lease(now) => self.repaired(now),
+            ReplicaState::Serving if self.is_in_touch(now) => self.repaired(now),
             // Leave if the disk has failed or is low on space. A stuck newcomer would prevent other
             // replicas from joining, and would stop the commits once it has almost caught up.
             ReplicaState::Copying(_) | ReplicaState::Following => {
@@ -152,6 +152,9 @@ impl<S: ChainService> Replica<S> {
         if let Some(reason) = view.members.iter().find_map(|it| self.member_fault(now, it.node)) {
             return Some((without(view, |it| self.member_fault(now, it).is_some()), reason));
         }
+        if let Some(plan) = self.without_disconnected() {
+            return Some(plan);
+        }
         if let Some(slow) = view.serving().find(|it| self.slow_links.blames(it.node)) {
             return Some((without(view, |it| it == slow.node), Reason::SlowLink(slow.node)));
         }
@@ -163,6 +166,17 @@ impl<S: ChainService> Replica<S> {
         let joined = members.iter_mut().filter(|member| member.node == next_tail);
         joined.for_each(|member| member.role = Role::Serving);
         Some((members, Reason::CaughtUp(next_tail)))
+    }
+
+    /// Removes the members that are disconnected, without waiting until they are silent. Enough
+    /// members must remain, so that killing all nodes in a row does not leave the data on one disk.
+    fn without_disconnected(&self) -> Option<Plan> {
+        let LeasedView { view, disconnected, .. } = &self.leased_view;
+        let is_gone = |node| node != self.config.node && disconnected.contains(&node);
+        let gone = view.members.iter().find(|member| is_gone(member.node))?;
+        let remaining = view.serving().filter(|member| !is_gone(member.node)).count();
+        (remaining >= self.config.replicas_min)
+            .then(|| (without(view, is_gone), Reason::Disconnected(gone.node)))
     }
 
     /// Why another member must be removed, if it must.

@@ -7,6 +7,9 @@
 //! excludes the replica. The local log therefore contains every committed write, and any write that
 //! has not been applied yet marks its object as dirty.
 //!
+//! A read must see the writes that had committed when it arrived, so the lease must cover only that
+//! moment. A grant that took longer than its lease lasts still serves the reads that waited for it.
+//!
 //! A head that executes first cannot return to the committed version of a dirty object. Under its
 //! lease it has every committed write, so it lets the read see the newer version, and the service
 //! holds the reply until that version has committed.
@@ -19,6 +22,9 @@ use quorate_contracts::{
 
 use crate::{Body, Replica};
 
+/// The tail drops further version queries while this many wait for its lease.
+const HELD_QUERIES_MAX: usize = 1_024;
+
 /// A pending read.
 #[derive(Debug)]
 struct Waiting {
@@ -27,17 +33,28 @@ struct Waiting {
     since: Time,
     /// When the read's timeout started.
     waits_since: Time,
-    /// The number of the version query that was sent for this read.
+    /// The number of the first version query that was sent after this read had arrived.
     asked: Option<u64>,
+    /// Whether the read needs a first or a repeated version query, in case it must ask the tail.
+    is_query_due: bool,
     /// The commit index that the tail reported. The read waits until this replica has applied that
     /// index.
     at: Option<LogIndex>,
+}
+
+/// Another replica's version query, which waits for the tail's lease.
+#[derive(Debug)]
+struct HeldQuery {
+    from: NodeId,
+    number: u64,
+    since: Time,
 }
 
 /// The reads of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Waiting>,
+    held_queries: Vec<HeldQuery>,
     /// The number of version queries sent so far.
     pub(crate) queries: u64,
     /// The latest time at which the local state was known to include every committed write.
@@ -52,6 +69,7 @@ impl Reads {
             since: now,
             waits_since: now,
             asked: None,
+            is_query_due: true,
             at: None,
         });
     }
@@ -71,8 +89,14 @@ impl Reads {
         self.waiting.iter_mut().for_each(|read| read.waits_since = now);
     }
 
-    pub(crate) fn ask_again(&mut self) {
-        self.waiting.iter_mut().for_each(|read| read.asked = None);
+    fn ask_again(&mut self) {
+        self.waiting.iter_mut().for_each(|read| read.is_query_due = true);
+    }
+
+    /// The queries of an earlier view are never answered.
+    pub(crate) fn begin_epoch(&mut self) {
+        self.held_queries.clear();
+        self.ask_again();
     }
 
     /// Schedules unanswered version queries to be resent, and returns the reads that have timed
@@ -116,7 +140,7 @@ impl<S: ChainService> Replica<S> {
             _ if staleness_max == Duration::MAX => true,
             fresh_at => fresh_at.is_some_and(|at| now.since(at) <= staleness_max),
         };
-        let is_strong = self.is_serving() && self.has_lease(now);
+        let is_strong = self.is_serving() && self.has_lease(read.since);
         if self.sees_uncommitted(read) {
             return is_strong && self.executed.index == self.log.last().index;
         }
@@ -130,11 +154,12 @@ impl<S: ChainService> Replica<S> {
         if self.reads.is_empty() || !self.files.is_usable() {
             return;
         }
+        self.needs_lease |= self.is_serving();
         let waiting = std::mem::take(&mut self.reads.waiting);
         let (ready, waiting): (Vec<_>, Vec<_>) =
             waiting.into_iter().partition(|read| self.may_answer(now, read));
         self.reads.waiting = waiting;
-        self.ask_version(out);
+        self.ask_version(now, out);
         for read in ready {
             // The tail replied after the read arrived, so the state includes every write that had
             // committed by the read's arrival time.
@@ -148,28 +173,44 @@ impl<S: ChainService> Replica<S> {
     }
 
     /// Sends a single version query on behalf of all reads that still need one.
-    fn ask_version(&mut self, out: &mut Vec<Output<Self>>) {
+    fn ask_version(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let tail = self.place.tail.filter(|tail| self.is_serving() && *tail != self.config.node);
-        let is_new = |read: &Waiting| read.asked.is_none() && read.at.is_none();
-        let (Some(tail), true) = (tail, self.reads.waiting.iter().any(is_new)) else { return };
+        // A read of a clean object lacks only the lease, which is being renewed.
+        let needs_query = |read: &Waiting| {
+            let awaits_renewal = self.is_in_touch(now) && self.dirty.is_clean(read.options.object);
+            read.is_query_due && read.at.is_none() && !awaits_renewal
+        };
+        let (Some(tail), true) = (tail, self.reads.waiting.iter().any(needs_query)) else { return };
         self.reads.queries += 1;
         let number = self.reads.queries;
-        for read in self.reads.waiting.iter_mut().filter(|read| is_new(read)) {
-            read.asked = Some(number);
+        for read in &mut self.reads.waiting {
+            read.asked.get_or_insert(number);
+            read.is_query_due = false;
         }
         self.send(tail, Body::AskVersion { number }, out);
     }
 
-    /// Answers a version query, if this tail knows the chain's commit index.
-    pub(crate) fn answer_version_query(
-        &self,
-        now: Time,
-        to: NodeId,
-        number: u64,
-        out: &mut Vec<Output<Self>>,
-    ) {
-        if self.is_answering_tail() && self.has_lease(now) {
-            self.send(to, Body::Version { number, commit: self.commit }, out);
+    /// Takes a version query, if this tail knows the chain's commit index. The step ends by answering
+    /// it, unless it must wait for a lease.
+    pub(crate) fn take_version_query(&mut self, now: Time, from: NodeId, number: u64) {
+        if self.is_answering_tail() && self.reads.held_queries.len() < HELD_QUERIES_MAX {
+            self.reads.held_queries.push(HeldQuery { from, number, since: now });
         }
+    }
+
+    /// Answers the version queries whose arrival a lease covers.
+    pub(crate) fn answer_version_queries(&mut self, out: &mut Vec<Output<Self>>) {
+        if self.reads.held_queries.is_empty() {
+            return;
+        }
+        self.needs_lease = true;
+        let mut held = std::mem::take(&mut self.reads.held_queries);
+        for query in held.extract_if(.., |query| self.has_lease(query.since)) {
+            if self.is_answering_tail() {
+                let body = Body::Version { number: query.number, commit: self.commit };
+                self.send(query.from, body, out);
+            }
+        }
+        self.reads.held_queries = held;
     }
 }

@@ -19,6 +19,7 @@ pub enum Reason {
     Moved,
     Requested(NodeId),
     NoLease(NodeId),
+    Disconnected(NodeId),
     Unresponsive(NodeId),
     SlowLink(NodeId),
     SlowDisk,
@@ -69,6 +70,10 @@ impl fmt::Display for Reason {
             Self::NoLease(node) => write!(
                 f,
                 "{node} is removed because its lease has expired: check that it runs and reaches the other nodes"
+            ),
+            Self::Disconnected(node) => write!(
+                f,
+                "{node} is removed because its connections have closed: check that it runs and reaches the other nodes"
             ),
             Self::Unresponsive(node) => write!(
                 f,

@@ -67,6 +67,10 @@ pub struct Replica<S: ChainService> {
     /// Whether this tail has committed all entries up to `inherited`. Only then is its commit index
     /// authoritative.
     pub(crate) knows_commits: bool,
+    /// Whether a read or a commit has used the lease or waited for it, since the holder last looked.
+    pub(crate) needs_lease: bool,
+    /// When this tail began to wait for a lease, and what all replicas had synced by then.
+    pub(crate) awaits_lease: Option<(Time, LogIndex)>,
     /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
     /// When this replica got its first view.
@@ -138,7 +142,7 @@ impl<S: ChainService> Process for Replica<S> {
             Input::CompactionRequest { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
             Input::Read { entries, .. } => self.take_read(entries, out),
-            // Lost connections are ignored, because failures are detected through leases.
+            // One lost connection proves little, so the configuration service detects failures.
             Input::MemberLost { .. } => {}
         }
         self.finish_step(now, known_commit, out);
@@ -178,6 +182,8 @@ impl<S: ChainService> Replica<S> {
             successor: None,
             inherited: LogIndex::ZERO,
             knows_commits: false,
+            needs_lease: false,
+            awaits_lease: None,
             roll: BTreeMap::new(),
             first_view_at: Time::ZERO,
             disk_lag: None,
@@ -234,7 +240,7 @@ impl<S: ChainService> Replica<S> {
             last: self.log.last(),
             applied: self.applied,
             snapshot: self.files.newest(),
-            lease_until: self.leased_view.lease_until,
+            present_until: self.leased_view.present_until,
             version_queries: self.reads.queries,
             ahead: self.is_ahead,
         }
@@ -262,8 +268,15 @@ impl<S: ChainService> Replica<S> {
         self.leased_view.view.epoch
     }
 
-    pub(crate) fn has_lease(&self, now: Time) -> bool {
-        now < self.leased_view.lease_until
+    /// Whether a lease covers this time. It may be in the past: a grant comes with the current view,
+    /// so it also proves that the replica had not been removed before it asked.
+    pub(crate) fn has_lease(&self, at: Time) -> bool {
+        at < self.leased_view.lease_until
+    }
+
+    /// Whether the replica has lately heard from the configuration service.
+    pub(crate) fn is_in_touch(&self, now: Time) -> bool {
+        now < self.leased_view.present_until
     }
 
     pub(crate) fn serve(&mut self, now: Time, input: ServiceInput<'_, S>) {
@@ -333,7 +346,7 @@ impl<S: ChainService> Replica<S> {
             Body::Ack { last, synced, commit, resend } => {
                 self.acknowledged(now, from, AckedPosition { last, synced }, commit, resend, out);
             }
-            Body::AskVersion { number } => self.answer_version_query(now, from, number, out),
+            Body::AskVersion { number } => self.take_version_query(now, from, number),
             Body::Version { number, commit } => self.reads.version(number, commit),
             Body::Forward(proposals) => self.take_forwarded(from, proposals, out),
             Body::NotTaken { ids, reason } => {
@@ -383,6 +396,7 @@ impl<S: ChainService> Replica<S> {
             if self.commit > commit {
                 self.acknowledge(false, out);
             }
+            self.answer_version_queries(out);
             if self.commit > known_commit
                 && self.place.predecessor.is_some()
                 && self.reads.is_empty()
@@ -502,7 +516,8 @@ impl<S: ChainService> Replica<S> {
     fn waits_for_something(&self) -> bool {
         let has_view = self.epoch() > Epoch(0);
         let is_settled = if self.is_serving() {
-            self.leased_view.silent.is_empty() && self.is_placed()
+            let LeasedView { silent, disconnected, .. } = &self.leased_view;
+            silent.is_empty() && disconnected.is_empty() && self.is_placed()
         } else {
             !self.config.joins && self.place.head.is_none()
         };

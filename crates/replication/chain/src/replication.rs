@@ -157,15 +157,36 @@ impl<S: ChainService> Replica<S> {
     /// Commits the entries that all replicas have synced. Nothing is committed while any replica
     /// can still serve reads under an older view.
     pub(crate) fn commit_at_tail(&mut self, now: Time) {
-        let may_commit = self.has_lease(now) && self.leased_view.view.is_settled();
+        let may_commit = self.leased_view.view.is_settled();
         if !self.is_tail() || !may_commit {
             return;
         }
+        let Some(synced) = self.synced_under_lease(now) else { return };
         // A newcomer that is about to become the tail must have every committed entry.
         let newcomer = self.successor.as_ref().filter(|link| link.is_close);
         let bound = newcomer.map_or(LogIndex(u64::MAX), Link::synced);
-        self.commit = self.commit.max(self.synced().min(bound));
+        self.commit = self.commit.max(synced.min(bound));
         self.knows_commits |= self.commit >= self.inherited;
+    }
+
+    /// What all replicas had synced at a time that a lease covers. On a slow network or a busy host,
+    /// every short lease may have expired when its grant arrives. The tail then commits what was
+    /// ready when it began to wait, as if it had done so then and been paused since.
+    fn synced_under_lease(&mut self, now: Time) -> Option<LogIndex> {
+        let has_work = self.commit < self.log.last().index || !self.knows_commits;
+        self.needs_lease |= has_work;
+        let waited = self.awaits_lease.filter(|(since, _)| self.has_lease(*since));
+        if waited.is_some() {
+            self.awaits_lease = None;
+        }
+        let synced = self.synced();
+        if self.has_lease(now) {
+            return Some(synced);
+        }
+        if synced > self.commit || !self.knows_commits {
+            self.awaits_lease.get_or_insert((now, synced));
+        }
+        waited.map(|(_, synced_then)| synced_then.min(synced))
     }
 
     /// Returns the newcomer if it is ready to become the tail. This requires that it has all

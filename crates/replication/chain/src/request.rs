@@ -12,10 +12,14 @@ use crate::{Assignment, Reason, Recovery, Transfer};
 pub struct LeasedView {
     /// The chain's membership.
     pub view: View,
-    /// Members that are known to hold no lease.
+    /// Members that have stopped asking for leases, and hold none.
     pub silent: BTreeSet<NodeId>,
+    /// Members whose connections to a majority of the voters have closed.
+    pub disconnected: BTreeSet<NodeId>,
     /// When this node's lease expires, according to the node's own clock.
     pub lease_until: Time,
+    /// Until when the others do not count this node as silent.
+    pub present_until: Time,
 }
 
 /// A request to a replica.
@@ -85,8 +89,8 @@ pub struct Status {
     pub applied: EntryId,
     /// The last entry that the replica's newest snapshot covers.
     pub snapshot: Option<EntryId>,
-    /// When the replica's lease expires.
-    pub lease_until: Time,
+    /// Until when the others do not count the replica as silent.
+    pub present_until: Time,
     /// The number of times that the replica has asked the tail for the commit index.
     pub version_queries: u64,
     /// Whether the replica has applied entries that the chain has lost. This happens only if the

@@ -172,11 +172,12 @@ impl<S: ChainService> Replica<S> {
         // A replica that remains the tail still knows the commit index. Even if it missed a view in
         // which another replica was the tail, nothing can have committed in that view.
         self.knows_commits = knew && self.is_tail();
+        self.awaits_lease = None;
         self.inherited = self.log.last().index;
         self.roll.clear();
         self.slow_links = SlowLinks::default();
         self.drop_batch();
-        self.reads.ask_again();
+        self.reads.begin_epoch();
         if self.is_serving() {
             self.begin_replay(now);
         }

@@ -62,6 +62,8 @@ pub(crate) enum Command {
     Remove(String),
     /// Like `Remove`, and refuses every later change of that view.
     Retire(String),
+    /// From this entry on, every leader grants only short leases.
+    ShortenLeases,
 }
 
 /// All views.
@@ -72,6 +74,7 @@ pub struct Views {
     as_of: LogIndex,
     /// The names that no view may have again, oldest first.
     retired: Vec<String>,
+    has_short_leases: bool,
     /// The content of the snapshot in progress.
     pending_snapshot: Option<Bytes>,
 }
@@ -85,6 +88,11 @@ impl Views {
     /// The index of the latest change to any view. A higher index means a newer state.
     pub fn as_of(&self) -> LogIndex {
         self.as_of
+    }
+
+    /// Whether the group has switched to [short](crate::LeaseTerms::short) leases. It never switches back.
+    pub fn has_short_leases(&self) -> bool {
+        self.has_short_leases
     }
 
     fn change(&mut self, at: LogIndex, change: Change) -> Result<Epoch, NotChanged> {
@@ -184,6 +192,10 @@ impl StateMachine for Views {
                 self.retire(at, name);
                 Ok(Epoch(0))
             }
+            Command::ShortenLeases => {
+                self.has_short_leases = true;
+                Ok(Epoch(0))
+            }
         }
     }
 
@@ -215,26 +227,32 @@ impl Snapshottable for Views {
     }
 }
 
-/// Version 2 ends with the retired names. Without any, version 1 is written, which level 14 can read.
+/// Version 2 ends with the retired names. Version 3 has the same layout, and means that leases are
+/// short. The lowest version that will do is written, because level 14 reads only the first.
 impl WireFormat for Views {
     fn encode(&self, out: &mut WireWriter) {
-        out.u8(if self.retired.is_empty() { 1 } else { 2 });
+        let version = match (self.has_short_leases, self.retired.is_empty()) {
+            (false, true) => 1,
+            (false, false) => 2,
+            (true, _) => 3,
+        };
+        out.u8(version);
         out.u64(self.as_of.0);
         out.put(&self.views);
-        if !self.retired.is_empty() {
+        if version >= 2 {
             out.put(&self.retired);
         }
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let version = input.u8()?;
-        if !matches!(version, 1 | 2) {
+        if !matches!(version, 1..=3) {
             return Err(Malformed("unknown version of the views"));
         }
         let as_of = LogIndex(input.u64()?);
         let views = input.get()?;
-        let retired = if version == 2 { input.get()? } else { Vec::new() };
-        Ok(Self { views, as_of, retired, pending_snapshot: None })
+        let retired = if version >= 2 { input.get()? } else { Vec::new() };
+        Ok(Self { views, as_of, retired, has_short_leases: version == 3, pending_snapshot: None })
     }
 }
 
@@ -244,6 +262,7 @@ wire_format!(enum Command {
     2 => Settle { name, left },
     3 => Remove(name),
     4 => Retire(name),
+    5 => ShortenLeases,
 });
 
 #[cfg(test)]
@@ -281,6 +300,15 @@ mod tests {
         change(&mut views, 1, 0, &[1]).expect("it is new");
         views.apply(LogIndex(2), b"\x03\0\0\0\x05chain", &mut Vec::new()).expect("it is known");
         assert_eq!((views.all().len(), views.as_of()), (0, LogIndex(2)));
+    }
+
+    #[test]
+    fn leases_stay_short_after_a_snapshot() {
+        let mut views = Views::default();
+        views.apply(LogIndex(1), b"\x05", &mut Vec::new()).expect("it is known");
+        let snapshot = b"\x03\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+        assert_eq!(views.to_bytes(), snapshot[..]);
+        assert!(Views::restore(&mut &snapshot[..]).expect("it reads").has_short_leases());
     }
 
     /// A node that has missed an instance's deletion asks to create its chain again.

@@ -12,8 +12,8 @@ use quorate_contracts::{LogIndex, NodeId, Time};
 
 use crate::{LeaseRequest, LeaseTerms, Nonce, View, ViewUpdate};
 
-/// The maximum number of outstanding lease requests.
-const ASKED_MAX: usize = 8;
+/// The maximum number of outstanding lease requests. With short leases, they span three seconds.
+const ASKED_MAX: usize = 64;
 
 /// A node's copy of the views, and the lease that allows it to act on them.
 #[derive(Debug)]
@@ -22,8 +22,12 @@ pub struct Holder {
     next: Nonce,
     /// When each of the most recent lease requests was sent.
     asked: BTreeMap<Nonce, Time>,
+    last_asked_at: Time,
     ask_at: Time,
     until: Time,
+    present_until: Time,
+    views: BTreeMap<String, View>,
+    /// The newest update, without its views.
     update: ViewUpdate,
 }
 
@@ -35,8 +39,11 @@ impl Holder {
             terms,
             next: first,
             asked: BTreeMap::new(),
+            last_asked_at: Time::ZERO,
             ask_at: Time::ZERO,
             until: Time::ZERO,
+            present_until: Time::ZERO,
+            views: BTreeMap::new(),
             update: ViewUpdate::default(),
         }
     }
@@ -52,12 +59,23 @@ impl Holder {
         self.until
     }
 
-    /// All views, by name.
-    pub fn views(&self) -> &BTreeMap<String, View> {
-        &self.update.views
+    /// Until when the leader does not count this node as silent. A short lease lapses earlier, which
+    /// is no sign of a fault.
+    pub fn present_until(&self) -> Time {
+        self.present_until
     }
 
-    /// Members that are known to hold no lease.
+    /// All views, by name.
+    pub fn views(&self) -> &BTreeMap<String, View> {
+        &self.views
+    }
+
+    /// See [`ViewUpdate::disconnected`].
+    pub fn disconnected(&self) -> &BTreeSet<NodeId> {
+        &self.update.disconnected
+    }
+
+    /// See [`ViewUpdate::silent`].
     pub fn silent(&self) -> &BTreeSet<NodeId> {
         &self.update.silent
     }
@@ -67,11 +85,20 @@ impl Holder {
         self.ask_at = Time::ZERO;
     }
 
+    /// Call this whenever a client's request needs the lease. A short lease is then renewed once half
+    /// of it has passed. Without such calls, it lapses between the regular requests.
+    pub fn keep_lease(&mut self) {
+        if self.update.is_short {
+            self.ask_at = self.ask_at.min(self.last_asked_at + self.terms.short().length / 2);
+        }
+    }
+
     /// Returns a lease request to send to the leader, if one is due.
     pub fn wake(&mut self, now: Time) -> Option<LeaseRequest> {
         if now < self.ask_at {
             return None;
         }
+        self.last_asked_at = now;
         self.ask_at = now + self.terms.renewal();
         let nonce = self.next;
         self.next = Nonce(nonce.0.wrapping_add(1));
@@ -85,10 +112,18 @@ impl Holder {
     /// Applies an update from the leader, unless a newer one has already arrived. If a view has
     /// changed, the holder acknowledges the change promptly, so that the leader does not have to
     /// wait for this node's lease to expire.
-    pub fn receive(&mut self, update: ViewUpdate) {
+    pub fn receive(&mut self, mut update: ViewUpdate) {
+        assert!(
+            update.views.is_some() || update.as_of <= self.update.as_of || !self.awaits(&update),
+            "Settled views: a grant as of {} omits views that its holder lacks",
+            update.as_of
+        );
         // Measure the lease from the time of the request, because the reply may have been delayed.
-        let asked = update.granted.and_then(|nonce| self.asked.remove(&nonce));
-        self.until = self.until.max(asked.map_or(Time::ZERO, |at| at + self.terms.length));
+        if let Some(asked_at) = update.granted.and_then(|nonce| self.asked.remove(&nonce)) {
+            let terms = if update.is_short { self.terms.short() } else { self.terms };
+            self.until = self.until.max(asked_at + terms.length);
+            self.present_until = self.present_until.max(asked_at + self.terms.length);
+        }
         // Ignore updates until the first lease is granted. An update that was sent before this node
         // restarted can be older than the views that the node had already acted on. Only a reply to
         // one of this holder's requests is guaranteed to be recent enough.
@@ -97,21 +132,27 @@ impl Holder {
             return;
         }
         if update.as_of > self.update.as_of {
+            let Some(views) = update.views.take() else { return };
+            self.check_epochs(&views, update.as_of);
+            self.views = views;
             self.ask_soon();
         }
-        self.check_epochs(&update);
-        self.update = update;
+        self.update = ViewUpdate { views: None, ..update };
+    }
+
+    /// Whether an update answers one of this holder's requests.
+    fn awaits(&self, update: &ViewUpdate) -> bool {
+        update.granted.is_some_and(|nonce| self.asked.contains_key(&nonce))
     }
 
     /// A node that returned to an older view could serve in a role that it has given up. A view that
     /// has been removed gives no role.
-    fn check_epochs(&self, update: &ViewUpdate) {
-        for (name, View { epoch: old, .. }) in &self.update.views {
-            let new = update.views.get(name).map(|view| view.epoch);
+    fn check_epochs(&self, views: &BTreeMap<String, View>, as_of: LogIndex) {
+        for (name, View { epoch: old, .. }) in &self.views {
+            let new = views.get(name).map(|view| view.epoch);
             assert!(
                 new.is_none_or(|new| new >= *old),
-                "Ordered views: {name} has reached {old}, and update {} has {new:?}",
-                update.as_of
+                "Ordered views: {name} has reached {old}, and update {as_of} has {new:?}"
             );
         }
     }
@@ -132,7 +173,20 @@ mod tests {
     const TERMS: LeaseTerms = LeaseTerms { length: Duration::from_millis(900), drift_ppm: 0 };
 
     fn update(granted: Option<Nonce>, as_of: u64) -> ViewUpdate {
-        ViewUpdate { granted, as_of: LogIndex(as_of), ..ViewUpdate::default() }
+        let views = Some(BTreeMap::new());
+        ViewUpdate { granted, as_of: LogIndex(as_of), views, ..ViewUpdate::default() }
+    }
+
+    #[test]
+    fn a_short_lease_is_renewed_early_only_while_it_is_needed() {
+        let mut holder = Holder::new(TERMS, Nonce(0));
+        holder.wake(Time::from_millis(100));
+        holder.receive(ViewUpdate { is_short: true, ..update(Some(Nonce(0)), 0) });
+        assert_eq!(holder.until(), Time::from_millis(190));
+        assert_eq!(holder.present_until(), Time::from_millis(1_000));
+        assert_eq!(holder.deadline(), Time::from_millis(400));
+        holder.keep_lease();
+        assert_eq!(holder.deadline(), Time::from_millis(145));
     }
 
     /// The holder considers its lease expired before the leader does, no matter how late the reply
@@ -180,8 +234,9 @@ mod tests {
         let mut holder = Holder::new(TERMS, Nonce(0));
         holder.wake(Time::from_millis(100));
         for (as_of, epoch) in [(5, 2), (6, 1)] {
-            let views =
-                [("chain".to_owned(), View { epoch: Epoch(epoch), ..View::default() })].into();
+            let views = Some(
+                [("chain".to_owned(), View { epoch: Epoch(epoch), ..View::default() })].into(),
+            );
             holder.receive(ViewUpdate { views, ..update(Some(Nonce(0)), as_of) });
         }
     }

@@ -8,15 +8,16 @@ use quorate_contracts::{LogIndex, NodeId, Time};
 /// Lease parameters, which must be the same on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseTerms {
-    /// How long a holder may rely on a lease. The holder measures this on its own clock, starting
-    /// when it sent the request.
+    /// How long a holder may rely on a lease, unless that is [short](Self::short). The holder measures
+    /// this on its own clock, starting when it sent the request. A node that has not asked for this
+    /// long is *silent*.
     pub length: Duration,
     /// The maximum clock drift in either direction, in parts per million.
     pub drift_ppm: u32,
 }
 
 impl Default for LeaseTerms {
-    /// The default lease lasts one second, so a member failure blocks writes for about that long.
+    /// A node is silent after one second, and a short lease lasts 100 ms.
     /// The default drift bound is generous, since real clocks drift by less than 200 ppm.
     fn default() -> Self {
         Self { length: Duration::from_secs(1), drift_ppm: 1_000 }
@@ -32,7 +33,13 @@ impl LeaseTerms {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)) + Duration::from_nanos(1)
     }
 
-    /// The interval between lease renewals.
+    /// The terms of a short lease. Once a member is removed, writes wait only this long for it.
+    #[must_use]
+    pub fn short(self) -> Self {
+        Self { length: self.length / 10, ..self }
+    }
+
+    /// The longest interval between two requests of a holder.
     pub fn renewal(self) -> Duration {
         self.length / 3
     }
@@ -42,14 +49,14 @@ impl LeaseTerms {
 #[derive(Debug)]
 pub(crate) struct Leases {
     terms: LeaseTerms,
-    /// The time by which all leases from earlier leaders have expired.
-    inherited_until: Time,
+    /// An earlier leader may have granted a lease to any node until this time.
+    elected_at: Time,
     holders: BTreeMap<NodeId, Holding>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Holding {
-    until: Time,
+    granted_at: Time,
     /// The latest update that the node has acknowledged.
     seen: LogIndex,
 }
@@ -57,18 +64,33 @@ struct Holding {
 impl Leases {
     /// Creates the table for a newly elected leader.
     pub(crate) fn new(now: Time, terms: LeaseTerms) -> Self {
-        Self { terms, inherited_until: now + terms.wait(), holders: BTreeMap::new() }
+        Self { terms, elected_at: now, holders: BTreeMap::new() }
     }
 
     pub(crate) fn grant(&mut self, now: Time, to: NodeId, seen: LogIndex) {
-        let until = now + self.terms.wait();
-        let holding = self.holders.entry(to).or_insert(Holding { until, seen });
-        *holding = Holding { until: until.max(holding.until), seen: seen.max(holding.seen) };
+        let holding = self.holders.entry(to).or_insert(Holding { granted_at: now, seen });
+        *holding = Holding { granted_at: now, seen: seen.max(holding.seen) };
     }
 
-    /// The time by which the node's lease will have expired, unless it is renewed.
-    pub(crate) fn end(&self, node: NodeId) -> Time {
-        self.holders.get(&node).map_or(self.inherited_until, |holding| holding.until)
+    /// The latest time at which any leader may have granted the node a lease.
+    fn granted_at(&self, node: NodeId) -> Time {
+        self.holders.get(&node).map_or(self.elected_at, |holding| holding.granted_at)
+    }
+
+    /// When the node becomes silent, unless it asks again. No lease lasts longer.
+    pub(crate) fn silent_at(&self, node: NodeId) -> Time {
+        self.granted_at(node) + self.terms.wait()
+    }
+
+    /// The time by which the node's lease will have expired, unless it is renewed. `short_since` is
+    /// when this node learned that the group has switched to short leases. Every long lease was
+    /// requested before that.
+    pub(crate) fn end(&self, node: NodeId, short_since: Option<Time>) -> Time {
+        let Some(short_since) = short_since else { return self.silent_at(node) };
+        let granted_at = self.granted_at(node);
+        let long_end = granted_at.min(short_since) + self.terms.wait();
+        let short_end = granted_at + self.terms.short().wait();
+        long_end.max(short_end)
     }
 
     /// Whether the node has acknowledged this entry.
@@ -76,10 +98,10 @@ impl Leases {
         self.holders.get(&node).is_some_and(|holding| holding.seen >= entry)
     }
 
-    /// Forgets a node if its lease has expired, and returns whether it did. All inherited leases
-    /// have expired before that.
+    /// Forgets a node if it is silent, and returns whether it did. All inherited leases have expired
+    /// before that.
     pub(crate) fn forget_expired(&mut self, now: Time, node: NodeId) -> bool {
-        let has_expired = self.end(node) <= now;
+        let has_expired = self.silent_at(node) <= now;
         if has_expired {
             self.holders.remove(&node);
         }

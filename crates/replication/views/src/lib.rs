@@ -27,6 +27,12 @@
 //! 5. Every grant includes the current views, so a member cannot renew its lease without learning of its removal.
 //! 6. A node ignores updates until it is granted its first lease, so it never goes back to older
 //!    views, even after a restart.
+//! 7. A log entry switches the group to *short* leases. A leader that has seen it still waits for
+//!    the long leases that were requested before.
+//!
+//! A short lease is renewed only while clients need it, so it tells nothing about its holder's
+//! health. A member is removed if it is *silent*, which means that it has not asked for as long as a
+//! long lease lasts, or if it is *disconnected* from a majority of the voters.
 //!
 //! Assertions guard these rules in release builds too. A change has a higher index than the one
 //! before it and keeps the departing nodes, a grant includes its holder's removals, and a holder's
@@ -37,6 +43,7 @@
 //! | `view` | epochs, members, views |
 //! | `change` | the state machine: compare-and-set on views |
 //! | `lease` | how long a lease lasts on either side |
+//! | `disconnections` | the nodes whose connections have closed |
 //! | `message` | requests and updates |
 //! | `holder` | a replica's side: renews the lease and stores the current views |
 //! | `shared_lease` | the node's side: speaks for all its replicas, and removes one that stalls |
@@ -51,6 +58,7 @@
 //! Out of scope: the choice of members.
 
 mod change;
+mod disconnections;
 mod holder;
 mod lease;
 mod message;

@@ -39,10 +39,16 @@ pub struct ViewUpdate {
     pub granted: Option<Nonce>,
     /// The index of the latest change.
     pub as_of: LogIndex,
-    /// All views, by name.
-    pub views: BTreeMap<String, View>,
-    /// Members that are known to hold no lease, because they are down or partitioned from the leader.
+    /// All views, by name. Short leases are granted often, so their grants leave out the views that
+    /// the request has acknowledged.
+    pub views: Option<BTreeMap<String, View>>,
+    /// Members that have stopped asking for leases, because they are down or partitioned from the leader.
     pub silent: BTreeSet<NodeId>,
+    /// Whether the group grants [short](crate::LeaseTerms::short) leases. That needs level 15.
+    pub is_short: bool,
+    /// Members whose connections to a majority of the voters have closed. They have probably died,
+    /// but may still hold a lease. This is empty unless leases are short.
+    pub disconnected: BTreeSet<NodeId>,
 }
 
 /// A message between nodes. Any message may be lost, so nodes retry requests and changes for as long as necessary.
@@ -58,23 +64,43 @@ pub enum Message {
     Remove(String),
     /// Asks the leader to remove a view, and never to create it again.
     Retire(String),
+    /// Tells the leader that the sender's connection from this node has closed. It needs level 15.
+    Disconnected(NodeId),
 }
+
+/// The bits of an update's first byte. Level 14 knows only the first.
+const GRANTED: u8 = 1;
+const SHORT: u8 = 2;
 
 impl WireFormat for ViewUpdate {
     fn encode(&self, out: &mut WireWriter) {
-        out.bool(self.granted.is_some());
+        let flag = |is_set, bit| if is_set { bit } else { 0 };
+        out.u8(flag(self.granted.is_some(), GRANTED) | flag(self.is_short, SHORT));
         out.u64(self.granted.unwrap_or_default().0);
         out.u64(self.as_of.0);
-        out.put(&self.views);
+        if self.is_short {
+            out.put(&self.views);
+            out.put(&self.disconnected);
+        } else {
+            out.put(self.views.as_ref().unwrap_or(&BTreeMap::new()));
+        }
         out.put(&self.silent);
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let is_grant = input.bool()?;
-        let nonce = Nonce(input.u64()?);
+        let flags = input.u8()?;
+        if flags > GRANTED | SHORT {
+            return Err(Malformed("unknown kind of update"));
+        }
+        let granted = Some(Nonce(input.u64()?)).filter(|_| flags & GRANTED != 0);
         let as_of = LogIndex(input.u64()?);
-        let views = input.get()?;
-        Ok(Self { granted: is_grant.then_some(nonce), as_of, views, silent: input.get()? })
+        let is_short = flags & SHORT != 0;
+        let (views, disconnected) = if is_short {
+            (input.get()?, input.get()?)
+        } else {
+            (Some(input.get()?), BTreeSet::new())
+        };
+        Ok(Self { granted, as_of, views, silent: input.get()?, is_short, disconnected })
     }
 }
 
@@ -86,6 +112,7 @@ wire_format!(enum Message {
     3 => Update(update),
     4 => Remove(name),
     5 => Retire(name),
+    6 => Disconnected(node),
 });
 
 #[cfg(test)]
@@ -104,9 +131,13 @@ mod tests {
         let update = |granted| ViewUpdate {
             granted,
             as_of: LogIndex(7),
-            views: BTreeMap::from([("chain".to_owned(), view.clone())]),
+            views: Some(BTreeMap::from([("chain".to_owned(), view.clone())])),
             silent: BTreeSet::from([NodeId(3)]),
+            ..ViewUpdate::default()
         };
+        let disconnected = BTreeSet::from([NodeId(2)]);
+        let short =
+            ViewUpdate { views: None, is_short: true, disconnected, ..update(Some(Nonce(5))) };
         let change = Change { name: "chain".to_owned(), from: Epoch(4), members };
         let ask = LeaseRequest { nonce: Nonce(5), seen: LogIndex(7) };
         let encoded = [
@@ -114,6 +145,8 @@ mod tests {
             Message::Change(change),
             Message::Update(update(None)),
             Message::Update(update(Some(Nonce(5)))),
+            Message::Update(short),
+            Message::Disconnected(NodeId(2)),
         ]
         .map(|message| {
             let bytes = message.to_bytes();
@@ -130,6 +163,8 @@ mod tests {
             "0301000000000000000500000000000000070000000100000005636861696e0000000000000004000000\
              020000000000000001000000000000000901000000000000000200000000000000090000000001000000\
              00000000030000000000000007000000010000000000000003",
+            "03030000000000000005000000000000000700000000010000000000000002000000010000000000000003",
+            "060000000000000002",
         ];
         assert_eq!(encoded, expected);
     }

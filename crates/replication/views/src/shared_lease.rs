@@ -136,9 +136,12 @@ impl SharedLease {
         if update.granted.is_some_and(|nonce| nonce.holder() != holder) {
             return None;
         }
-        let own = update.views.get(name).map(|view| (name.to_owned(), view.clone()));
+        let views = update.views.as_ref().map(|views| {
+            views.get(name).map(|view| (name.to_owned(), view.clone())).into_iter().collect()
+        });
         let silent = update.silent.clone();
-        Some(ViewUpdate { views: own.into_iter().collect(), silent, ..*update })
+        let disconnected = update.disconnected.clone();
+        Some(ViewUpdate { views, silent, disconnected, ..*update })
     }
 
     /// Takes note of an update. The caller then passes each replica [its part](Self::part_for).
@@ -148,8 +151,12 @@ impl SharedLease {
             return Vec::new();
         }
         let is_new = update.as_of > self.as_of;
-        self.as_of = update.as_of;
-        self.views = update.views.clone();
+        match &update.views {
+            Some(views) => (self.as_of, self.views) = (update.as_of, views.clone()),
+            // The grant was meant for an earlier run of this node.
+            None if is_new => return Vec::new(),
+            None => {}
+        }
         let members = self.views.values().flat_map(|view| &view.members).map(|it| it.node);
         let since = |node| (node, self.present_since.get(&node).copied().unwrap_or(now));
         self.present_since = members.filter(|it| !update.silent.contains(it)).map(since).collect();
@@ -218,7 +225,8 @@ mod tests {
         let view =
             View { epoch: Epoch(1), members: [1, 2, 3].map(member).into(), ..View::default() };
         let silent = silent.iter().copied().map(NodeId).collect();
-        ViewUpdate { views: [("a".into(), view)].into(), silent, ..ViewUpdate::default() }
+        let views = Some([("a".into(), view)].into());
+        ViewUpdate { views, silent, ..ViewUpdate::default() }
     }
 
     /// Node n1, where the replica `a` last asked at 5 s.
@@ -254,7 +262,7 @@ mod tests {
         ask(&mut lease, 5_000, "b", 3);
         let views = |name, granted| {
             let part = lease.part_for(name, &ViewUpdate { granted, ..update(&[]) });
-            part.map(|it| it.views.len())
+            part.map(|it| it.views.unwrap().len())
         };
         assert_eq!([views("a", None), views("b", None)], [Some(1), Some(0)]);
         assert_eq!([views("a", Some(Nonce(2))), views("a", Some(Nonce(1 << 32)))], [Some(1), None]);
@@ -275,7 +283,7 @@ mod tests {
     /// The update after entry 7 has removed n1.
     fn removal() -> ViewUpdate {
         let mut update = ViewUpdate { as_of: LogIndex(7), ..update(&[]) };
-        for view in update.views.values_mut() {
+        for view in update.views.as_mut().unwrap().values_mut() {
             view.members.remove(0);
             view.leaving.insert(NodeId(1), LogIndex(7));
         }

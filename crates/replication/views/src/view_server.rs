@@ -10,6 +10,7 @@ use quorate_contracts::{
 };
 
 use crate::change::{Command, Views};
+use crate::disconnections::Disconnections;
 use crate::lease::Leases;
 use crate::{Change, LeaseRequest, LeaseTerms, Message, ViewUpdate};
 
@@ -48,8 +49,12 @@ pub enum ViewServerInput {
     Local(ViewServerRequest),
     /// A message from a worker.
     Worker(NodeId, Message),
-    /// The link to a worker has ended.
-    WorkerLost(NodeId),
+    /// The connection from a member or a worker has ended.
+    Disconnected(NodeId),
+    /// A member or a worker has connected.
+    Connected(NodeId),
+    /// All nodes have level 15, so a leader switches the group to short leases.
+    ShortenLeases,
 }
 
 /// One node's instance of the view service.
@@ -64,6 +69,9 @@ pub struct ViewServer {
     last_asks: BTreeMap<u64, LeaseRequest>,
     /// The newest lease request of each connected worker, in case this node becomes the leader.
     worker_asks: BTreeMap<NodeId, LeaseRequest>,
+    /// When this server first saw that the group has switched to short leases.
+    short_since: Option<Time>,
+    disconnections: Disconnections,
     /// The leader's state, or `None` if this node is not the leader.
     leader_state: Option<LeaderState>,
 }
@@ -79,8 +87,8 @@ struct LeaderState {
     workers: BTreeSet<NodeId>,
     /// The nodes that must stop serving a view, keyed by view name and node id.
     leaving: BTreeMap<(String, NodeId), Leaving>,
-    /// The state last announced to the nodes.
-    announced: (LogIndex, BTreeSet<NodeId>),
+    /// The update last announced to the nodes, without its views.
+    announced: ViewUpdate,
     /// When the leader must next check for expired leases.
     wake_at: Option<Time>,
 }
@@ -110,6 +118,8 @@ impl ViewServer {
             next: first,
             last_asks: BTreeMap::new(),
             worker_asks: BTreeMap::new(),
+            short_since: None,
+            disconnections: Disconnections::new(terms),
             leader_state: None,
         }
     }
@@ -142,11 +152,11 @@ impl ViewServer {
             (Some(_), Message::Change(change)) => self.propose(&Command::Change(change), out),
             (Some(_), Message::Remove(name)) => self.propose(&Command::Remove(name), out),
             (Some(_), Message::Retire(name)) => self.propose(&Command::Retire(name), out),
-            (Some(_), Message::Update(_)) => {}
+            (Some(_), Message::Update(_) | Message::Disconnected(_)) => {}
         }
     }
 
-    fn request(&mut self, input: ViewServerInput, out: &mut Outputs) {
+    fn request(&mut self, now: Time, input: ViewServerInput, views: &Views, out: &mut Outputs) {
         match input {
             ViewServerInput::Local(request) => {
                 if let ViewServerRequest::Ask(ask) = request {
@@ -160,8 +170,27 @@ impl ViewServer {
                 }
                 self.ask_for_worker(worker, message, out);
             }
-            // The worker keeps its lease, and may renew it through another link.
-            ViewServerInput::WorkerLost(worker) => _ = self.worker_asks.remove(&worker),
+            // The node keeps its lease, and may renew it through another connection.
+            ViewServerInput::Disconnected(node) => {
+                self.worker_asks.remove(&node);
+                self.disconnections.closed(now, node);
+                self.report_disconnection(node, out);
+                self.go_on(now, views, out);
+            }
+            ViewServerInput::Connected(node) => self.disconnections.connected(node),
+            ViewServerInput::ShortenLeases => {
+                if self.leader_state.is_some() && !views.has_short_leases() {
+                    self.propose(&Command::ShortenLeases, out);
+                }
+            }
+        }
+    }
+
+    fn report_disconnection(&self, node: NodeId, out: &mut Outputs) {
+        if let Some(to) = self.leader.filter(|it| ![self.node, node].contains(it))
+            && self.short_since.is_some()
+        {
+            out.push(ServiceOutput::Send { to, message: Message::Disconnected(node) });
         }
     }
 
@@ -195,7 +224,11 @@ impl ViewServer {
         let Some(leader_state) = &mut self.leader_state else { return };
         let Some((to, ask)) = leader_state.asked.remove(&id) else { return };
         leader_state.leases.grant(now, to, ask.seen);
-        let update = ViewUpdate { granted: Some(ask.nonce), ..leader_state.update(now, views) };
+        let mut update = leader_state.update(now, views, &self.disconnections);
+        update.granted = Some(ask.nonce);
+        if !update.is_short || ask.seen != update.as_of {
+            update.views = Some(views.all().clone());
+        }
         leader_state.check_grant(to, update.as_of);
         self.send_update(to, update, out);
         self.go_on(now, views, out);
@@ -205,11 +238,13 @@ impl ViewServer {
     /// any changes to the lease holders.
     fn go_on(&mut self, now: Time, views: &Views, out: &mut Outputs) {
         let Some(leader_state) = &mut self.leader_state else { return };
-        leader_state.watch(views);
+        leader_state.watch(views, self.short_since);
         leader_state.forget_idle_workers(now);
         let left = leader_state.take_left(now);
-        let update = leader_state.take_update(now, views);
-        leader_state.wake_at = leader_state.next_end(now, views);
+        let update = leader_state.take_update(now, views, &self.disconnections);
+        let confirms_at = self.disconnections.deadline(now).filter(|_| views.has_short_leases());
+        leader_state.wake_at =
+            leader_state.next_end(now, views).into_iter().chain(confirms_at).min();
         let holders: Vec<NodeId> = leader_state.leases.holders().collect();
         for (name, left) in left {
             self.propose(&Command::Settle { name, left }, out);
@@ -236,14 +271,14 @@ impl ViewServer {
 impl LeaderState {
     /// Tracks the nodes that must stop serving a view. The leader waits only for their current
     /// leases to expire, because any later lease is sent together with the new view.
-    fn watch(&mut self, views: &Views) {
+    fn watch(&mut self, views: &Views, short_since: Option<Time>) {
         let all = views.all().iter().flat_map(|(name, view)| {
             view.leaving.iter().map(move |(node, since)| ((name.clone(), *node), *since))
         });
         let all: BTreeMap<(String, NodeId), LogIndex> = all.collect();
         self.leaving.retain(|key, leaving| all.get(key) == Some(&leaving.since));
         for (key, since) in all {
-            let end = self.leases.end(key.1);
+            let end = self.leases.end(key.1, short_since);
             self.leaving.entry(key).or_insert(Leaving { since, end, propose_at: Time::ZERO });
         }
     }
@@ -280,33 +315,50 @@ impl LeaderState {
         left
     }
 
-    /// Members that hold no lease.
-    fn silent(&self, now: Time, views: &Views) -> BTreeSet<NodeId> {
-        let members = views.all().values().flat_map(|view| &view.members);
-        members.map(|member| member.node).filter(|node| self.leases.end(*node) <= now).collect()
-    }
-
-    /// Returns the next time at which the lease of a departing node or a current member expires.
+    /// Returns the next time at which the lease of a departing node expires, or a member becomes silent.
     fn next_end(&self, now: Time, views: &Views) -> Option<Time> {
-        let members = views.all().values().flat_map(|view| &view.members);
-        let leases = members.map(|member| self.leases.end(member.node)).filter(|end| *end > now);
+        let silent = members(views).map(|node| self.leases.silent_at(node)).filter(|at| *at > now);
         let leaving = self.leaving.values().map(|leaving| leaving.end.max(leaving.propose_at));
-        leases.chain(leaving).min()
+        silent.chain(leaving).min()
     }
 
-    fn update(&self, now: Time, views: &Views) -> ViewUpdate {
-        let as_of = views.as_of();
-        let silent = self.silent(now, views);
-        ViewUpdate { granted: None, as_of, views: views.all().clone(), silent }
+    /// The current update, without the views.
+    fn update(&self, now: Time, views: &Views, disconnections: &Disconnections) -> ViewUpdate {
+        let is_short = views.has_short_leases();
+        let is_disconnected = |node: &NodeId| {
+            is_short
+                && disconnections.is_confirmed(now, *node)
+                && members(views).any(|it| it == *node)
+        };
+        ViewUpdate {
+            granted: None,
+            as_of: views.as_of(),
+            views: None,
+            silent: members(views).filter(|node| self.leases.silent_at(*node) <= now).collect(),
+            is_short,
+            disconnected: disconnections.own(now).filter(is_disconnected).collect(),
+        }
     }
 
     /// Returns an update if anything has changed since the last announcement.
-    fn take_update(&mut self, now: Time, views: &Views) -> Option<ViewUpdate> {
-        let current = (views.as_of(), self.silent(now, views));
-        let is_new = current != self.announced;
-        self.announced = current;
-        is_new.then(|| self.update(now, views))
+    fn take_update(
+        &mut self,
+        now: Time,
+        views: &Views,
+        disconnections: &Disconnections,
+    ) -> Option<ViewUpdate> {
+        let current = self.update(now, views, disconnections);
+        if current == self.announced {
+            return None;
+        }
+        self.announced = current.clone();
+        Some(ViewUpdate { views: Some(views.all().clone()), ..current })
     }
+}
+
+/// The members of all views. A node appears once for each of its views.
+fn members(views: &Views) -> impl Iterator<Item = NodeId> {
+    views.all().values().flat_map(|view| &view.members).map(|member| member.node)
 }
 
 impl Service for ViewServer {
@@ -322,8 +374,15 @@ impl Service for ViewServer {
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, views: &Views, out: &mut Outputs) {
+        if views.has_short_leases() {
+            self.short_since.get_or_insert(now);
+        }
         match input {
-            ServiceInput::Requested(input) => self.request(input, out),
+            ServiceInput::Requested(input) => self.request(now, input, views, out),
+            ServiceInput::Received { from, message: Message::Disconnected(node) } => {
+                self.disconnections.reported(now, node, from);
+                self.go_on(now, views, out);
+            }
             ServiceInput::Received { message: Message::Update(update), .. } => {
                 out.push(ServiceOutput::Reply((self.node, update)));
             }
@@ -336,7 +395,9 @@ impl Service for ViewServer {
             ServiceInput::Leader { leader, .. } => {
                 self.lead(now, leader);
                 self.ask_again(out);
+                self.disconnections.own(now).for_each(|node| self.report_disconnection(node, out));
             }
+            ServiceInput::Members { voters, .. } => self.disconnections.voters = voters,
             ServiceInput::Wake | ServiceInput::Applied { .. } | ServiceInput::Restored => {
                 self.go_on(now, views, out);
             }
@@ -346,9 +407,7 @@ impl Service for ViewServer {
                     .iter_mut()
                     .for_each(|leader_state| _ = leader_state.asked.remove(&id));
             }
-            ServiceInput::Refused { .. }
-            | ServiceInput::WallClock { .. }
-            | ServiceInput::Members { .. } => {}
+            ServiceInput::Refused { .. } | ServiceInput::WallClock { .. } => {}
         }
     }
 }
@@ -483,7 +542,7 @@ mod tests {
         fixture.ask(3, LogIndex(0));
         let (to, update) = fixture.announced.last().expect("it was answered");
         assert_eq!(
-            (*to, update.granted, update.views["chain"].epoch),
+            (*to, update.granted, update.views.as_ref().unwrap()["chain"].epoch),
             (NodeId(3), Some(Nonce(5)), Epoch(2))
         );
         assert!(!fixture.is_settled());
@@ -574,7 +633,7 @@ mod tests {
         fixture.elect(2);
         worker_asks(&mut fixture, 7);
         worker_asks(&mut fixture, 8);
-        fixture.step(ServiceInput::Requested(ViewServerInput::WorkerLost(NodeId(8))));
+        fixture.step(ServiceInput::Requested(ViewServerInput::Disconnected(NodeId(8))));
         assert_eq!(fixture.announced, []);
         fixture.elect(1);
         let grants: Vec<_> = fixture.announced.iter().map(|(to, it)| (to.0, it.granted)).collect();
@@ -587,7 +646,7 @@ mod tests {
         fixture.change(0, &[2, 7]);
         fixture.run_until(5_000);
         worker_asks(&mut fixture, 7);
-        fixture.step(ServiceInput::Requested(ViewServerInput::WorkerLost(NodeId(7))));
+        fixture.step(ServiceInput::Requested(ViewServerInput::Disconnected(NodeId(7))));
         fixture.change(1, &[2]);
         fixture.run_until(5_999);
         assert!(!fixture.is_settled());
@@ -595,6 +654,84 @@ mod tests {
         fixture.run_until(6_001);
         assert!(fixture.is_settled());
         assert_eq!(fixture.announced, []);
+    }
+
+    /// A fixture at 5 s, whose group of n1 to n3 has had short leases from the start.
+    fn with_short_leases() -> Fixture {
+        let mut fixture = Fixture::new();
+        let voters = [1, 2, 3].map(NodeId).into();
+        fixture.step(ServiceInput::Members { since: LogIndex(0), voters, learners: Vec::new() });
+        fixture.change(0, &[2, 3]);
+        fixture.step(ServiceInput::Requested(ViewServerInput::ShortenLeases));
+        fixture.run_until(5_000);
+        [2, 3].into_iter().for_each(|node| fixture.ask(node, LogIndex(0)));
+        fixture
+    }
+
+    #[test]
+    fn a_view_settles_after_a_short_lease_also_under_a_new_leader() {
+        for is_new_leader in [false, true] {
+            let mut fixture = with_short_leases();
+            if is_new_leader {
+                fixture.elect(2);
+                fixture.elect(1);
+            }
+            fixture.change(1, &[2]);
+            fixture.run_until(5_099);
+            assert!(!fixture.is_settled());
+            fixture.run_until(5_101);
+            assert!(fixture.is_settled());
+        }
+    }
+
+    #[test]
+    fn a_long_lease_is_awaited_after_the_switch_to_short_ones() {
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        fixture.run_until(5_000);
+        fixture.ask(3, LogIndex(0));
+        fixture.step(ServiceInput::Requested(ViewServerInput::ShortenLeases));
+        fixture.elect(2);
+        fixture.elect(1);
+        fixture.change(1, &[2]);
+        fixture.run_until(5_999);
+        assert!(!fixture.is_settled());
+        fixture.run_until(6_001);
+        assert!(fixture.is_settled());
+    }
+
+    #[test]
+    fn a_short_grant_has_the_views_only_if_its_holder_lacks_them() {
+        let mut fixture = with_short_leases();
+        for (seen, has_views) in [(LogIndex(0), true), (fixture.views.as_of(), false)] {
+            fixture.ask(3, seen);
+            assert_eq!(fixture.announced.last().unwrap().1.views.is_some(), has_views);
+        }
+    }
+
+    #[test]
+    fn a_node_is_disconnected_only_if_a_majority_has_lost_it_and_it_has_not_returned() {
+        for (at_leader, at_follower, returns, expected) in [
+            (true, true, false, true),
+            (true, true, true, false),
+            (true, false, false, false),
+            (false, true, false, false),
+        ] {
+            let mut fixture = with_short_leases();
+            if at_leader {
+                fixture.step(ServiceInput::Requested(ViewServerInput::Disconnected(NodeId(3))));
+            }
+            if at_follower {
+                fixture.receive(2, Message::Disconnected(NodeId(3)));
+            }
+            fixture.run_until(5_040);
+            if returns {
+                fixture.step(ServiceInput::Requested(ViewServerInput::Connected(NodeId(3))));
+            }
+            fixture.run_until(5_500);
+            let is_announced = fixture.announced.iter().any(|(_, it)| !it.disconnected.is_empty());
+            assert_eq!(is_announced, expected, "{at_leader} {at_follower} {returns}");
+        }
     }
 
     /// A view server without views sets no timer.

@@ -113,6 +113,7 @@ impl<'a> Handles<'a> {
     pub(super) fn start_context<'b>(&'b self, groups: GroupBuilder<'b>) -> StartContext<'b> {
         let &Setup { config, catalog, ref settings, .. } = self.setup;
         let MemberClient { members, inbox, users, .. } = &self.client;
+        let level = ClusterLevel::new(self.level.subscribe());
         StartContext {
             config,
             settings,
@@ -126,9 +127,9 @@ impl<'a> Handles<'a> {
             membership: &self.membership,
             records: self.records.clone(),
             users: users.clone(),
-            level: ClusterLevel::new(self.level.subscribe()),
+            level: level.clone(),
             disk: Default::default(),
-            views: ViewService::new(config.node, inbox, users.clone()),
+            views: ViewService::new(config.node, inbox, users.clone(), level),
             exports: Default::default(),
             published: Default::default(),
             lanes: Lanes::default(),

@@ -17,9 +17,10 @@ use quorate_views::{
     ViewUpdate, Views,
 };
 
+use super::level::ClusterLevel;
 use super::users::UserWatch;
 use crate::groups::{Administered, GroupBuilder, Inbox, Inspect, Shared, first_request};
-use crate::members::{Link, LinkEvent, Links};
+use crate::members::{KnownMembers, Link, LinkEvent, Links};
 use crate::os::boot_clock;
 use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 use crate::threads::event_loop::RequestQueue;
@@ -38,6 +39,7 @@ pub struct ViewService {
     replicas: Rc<RefCell<Vec<Listener>>>,
     latest: Rc<RefCell<LatestViews>>,
     users: UserWatch,
+    level: ClusterLevel,
 }
 
 /// The newest views that this node has seen.
@@ -66,23 +68,36 @@ struct Adapter {
 
 impl ViewService {
     /// Creates the service. It has no group until it is hosted or connected.
-    pub fn new(node: NodeId, inbox: &Inbox, users: UserWatch) -> Self {
+    pub fn new(node: NodeId, inbox: &Inbox, users: UserWatch, level: ClusterLevel) -> Self {
         let lease = Rc::new(RefCell::new(SharedLease::new(node, LeaseTerms::default())));
         let (replicas, latest) = Default::default();
-        Self { node, queue: inbox.requests(GROUP), lease, replicas, latest, users }
+        Self { node, queue: inbox.requests(GROUP), lease, replicas, latest, users, level }
     }
 
     /// Runs the group on a member.
-    pub fn host(self, groups: &mut GroupBuilder<'_>, links: &Links) -> io::Result<()> {
+    pub fn host(
+        self,
+        groups: &mut GroupBuilder<'_>,
+        links: &Links,
+        members: &KnownMembers,
+    ) -> io::Result<()> {
         let server = ViewServer::new(self.node, LeaseTerms::default(), first_request()?);
+        let queue = self.queue.clone();
+        members.listen(move |member, is_connected| {
+            queue.push(if is_connected {
+                ViewServerInput::Connected(member)
+            } else {
+                ViewServerInput::Disconnected(member)
+            });
+        });
         let queue = self.queue.clone();
         let link = links.open(GROUP, move |event| match event {
             LinkEvent::Message(worker, body) => {
                 let message = Message::from_bytes(&body).into_iter();
                 message.for_each(|message| queue.push(ViewServerInput::Worker(worker, message)));
             }
-            LinkEvent::Lost(worker) => queue.push(ViewServerInput::WorkerLost(worker)),
-            LinkEvent::Connected(_) => {}
+            LinkEvent::Lost(worker) => queue.push(ViewServerInput::Disconnected(worker)),
+            LinkEvent::Connected(worker) => queue.push(ViewServerInput::Connected(worker)),
         });
         let adapter = Adapter { views: self, link };
         groups.host(GROUP, Views::default(), server, adapter, shorten_election_timeout)
@@ -126,7 +141,9 @@ impl ViewService {
     }
 
     fn receive(&self, update: &ViewUpdate) {
-        self.latest.borrow_mut().take(update.as_of, &update.views);
+        if let Some(views) = &update.views {
+            self.latest.borrow_mut().take(update.as_of, views);
+        }
         let requests = self.lease.borrow_mut().receive(boot_clock(), update);
         requests.into_iter().for_each(|request| self.push(request));
         self.replicas.borrow().iter().for_each(|listener| listener(update));
@@ -171,9 +188,9 @@ impl ViewService {
     }
 }
 
-/// Shortens the group's election timeout. An unresponsive leader must be replaced before the leases
-/// that it granted expire, or else no node can serve reads. An unnecessary election does little
-/// harm in this group, because leases stay valid during an election.
+/// Shortens the group's election timeout, because no node can serve reads while an unresponsive
+/// leader renews no leases. An unnecessary election does little harm in this group, because leases
+/// stay valid during an election.
 pub fn shorten_election_timeout(timing: &mut Timing) {
     timing.election_min =
         (timing.election_min * 3 / 10).max(3 * timing.heartbeat).min(timing.election_min);
@@ -206,7 +223,11 @@ impl ClientAdapter<ViewServer> for Adapter {
         let status = replica.status();
         latest.take(replica.machine().as_of(), replica.machine().all());
         latest.is_current = status.serving && status.leader.is_some();
-        None
+        // A group without views stays untouched, so that it can hibernate.
+        let views = replica.machine();
+        let has_long_leases = !views.all().is_empty() && !views.has_short_leases();
+        (has_long_leases && self.views.level.has(Feature::SixthRelease))
+            .then_some(ViewServerInput::ShortenLeases)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,12 +36,25 @@ pub struct KnownMembers {
     directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
+    listeners: Rc<RefCell<Listeners>>,
     /// When each member's last control connections ended, oldest first.
     breaks: Rc<RefCell<BTreeMap<NodeId, Vec<Instant>>>>,
     /// When each node of this cluster that is no member last tried to connect.
     applicants: Rc<RefCell<BTreeMap<NodeId, Instant>>>,
     /// The members that have joined after this node's roster, and their addresses.
     newcomers: Rc<RefCell<BTreeMap<NodeId, String>>>,
+}
+
+/// Learns that a member has connected, or that its last control connection has ended.
+type Listener = Box<dyn Fn(NodeId, bool)>;
+
+#[derive(Default)]
+struct Listeners(Vec<Listener>);
+
+impl fmt::Debug for Listeners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} listeners", self.0.len())
+    }
 }
 
 impl KnownMembers {
@@ -61,15 +75,25 @@ impl KnownMembers {
         listen: impl Future<Output = T>,
     ) -> T {
         *self.inbound.borrow_mut().entry(member).or_default() += 1;
+        self.notify(member);
         let ended = listen.await;
-        let mut inbound = self.inbound.borrow_mut();
-        inbound.entry(member).and_modify(|count| *count -= 1);
-        inbound.retain(|_, count| *count > 0);
+        self.inbound.borrow_mut().entry(member).and_modify(|count| *count -= 1);
+        self.inbound.borrow_mut().retain(|_, count| *count > 0);
+        self.notify(member);
         let mut breaks = self.breaks.borrow_mut();
         let times = breaks.entry(member).or_default();
         times.push(Instant::now());
         times.drain(..times.len().saturating_sub(BREAKS));
         ended
+    }
+
+    /// Tells a listener whether a member is [heard](Self::hears), whenever that may have changed.
+    pub(crate) fn listen(&self, listener: impl Fn(NodeId, bool) + 'static) {
+        self.listeners.borrow_mut().0.push(Box::new(listener));
+    }
+
+    fn notify(&self, member: NodeId) {
+        self.listeners.borrow().0.iter().for_each(|listener| listener(member, self.hears(member)));
     }
 
     pub(crate) fn unsteady(&self) -> Vec<NodeId> {

@@ -205,9 +205,11 @@ impl Supervisor {
     }
 
     pub(super) fn pass_update(&self, update: &ViewUpdate) {
-        let epoch = update.views.get(&self.chain).map(|view| view.epoch);
-        if std::mem::replace(&mut self.state.borrow_mut().epoch, epoch) != epoch {
-            self.tasks.push(Task::Refresh);
+        if let Some(views) = &update.views {
+            let epoch = views.get(&self.chain).map(|view| view.epoch);
+            if std::mem::replace(&mut self.state.borrow_mut().epoch, epoch) != epoch {
+                self.tasks.push(Task::Refresh);
+            }
         }
         let Some(update) = self.views.part_for(&self.chain, update) else { return };
         // An update renews the lease, so a replica serves only with a current time. A node that has

@@ -146,7 +146,8 @@ struct OnChain(Fixture);
 
 impl OnChain {
     fn new(seed: u64) -> Self {
-        Self(Fixture::of(seed, Setting::quiet(3), false))
+        let setting = Setting { short_leases_at: Some(Time::ZERO), ..Setting::quiet(3) };
+        Self(Fixture::of(seed, setting, false))
     }
 }
 
@@ -180,8 +181,8 @@ impl Protocol for OnChain {
         self.0.setting().members().map(|id| self.0.volume(id).syncs).sum()
     }
 
-    fn kill(&mut self, node: NodeId, _: bool) {
-        self.0.crash(node);
+    fn kill(&mut self, node: NodeId, noticed: bool) {
+        if noticed { self.0.kill(node) } else { self.0.crash(node) }
     }
 }
 

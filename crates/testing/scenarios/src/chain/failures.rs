@@ -6,6 +6,7 @@ mod joins;
 mod large_writes;
 mod memory;
 mod rejoins;
+mod short_leases;
 mod slow_links;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_chain::{Replica, Status};
 use quorate_contracts::{NodeId, Time};
 use quorate_sim::{Cluster, Network};
-use quorate_views::View;
+use quorate_views::{View, ViewServerInput};
 
 use super::clients::Clients;
 use super::exactly_once::{CallResult, ClientId};
@@ -111,6 +111,18 @@ impl Fixture {
 
     pub(super) fn crash(&mut self, node: NodeId) {
         must_hold(self.simulation.perform(&Action::Crash { node, noticed: false }));
+    }
+
+    /// Ends a node's process, so that its connections close.
+    pub(super) fn kill(&mut self, node: NodeId) {
+        must_hold(self.simulation.perform(&Action::Crash { node, noticed: true }));
+        self.disconnect(node);
+    }
+
+    /// Makes the voters believe that a node's connections have closed.
+    pub(super) fn disconnect(&mut self, node: NodeId) {
+        let Simulation { cluster, workload, .. } = &mut self.simulation;
+        must_hold(workload.tell_members(cluster, node, ViewServerInput::Disconnected));
     }
 
     pub(super) fn restart(&mut self, node: NodeId) {

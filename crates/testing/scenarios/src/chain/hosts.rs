@@ -37,6 +37,9 @@ use crate::simulation::{Awaited, Checked, Workload};
 /// The time of day at which a run begins, in milliseconds.
 const START_MS: i64 = 1_700_000_000_000;
 
+/// In runs with crashes, the chance in each tick that all connections of a running host break.
+const DISCONNECTION_PPM: u32 = 1_500;
+
 pub(super) fn add_views(groups: &mut Groups, id: GroupId, terms: LeaseTerms) -> Handle<ViewServer> {
     groups.add(id, move |node, seed| {
         (Views::default(), ViewServer::new(node, terms, RequestId::first(seed)))
@@ -85,6 +88,10 @@ pub(super) struct Hosts<C: ChainClients> {
     pub(super) invariants: Invariants,
     /// Whether the trace shows the main chain's messages and roles.
     pub(super) is_traced: bool,
+    /// When to tell the leader again that it may switch to short leases.
+    shorten_at: Option<Time>,
+    /// Decides when the voters lose their connections from a host that still runs.
+    disconnections: Option<Random>,
     hosts: BTreeMap<NodeId, Host<C>>,
     host_events: Mailbox<HostEvent>,
     links: Mailbox<LinkEvent>,
@@ -121,6 +128,9 @@ impl<C: ChainClients> Hosts<C> {
             messages: Mailbox::default(),
             wakes: Mailbox::default(),
             invariants: Invariants::new(&setting),
+            shorten_at: setting.short_leases_at,
+            disconnections: (setting.faults.crash_ppm > 0 && setting.short_leases_at.is_some())
+                .then(|| Random::new(seed).derive("disconnections")),
             setting,
             views,
             slow_links: None,
@@ -226,12 +236,40 @@ impl<C: ChainClients> Hosts<C> {
         let millis = |time: Time| (time.as_nanos() / 1_000_000).cast_signed();
         let wall_offset_ms = START_MS + millis(cluster.now()) - millis(cluster.clock(id));
         host.node = Some(Node::start(self.setting, id, &host.volumes, wall_offset_ms));
+        self.tell_members(cluster, id, ViewServerInput::Connected)?;
         self.step(cluster, id, |_, _| {})
     }
 
+    /// Tells the other members about their connection from a host. Level 14 ignores that.
+    pub(super) fn tell_members(
+        &self,
+        cluster: &mut Cluster,
+        host: NodeId,
+        input: fn(NodeId) -> ViewServerInput,
+    ) -> Checked {
+        for id in (1..=self.setting.host_count()).map(NodeId).filter(|id| *id != host) {
+            let listens = cluster.is_awake(id) && !cluster.is_worker(id);
+            if listens && self.setting.short_leases_at.is_some() {
+                cluster.request(&self.views, id, input(host))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn shorten_leases(&mut self, cluster: &mut Cluster) -> Checked {
+        if self.shorten_at.is_some_and(|at| at <= cluster.now())
+            && let Some(leader) = cluster.leader_of(self.views.id())
+            && cluster.is_awake(leader)
+        {
+            self.shorten_at = Some(cluster.now() + self.setting.terms.length);
+            cluster.request(&self.views, leader, ViewServerInput::ShortenLeases)?;
+        }
+        Ok(())
+    }
+
     /// Usually a host that stops loses power, and sometimes only its process dies.
-    fn stop(&mut self, cluster: &Cluster, id: NodeId) {
-        let Some(host) = self.hosts.get_mut(&id) else { return };
+    fn stop(&mut self, cluster: &mut Cluster, id: NodeId) -> Checked {
+        let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         host.node = None;
         host.wake_at = None;
         host.down_since = cluster.now();
@@ -244,6 +282,11 @@ impl<C: ChainClients> Hosts<C> {
                 disk.kill()
             }
             self.events.push((chain, ClientEvent::Running(id, false)));
+        }
+        if loses_power {
+            Ok(())
+        } else {
+            self.tell_members(cluster, id, ViewServerInput::Disconnected)
         }
     }
 
@@ -332,8 +375,9 @@ impl<C: ChainClients> Hosts<C> {
 
     fn receive_on_link(&mut self, cluster: &mut Cluster, id: NodeId, event: LinkEvent) -> Checked {
         let input = match event {
-            LinkEvent::Connected(_) => return Ok(()),
-            LinkEvent::Lost(worker) => ViewServerInput::WorkerLost(worker),
+            LinkEvent::Connected(_) if self.setting.short_leases_at.is_none() => return Ok(()),
+            LinkEvent::Connected(worker) => ViewServerInput::Connected(worker),
+            LinkEvent::Lost(worker) => ViewServerInput::Disconnected(worker),
             LinkEvent::Message(from, body) => {
                 let message = Message::from_bytes(&body).expect("nodes understand each other");
                 if self.is_traced {
@@ -367,7 +411,7 @@ impl<C: ChainClients> Workload for Hosts<C> {
         while let Some((id, event)) = self.host_events.pop() {
             match event {
                 HostEvent::Started => self.start(cluster, id)?,
-                HostEvent::Stopped => self.stop(cluster, id),
+                HostEvent::Stopped => self.stop(cluster, id)?,
                 HostEvent::Learned => {}
             }
         }
@@ -399,6 +443,13 @@ impl<C: ChainClients> Workload for Hosts<C> {
         if self.setting.layout == Layout::Learners {
             self.add_learners(cluster)?;
         }
+        self.shorten_leases(cluster)?;
+        if let Some(random) = &mut self.disconnections
+            && random.chance_ppm(DISCONNECTION_PPM)
+        {
+            let host = NodeId(random.between(1, self.setting.host_count()));
+            self.tell_members(cluster, host, ViewServerInput::Disconnected)?;
+        }
         let mut invariants = std::mem::take(&mut self.invariants);
         let outcome = invariants.check(cluster, self);
         self.invariants = invariants;
@@ -407,6 +458,7 @@ impl<C: ChainClients> Workload for Hosts<C> {
 
     fn stop_faults(&mut self, _: &mut Cluster) {
         self.slow_links = None;
+        self.disconnections = None;
         for volume in self.hosts.values().flat_map(|host| &host.volumes) {
             volume.borrow_mut().slower_by = Duration::ZERO;
             volume.borrow().disk.set_faults(DiskFaults::default());

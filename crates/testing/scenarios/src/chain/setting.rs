@@ -44,6 +44,8 @@ pub(super) struct Setting {
     /// The chains' names, by their numbers.
     pub(super) names: &'static [&'static str],
     pub(super) terms: LeaseTerms,
+    /// When the group switches to short leases, as it does when a cluster reaches level 15.
+    pub(super) short_leases_at: Option<Time>,
     /// The template for a replica's configuration.
     pub(super) config: Config,
     pub(super) durability: Durability,
@@ -52,6 +54,8 @@ pub(super) struct Setting {
     /// The number of clients of each chain.
     pub(super) clients: usize,
     pub(super) phases: Phases,
+    /// The time that every message takes on top of a LAN's.
+    pub(super) delay: Duration,
     /// The faults of hosts and messages.
     pub(super) faults: FaultProfile,
     pub(super) rates: ChainRates,
@@ -76,11 +80,13 @@ impl Setting {
             nodes,
             names: &["chain"],
             terms: LeaseTerms { length: Duration::from_secs(1), drift_ppm: 100 },
+            short_leases_at: None,
             config,
             durability: Durability::Always,
             reports_intact: true,
             clients: 0,
             phases: Phases { tick, storm: Duration::from_secs(8), recovery: 2 * HEAL_MAX },
+            delay: Duration::ZERO,
             faults: FaultProfile::calm(0),
             rates: ChainRates::default(),
             disk_faults: DiskFaults::default(),
@@ -94,6 +100,10 @@ impl Setting {
         it.reports_intact = random.chance_ppm(800_000);
         it.terms.length = Duration::from_millis(random.between(150, 1_000));
         it.set_drift(some_of(random, 200_000));
+        let upgrade = &mut Random::new(seed).derive("short leases");
+        if it.reports_intact {
+            it.short_leases_at = Some(Time::from_millis(some_of(upgrade, 8_000).into()));
+        }
         // The default would outlast the faults.
         it.config.restore_wait = Duration::from_millis(some_of(random, 1_500).into());
         let compacts = random.chance_ppm(600_000);
@@ -172,7 +182,7 @@ impl Setting {
         matches!(self.layout, Layout::Workers | Layout::Learners)
     }
 
-    fn host_count(&self) -> u64 {
+    pub(super) fn host_count(&self) -> u64 {
         self.nodes + u64::from(self.has_one_voter())
     }
 
@@ -207,9 +217,9 @@ impl Setting {
         let rates = rates.split(['{', ',', '}']).filter(|it| it.contains(':')).map(str::trim);
         let rates = Vec::from_iter(rates.filter(|it| !it.ends_with(": 0")));
         format!(
-            "replicas: {layout:?}, durability {durability:?}, lease {:?}, {} for a write, \
+            "replicas: {layout:?}, durability {durability:?}, lease {:?}, short from {:?}, {} for a write, \
              {clients} clients; in ppm per 5 ms: {rates:?}",
-            terms.length, config.writes_min,
+            terms.length, self.short_leases_at, config.writes_min,
         )
     }
 
@@ -230,7 +240,9 @@ impl Setting {
     pub(super) fn world(&self, script: &Script, keep: Keep) -> WorldOptions {
         let mut random = Random::new(script.seed).derive("views group");
         let FaultProfile { loss_ppm, duplicate_ppm, late_ppm, drift_ppm_max, .. } = script.profile;
-        let link = LinkProfile { loss_ppm, duplicate_ppm, late_ppm, ..LinkProfile::default() };
+        let mut link = LinkProfile { loss_ppm, duplicate_ppm, late_ppm, ..LinkProfile::default() };
+        link.delay_min += self.delay;
+        link.delay_max += self.delay;
         let hibernates = !self.has_one_voter() && random.chance_ppm(500_000);
         WorldOptions {
             nodes: self.host_count(),

@@ -26,6 +26,7 @@ pub(super) fn describe_views(message: &ViewsMessage) -> String {
         ViewsMessage::Change(change) => format!("ChangeView from {}", change.from),
         ViewsMessage::Update(update) if update.granted.is_some() => "Lease".into(),
         ViewsMessage::Update(_) => "View".into(),
+        ViewsMessage::Disconnected(node) => format!("Disconnected {node}"),
         ViewsMessage::Remove(name) | ViewsMessage::Retire(name) => format!("RemoveView {name}"),
     }
 }

@@ -282,7 +282,7 @@ impl<C: ChainClients> Workload for Chains<C> {
             let replica = self.hosts.replica(node, *chain);
             let status = replica.map(|it| it.status()).filter(|it| it.serving);
             let is_serving = match status {
-                Some(status) => Some(cluster.clock(node) < status.lease_until),
+                Some(status) => Some(cluster.clock(node) < status.present_until),
                 None => placer.must_run().then_some(false),
             };
             let missing =
