@@ -21,7 +21,7 @@ from typing import Any
 
 from tests.harness import verdict
 
-from . import headline_report, headline_sides, prerequisites, production, report, setups
+from . import headline_report, headline_sides, jobs_compare, prerequisites, production, report, setups
 from .generators import Sample
 from .headline_rows import HEADLINE, PARTS, Row
 from .headline_sides import Options, Side
@@ -61,8 +61,8 @@ def rates(sides: list[Side], part: str, options: Options) -> dict[str, list[list
     found = {}
     for row in PARTS[part].rows:
         for side in sides:
-            # A first run is slow, so the second sets the number of requests. The sort has a fixed size.
-            for _ in range(1 if options.cold or part == "sort" else 2):
+            # A first run is slow, so the second sets the number of requests. A job has a fixed size.
+            for _ in range(1 if options.cold or part in jobs_compare.INPUTS else 2):
                 side.loads[row.name](1)
         found[row.name] = alternate([partial(turn, side, row, options) for side in sides], options.rounds)
     return found
@@ -105,7 +105,7 @@ def run_part(part: str, options: Options) -> None:
 
 def arguments() -> Options:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", default=list(HEADLINE), help=f"{', '.join(PARTS)} (default: all but the last two)")
+    parser.add_argument("parts", nargs="*", default=list(HEADLINE), help=f"{', '.join(PARTS)} (default: all but the last three)")
     parser.add_argument("--quorate", type=os.path.abspath, required=True)
     parser.add_argument("--out", type=lambda it: Path(it).resolve(), required=True, help="the folder of the results; use a new one for another build")
     parser.add_argument("--old", type=os.path.abspath, help="this build takes the rivals' place, and nothing is killed")

@@ -49,6 +49,7 @@ TLS = Part((
     Row("put-large", "S3 PUT of 64 MB, one client", MB_S),
     Row("get-large", "S3 GET of 64 MB, one client", MB_S),
 ))
-PARTS = HEADLINE | {"tls": TLS, "listing": Part((Row("few", "pages of 1,000 keys, small bucket"), Row("many", "pages of 1,000 keys, large bucket")))}
+WORD_COUNT = Part((Row("wordcount", "a word count", MB_S),), HEADLINE["sort"].caveat)
+PARTS = HEADLINE | {"wordcount": WORD_COUNT, "tls": TLS, "listing": Part((Row("few", "pages of 1,000 keys, small bucket"), Row("many", "pages of 1,000 keys, large bucket")))}
 # The objects in the small bucket. The large one has --files.
 FEW_OBJECTS = 10_000

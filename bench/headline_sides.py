@@ -146,22 +146,22 @@ def files(options: Options, binary: str | None) -> Iterator[Side]:
 
 
 @functools.cache
-def sort_input(megabytes: int) -> object:
+def job_input(row: str, megabytes: int) -> object:
     """Both sides share the working directory."""
-    return jobs_compare.prepare(["sort"], megabytes)["records"]
+    return jobs_compare.prepare([row], megabytes)[jobs_compare.INPUTS[row]]
 
 
 @contextmanager
-def sort(options: Options, binary: str | None) -> Iterator[Side]:
-    def job() -> Sample:
+def job(row: str, options: Options, binary: str | None) -> Iterator[Side]:
+    def run_job() -> Sample:
         began = time.monotonic()
-        jobs_compare.shell(system.jobs["sort"])
-        return {"count": options.job_mb, "seconds": time.monotonic() - began}
+        jobs_compare.shell(system.jobs[row])
+        return {"count": os.path.getsize(jobs_compare.INPUTS[row]) / 1e6, "seconds": time.monotonic() - began}
 
     def load(_: int) -> Sample:
-        sample = accounted(production.pids(cluster) if cluster else [], job)
+        sample = accounted(production.pids(cluster) if cluster else [], run_job)
         if not next(numbers):
-            assert jobs_compare.summarize_output(system, "sort") == expected, "the sort's output is wrong"
+            assert jobs_compare.summarize_output(system, row) == expected, f"the output of {row} is wrong"
         jobs_compare.shell(system.remove_output())
         return sample
 
@@ -169,15 +169,16 @@ def sort(options: Options, binary: str | None) -> Iterator[Side]:
         command = ["env", f"QUORATE_CLUSTER={credentials.folder}", binary, "mr", "run", "wordcount", "--input", f"{HOME}/map.awk"]
         return lambda: run(*command, "--output", f"{HOME}/pause-{time.monotonic_ns()}")
 
-    expected, numbers = sort_input(options.job_mb), itertools.count()
+    expected, numbers = job_input(row, options.job_mb), itertools.count()
     with jobs_systems.quorate(with_binary(options, binary)) if binary else contextlib.nullcontext(jobs_systems.engine("DuckDB")) as system:
         if cluster := system.servers.cluster if system.servers else None:
-            jobs_compare.shell(f"{system.fs} -put records map.awk {HOME}")
+            jobs_compare.shell(f"{system.fs} -put {jobs_compare.INPUTS[row]} map.awk {HOME}")
             # The group of jobs starts with the first job.
             writer("", production.credentials(cluster))()
-            yield Side(production.version(cluster), {"sort": load}, cluster, partial(pauses.without_leader, cluster, "jobs", writer))
+            pause = partial(pauses.without_leader, cluster, "jobs", writer) if row == "sort" else None
+            yield Side(production.version(cluster), {row: load}, cluster, pause)
         else:
-            yield Side(jobs_systems.PACKAGES["DuckDB"].replace("duckdb==", "DuckDB "), {"sort": load})
+            yield Side(jobs_systems.PACKAGES["DuckDB"].replace("duckdb==", "DuckDB "), {row: load})
 
 
 def guest_places(cluster: Cluster) -> tuple[Node, str]:
@@ -252,7 +253,8 @@ SIDES: dict[str, Callable[[Options, str | None], AbstractContextManager[Side]]] 
     "redis": redis,
     **{part: partial(s3, rival) for part, rival in S3_RIVALS.items()},
     "files": files,
-    "sort": sort,
+    "sort": partial(job, "sort"),
+    "wordcount": partial(job, "wordcount"),
     "guests": guest,
     "tls": tls,
     "listing": listing,
@@ -279,5 +281,5 @@ def install(part: str, options: Options) -> None:
         s3_systems.install(options, S3_RIVALS[part])
     if part == "files":
         hdfs_systems.install_hadoop(options)
-    if part == "sort":
+    if part in jobs_compare.INPUTS:
         jobs_systems.engine("DuckDB")

@@ -5,22 +5,25 @@
     bench/instructions --save              saves a new baseline
     bench/instructions --loads put,get     selected loads, or microbenchmarks from crates/server/benches/hot.rs
 
+It also reports each load's context switches per request, on three nodes without valgrind. Those depend on the machine, so they have no baseline.
 Valgrind slows the server about fifty times, so it batches requests as if saturated. Compare the counts only with each other.
 --out keeps each load's profile for callgrind_annotate.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import re
 import shutil
 import subprocess
 import time
+from pathlib import Path
 
 from tests.harness import verdict
 
 from . import setups
-from .generators import run
+from .generators import family, run
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 BASELINE = os.path.join(ROOT, "docs/performance/instructions.json")
@@ -74,8 +77,29 @@ def counted(node, name, seconds):
     return operations, list(map(int, re.search(r"^(?:totals|summary): (\d+) (\d+)", newest.read_text(), re.MULTILINE).groups())), newest
 
 
+def switches_of(pids: list[int]) -> int:
+    """The context switches of all threads of these processes and their descendants."""
+    threads = (status for pid in family(pids) for status in Path(f"/proc/{pid}/task").glob("*/status"))
+    total = 0
+    for status in threads:
+        with contextlib.suppress(OSError):
+            total += sum(map(int, re.findall(r"ctxt_switches:\s+(\d+)", status.read_text())))
+    return total
+
+
+def report_switches(quorate: str, loads: list[str], seconds: int) -> None:
+    """The clients use all nodes, because a follower's requests have the most hand-offs."""
+    with setups.up(quorate) as cluster:
+        pids = [node.pid for node in cluster]
+        for name in loads:
+            send(cluster[1], name, 1, "--fill" if name == "s3-get" else "")
+            before = switches_of(pids)
+            operations = send(cluster[1], name, seconds)
+            print(f"{name + '-switches':24} {(switches_of(pids) - before) / operations:8.2f} context switches each", flush=True)
+
+
 def send(node, name, seconds, flags=""):
-    server = node.address(PORTS[LOADS[name][0]])
+    server = ",".join(it.address(PORTS[LOADS[name][0]]) for it in node.cluster)
     seen = node.cluster.admin.json(f"bench {' '.join(LOADS[name])} {flags} --servers {server} --duration {seconds} --warmup 0 --keys 200")
     assert not seen["errors"], seen
     return seen["operations"]
@@ -137,6 +161,8 @@ def main():
             name, "%8.2f system calls" % count if name.endswith("-calls") else "%8.0f instructions" % count, "" if before is None else ", %+.1f %% against the baseline" % (100 * (count / before - 1))), flush=True)
         if before is not None and count > before * RATIO_MAX:
             worse.append(name)
+    if loads := [name for name in options.loads.split(",") if name in LOADS]:
+        report_switches(options.quorate, loads, options.seconds)
     if options.save:
         baseline.update({name: round(count, 2 if name.endswith("-calls") else None) for name, count in counted.items()})
         with open(BASELINE, "w") as file:
