@@ -146,7 +146,10 @@ struct OnChain(Fixture);
 
 impl OnChain {
     fn new(seed: u64) -> Self {
-        let setting = Setting { short_leases_at: Some(Time::ZERO), ..Setting::quiet(3) };
+        // These are the server's defaults.
+        let link_silence = Some(Duration::from_secs(1));
+        let setting =
+            Setting { short_leases_at: Some(Time::ZERO), link_silence, ..Setting::quiet(3) };
         Self(Fixture::of(seed, setting, false))
     }
 }

@@ -283,11 +283,11 @@ impl<C: ChainClients> Hosts<C> {
             }
             self.events.push((chain, ClientEvent::Running(id, false)));
         }
-        if loses_power {
-            Ok(())
-        } else {
-            self.tell_members(cluster, id, ViewServerInput::Disconnected)
+        // A scripted run says itself whether the connections close.
+        if !loses_power && self.disconnections.is_some() {
+            self.tell_members(cluster, id, ViewServerInput::Disconnected)?;
         }
+        Ok(())
     }
 
     /// Gives a running node an input at its local time, and carries out the effects.

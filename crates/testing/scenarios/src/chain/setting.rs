@@ -56,6 +56,9 @@ pub(super) struct Setting {
     pub(super) phases: Phases,
     /// The time that every message takes on top of a LAN's.
     pub(super) delay: Duration,
+    /// How long a worker's link may be silent before it is closed. By default that is a quarter of a
+    /// lease, so that links often break while their leases last.
+    pub(super) link_silence: Option<Duration>,
     /// The faults of hosts and messages.
     pub(super) faults: FaultProfile,
     pub(super) rates: ChainRates,
@@ -87,6 +90,7 @@ impl Setting {
             clients: 0,
             phases: Phases { tick, storm: Duration::from_secs(8), recovery: 2 * HEAL_MAX },
             delay: Duration::ZERO,
+            link_silence: None,
             faults: FaultProfile::calm(0),
             rates: ChainRates::default(),
             disk_faults: DiskFaults::default(),
@@ -248,7 +252,7 @@ impl Setting {
             nodes: self.host_count(),
             workers: self.worker_count(),
             founders: self.has_one_voter().then_some(1),
-            link_silence: self.terms.length / 4,
+            link_silence: self.link_silence.unwrap_or(self.terms.length / 4),
             network: NetworkOptions::both(link),
             timing: timing(self.terms.length, hibernates),
             limits: Limits {
