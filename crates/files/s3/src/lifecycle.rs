@@ -19,7 +19,7 @@ use crate::rules::{self, Rule, SETTING, after_days};
 
 /// Pages are small, so that expiry leaves room for clients.
 const PAGE_KEYS: u16 = 200;
-/// The most stored text whose parsed rules are kept.
+/// The size limit of the cache of parsed rules, in bytes of their XML.
 const CACHED_BYTES_MAX: usize = 1 << 20;
 
 impl Rule {
@@ -36,8 +36,9 @@ pub(crate) fn expiration(
     object: &Object,
 ) -> Option<String> {
     let rules = parsed(bucket, settings.get(SETTING)?);
-    let due = |rule: &Rule| rule.due_ms(key, object).filter(|_| rule.has_tags(object));
-    let (due_ms, id) = rules.iter().filter_map(|rule| Some((due(rule)?, &rule.id))).min()?;
+    let tagged = rules.iter().filter(|rule| rule.has_tags(object));
+    let (due_ms, id) =
+        tagged.filter_map(|rule| Some((rule.due_ms(key, object)?, &rule.id))).min()?;
     Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", dates::http(due_ms), encode(id)))
 }
 

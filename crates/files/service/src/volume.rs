@@ -225,7 +225,8 @@ mod tests {
     fn large_and_small_parts_at_any_offset_are_read_as_they_were_written() {
         let temporary = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap());
         let temporary = temporary.unwrap();
-        let (spreading, buffers) = (Spreading::default(), Buffers::default());
+        let spreading = Spreading::default();
+        let buffers = Buffers::default();
         let mut files = ChunkFiles::new(Ok(temporary.path()), &spreading, &buffers);
         files.create(NEW).unwrap();
         let mut expected = Vec::new();

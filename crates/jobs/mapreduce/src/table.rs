@@ -1,8 +1,8 @@
 //! A hash table that a mapper uses to combine values with the same key before sorting.
 //!
-//! Most of a look-up's time goes into cache misses. Short keys therefore have a table with open
-//! addressing, whose slots can be loaded for a batch of keys at once. The slots are small, and the
-//! entries are in the order of their arrival, so the frequent ones lie together.
+//! A look-up mostly waits for cache misses. Short keys therefore use open addressing, so that a batch
+//! of look-ups can prefetch its slots. A slot holds only the index of an entry. Entries are stored in
+//! insertion order, which keeps the frequent keys close together.
 
 use std::hash::BuildHasher;
 

@@ -198,7 +198,7 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Answers the version queries whose arrival a lease covers.
+    /// Answers the version queries that arrived before the end of the current lease.
     pub(crate) fn answer_version_queries(&mut self, out: &mut Vec<Output<Self>>) {
         if self.reads.held_queries.is_empty() {
             return;

@@ -14,7 +14,7 @@ pub struct LeasedView {
     pub view: View,
     /// Members that have stopped asking for leases, and hold none.
     pub silent: BTreeSet<NodeId>,
-    /// Members whose connections to a majority of the voters have closed.
+    /// Members that are disconnected from a majority of the voters.
     pub disconnected: BTreeSet<NodeId>,
     /// When this node's lease expires, according to the node's own clock.
     pub lease_until: Time,

@@ -1,6 +1,6 @@
-//! Finds the nodes whose connections to a majority of the voters have closed, as when a process is
-//! killed. That does not prove a node's death, so it only lets the others remove the node before it
-//! is silent. They still wait for its lease.
+//! Detects a killed node early: a majority of the voters reports that its connection has closed.
+//! That does not prove that the node is dead. The other members may remove it at once, but they
+//! still wait for its lease to expire.
 
 use std::collections::BTreeMap;
 

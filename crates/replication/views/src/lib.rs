@@ -43,7 +43,7 @@
 //! | `view` | epochs, members, views |
 //! | `change` | the state machine: compare-and-set on views |
 //! | `lease` | how long a lease lasts on either side |
-//! | `disconnections` | the nodes whose connections have closed |
+//! | `disconnections` | detects a killed node by its closed connections |
 //! | `message` | requests and updates |
 //! | `holder` | a replica's side: renews the lease and stores the current views |
 //! | `shared_lease` | the node's side: speaks for all its replicas, and removes one that stalls |

@@ -46,7 +46,7 @@ pub struct ViewUpdate {
     pub silent: BTreeSet<NodeId>,
     /// Whether the group grants [short](crate::LeaseTerms::short) leases. That needs level 15.
     pub is_short: bool,
-    /// Members whose connections to a majority of the voters have closed. They have probably died,
+    /// Members that are disconnected from a majority of the voters. They have probably died,
     /// but may still hold a lease. This is empty unless leases are short.
     pub disconnected: BTreeSet<NodeId>,
 }

@@ -177,14 +177,12 @@ impl<E: Exchange> Call<'_, E> {
             .with_some(
                 "x-amz-tagging-count",
                 Some(attributes.tags.len()).filter(|count| *count > 0),
-            )
-            .with_some(
-                "x-amz-expiration",
-                lifecycle::expiration(&self.request.bucket, settings, &self.request.key, object)
-                    .filter(|_| {
-                        self.version.is_none() || !settings.contains_key(Versioning::SETTING)
-                    }),
             );
+        if self.version.is_none() || !settings.contains_key(Versioning::SETTING) {
+            let expiration =
+                lifecycle::expiration(&self.request.bucket, settings, &self.request.key, object);
+            response = response.with_some("x-amz-expiration", expiration);
+        }
         response = attributes
             .headers
             .iter()

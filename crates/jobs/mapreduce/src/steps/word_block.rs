@@ -14,7 +14,7 @@ pub(super) fn is_space(byte: u8) -> bool {
     (byte == b' ') | (byte.wrapping_sub(b'\t') <= b'\r' - b'\t')
 }
 
-/// The text whose words have not been counted yet.
+/// A buffer of lines that are waiting to be counted.
 #[derive(Default)]
 pub(super) struct WordBlock {
     text: Vec<u8>,

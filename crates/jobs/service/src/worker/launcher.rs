@@ -1,9 +1,9 @@
 //! Starts and ends task processes, and reuses them for the maps of built-in jobs.
 //!
-//! A new process costs several milliseconds, and more for the pages of its buffers. So a process
-//! whose map has succeeded waits briefly for the job's next map. Only our own code has run in it,
-//! and it gets a new token. Its sandbox stays the same: Landlock's rule is for the folder itself,
-//! not for its name, so the emptied folder is renamed for each attempt.
+//! Starting a process and faulting in its buffers takes milliseconds. After a successful built-in map,
+//! the process therefore waits briefly for the job's next map. It has run no user code, and each map
+//! gets a new token. The sandbox stays the same: a Landlock rule follows a folder when it is renamed,
+//! so the emptied folder is renamed for each attempt.
 
 use std::cell::RefCell;
 use std::fs;
@@ -129,8 +129,8 @@ impl Launcher {
         Some(idle.remove(position))
     }
 
-    /// Lets a process whose attempt has succeeded wait for another. Returns the process if it cannot
-    /// be reused, or if the attempt has left any file.
+    /// Adds a process to the idle pool after a successful attempt. Returns it to the caller instead
+    /// if it cannot be reused, or if the attempt has left any file.
     pub(super) fn keep(
         &self,
         setup: &Setup,

@@ -122,7 +122,7 @@ impl Fixture {
     /// Makes the voters believe that a node's connections have closed.
     pub(super) fn disconnect(&mut self, node: NodeId) {
         let Simulation { cluster, workload, .. } = &mut self.simulation;
-        must_hold(workload.tell_members(cluster, node, ViewServerInput::Disconnected));
+        must_hold(workload.report_connection_event(cluster, node, ViewServerInput::Disconnected));
     }
 
     pub(super) fn restart(&mut self, node: NodeId) {

@@ -236,12 +236,13 @@ impl<C: ChainClients> Hosts<C> {
         let millis = |time: Time| (time.as_nanos() / 1_000_000).cast_signed();
         let wall_offset_ms = START_MS + millis(cluster.now()) - millis(cluster.clock(id));
         host.node = Some(Node::start(self.setting, id, &host.volumes, wall_offset_ms));
-        self.tell_members(cluster, id, ViewServerInput::Connected)?;
+        self.report_connection_event(cluster, id, ViewServerInput::Connected)?;
         self.step(cluster, id, |_, _| {})
     }
 
-    /// Tells the other members about their connection from a host. Level 14 ignores that.
-    pub(super) fn tell_members(
+    /// Tells the other members' view servers that a host has connected or disconnected. Runs without
+    /// short leases skip this.
+    pub(super) fn report_connection_event(
         &self,
         cluster: &mut Cluster,
         host: NodeId,
@@ -285,7 +286,7 @@ impl<C: ChainClients> Hosts<C> {
         }
         // A scripted run says itself whether the connections close.
         if !loses_power && self.disconnections.is_some() {
-            self.tell_members(cluster, id, ViewServerInput::Disconnected)?;
+            self.report_connection_event(cluster, id, ViewServerInput::Disconnected)?;
         }
         Ok(())
     }
@@ -448,7 +449,7 @@ impl<C: ChainClients> Workload for Hosts<C> {
             && random.chance_ppm(DISCONNECTION_PPM)
         {
             let host = NodeId(random.between(1, self.setting.host_count()));
-            self.tell_members(cluster, host, ViewServerInput::Disconnected)?;
+            self.report_connection_event(cluster, host, ViewServerInput::Disconnected)?;
         }
         let mut invariants = std::mem::take(&mut self.invariants);
         let outcome = invariants.check(cluster, self);

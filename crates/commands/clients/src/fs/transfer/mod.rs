@@ -156,10 +156,10 @@ impl<'a> Transfer<'a> {
         for level in plan.levels.iter().rev() {
             self.each(plan, level, &|item, _| self.finish_directory(plan, item))?;
         }
-        for (directory, names) in
-            plan.receiving_directories().into_iter().filter(|_| !self.options.dry_run)
-        {
-            self.problems.tolerate(self.destination().sync_directory(directory, &names))?;
+        if !self.options.dry_run {
+            for (directory, names) in plan.receiving_directories() {
+                self.problems.tolerate(self.destination().sync_directory(directory, &names))?;
+            }
         }
         Ok(progress)
     }
@@ -255,9 +255,13 @@ impl<'a> Transfer<'a> {
             return Ok(());
         }
         side.sync_directory(&item.to, item.names.as_ref().unwrap_or(&BTreeSet::new()))?;
-        let published = plan.staged.get(&item.to).filter(|_| item.is_top);
-        published.map_or(Ok(()), |to| self.publish(&item.to, to))?;
-        let path = published.unwrap_or(&item.to);
+        let mut path = &item.to;
+        if item.is_top
+            && let Some(final_path) = plan.staged.get(&item.to)
+        {
+            self.publish(&item.to, final_path)?;
+            path = final_path;
+        }
         if self.options.preserve {
             let attributes = self.attributes(item, None)?;
             side.apply(path, &attributes)?;

@@ -10,7 +10,7 @@ use super::QUIET;
 
 const SHORT: Duration = Duration::from_millis(100);
 
-/// A chain whose long leases have all expired.
+/// Starts a chain with short leases, and waits for the initial long leases to expire.
 fn start(seed: u64, setting: Setting) -> Fixture {
     let setting = Setting { layout: Layout::Voters, short_leases_at: Some(Time::ZERO), ..setting };
     let mut fixture = Fixture::start(seed, setting);
