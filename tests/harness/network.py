@@ -90,9 +90,13 @@ def is_free(port: int) -> bool:
 
 
 def free_offset(nodes: int = 10) -> int:
-    """An offset at which the ports of so many nodes are free on loopback, and below those of outgoing connections."""
+    """An offset at which the ports of so many nodes are free on loopback, and below those of outgoing connections.
+
+    None of them is a usual port, which a node from a fixture may open later.
+    """
     for turn in itertools.islice(_offsets, 120):
         offset = 50 + turn % 120 * 50
-        if all(is_free(base + offset + node) for base in PORTS.values() for node in range(nodes)):
+        ports = {base + offset + node for base in PORTS.values() for node in range(nodes)}
+        if ports.isdisjoint(PORTS.values()) and all(map(is_free, ports)):
             return offset
     raise AssertionError("no range of ports is free")
