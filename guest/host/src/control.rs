@@ -8,7 +8,9 @@ use std::os::fd::OwnedFd;
 use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
 use rustix::io::Errno;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, recvmsg, send};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendFlags, recvmsg, send,
+};
 
 use crate::links::Links;
 use crate::system::{Poller, Token};
@@ -30,8 +32,11 @@ pub(crate) fn connect(poller: &Poller) -> io::Result<Update> {
 /// Takes the next order and its descriptor, if there is one. New connections are added to `links`.
 pub(crate) fn poll(links: &mut Links) -> Option<(Order, Option<OwnedFd>)> {
     match receive(RecvFlags::DONTWAIT) {
-        Ok((Order::Link(peer), fd)) => links.open(fd?, peer),
-        Ok(order) => return Some(order),
+        Ok((Order::Link(peer), fds)) => {
+            let mut fds = fds.into_iter();
+            links.open(fds.next()?, fds.next().map(Into::into), peer);
+        }
+        Ok((order, mut fds)) => return Some((order, fds.pop())),
         Err(Errno::AGAIN | Errno::INTR) => {}
         Err(_) => std::process::exit(0),
     }
@@ -43,15 +48,21 @@ pub(crate) fn report(report: &Report) {
     _ = send(io::stdin(), &report.encoded(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
 }
 
-fn receive(flags: RecvFlags) -> Result<(Order, Option<OwnedFd>), Errno> {
+fn receive(flags: RecvFlags) -> Result<(Order, Vec<OwnedFd>), Errno> {
     let mut packet = vec![0; CONTROL_BYTES_MAX];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-    let length =
-        recvmsg(io::stdin(), &mut [IoSliceMut::new(&mut packet)], &mut ancillary, flags)?.bytes;
-    let fd = ancillary.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
-        _ => None,
-    });
-    Ok((Order::from_slice(&packet[..length]).map_err(|_| Errno::PIPE)?, fd))
+    let received =
+        recvmsg(io::stdin(), &mut [IoSliceMut::new(&mut packet)], &mut ancillary, flags)?;
+    let mut fds = Vec::new();
+    for message in ancillary.drain() {
+        if let RecvAncillaryMessage::ScmRights(passed) = message {
+            fds.extend(passed);
+        }
+    }
+    // At the limit of open files, a socket can arrive without its key. It must not pass for a plain link.
+    if received.flags.contains(ReturnFlags::CTRUNC) {
+        fds.clear();
+    }
+    Ok((Order::from_slice(&packet[..received.bytes]).map_err(|_| Errno::PIPE)?, fds))
 }

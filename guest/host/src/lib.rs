@@ -10,6 +10,7 @@
 //! | `reserve` | memory for a capture |
 //! | `edge/` | an edge's event loop |
 //! | `control` | the socket to the node |
+//! | `link_cipher` | encrypts a link between two nodes |
 //! | `links`, `stream`, `system` | framed links, buffered sockets, epoll and clocks |
 
 mod control;
@@ -17,6 +18,7 @@ mod disk;
 mod edge;
 mod exports;
 mod host;
+mod link_cipher;
 mod links;
 mod replica_io;
 mod reserve;

@@ -1,8 +1,9 @@
 //! Implements links over sockets. Each message is preceded by its length.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 use bytes::{Buf, BytesMut};
 use quorate_contracts::WireFormat;
@@ -11,6 +12,7 @@ use quorate_machine::WINDOW_BYTES;
 use quorate_replication::{CONNECTIONS_MAX, LinkEvent, LinkId, Message};
 use rustix::event::epoll::EventFlags;
 
+use crate::link_cipher::{KEY_BYTES, LinkCipher, TAG_BYTES};
 use crate::stream::Stream;
 use crate::system::{Poller, Token};
 
@@ -34,6 +36,9 @@ struct Link {
     input: BytesMut,
     backlog_max: usize,
     reads: u64,
+    cipher: Option<LinkCipher>,
+    /// The node can end the link, for example after a revocation, until this closes.
+    _lifeline: Option<UnixStream>,
 }
 
 pub(crate) struct Links {
@@ -52,13 +57,29 @@ impl Links {
         Self { events, poller, links, unflushed, last: LinkId(0), buffer: vec![0; READ_BYTES] }
     }
 
-    pub(crate) fn open(&mut self, fd: OwnedFd, peer: Peer) {
+    /// A link with a `lifeline` is encrypted, with the key that the node has written to that.
+    pub(crate) fn open(&mut self, fd: OwnedFd, lifeline: Option<UnixStream>, peer: Peer) {
+        let mut cipher = None;
+        if let Some(mut lifeline) = lifeline.as_ref() {
+            let mut key = [0; KEY_BYTES];
+            if lifeline.read_exact(&mut key).is_err() {
+                return;
+            }
+            cipher = Some(LinkCipher::new(&key, matches!(peer, Peer::Dialled(_))));
+        }
         self.last.0 += 1;
         let Ok(stream) = Stream::new(fd, &self.poller, Token::Link(self.last)) else { return };
         let backlog_max =
             if peer == Peer::Remote { REMOTE_BACKLOG_BYTES_MAX } else { MEMBER_BACKLOG_BYTES_MAX };
-        self.links
-            .insert(self.last, Link { stream, input: BytesMut::new(), backlog_max, reads: 0 });
+        let link = Link {
+            stream,
+            input: BytesMut::new(),
+            backlog_max,
+            reads: 0,
+            cipher,
+            _lifeline: lifeline,
+        };
+        self.links.insert(self.last, link);
         self.events.push_back((self.last, LinkEvent::Opened(peer)));
     }
 
@@ -67,10 +88,13 @@ impl Links {
     }
 
     pub(crate) fn send(&mut self, id: LinkId, message: &Message) {
-        let Some(Link { stream, .. }) = self.links.get_mut(&id) else { return };
+        let Some(Link { stream, cipher, .. }) = self.links.get_mut(&id) else { return };
         let start = stream.output.len() + HEADER_BYTES;
         stream.output.resize(start, 0);
         message.append_to(&mut stream.output);
+        if let Some(cipher) = cipher {
+            cipher.seal(&mut stream.output, start);
+        }
         let length = (stream.output.len() - start) as u32;
         stream.output[start - HEADER_BYTES..start].copy_from_slice(&length.to_be_bytes());
         let is_due = !message.can_wait() || stream.backlog() >= DEFERRED_BYTES_MAX;
@@ -99,7 +123,7 @@ impl Links {
     }
 
     fn read(&mut self, id: LinkId) -> io::Result<()> {
-        let Some(Link { stream, input, reads, .. }) = self.links.get_mut(&id) else {
+        let Some(Link { stream, input, reads, cipher, .. }) = self.links.get_mut(&id) else {
             return Ok(());
         };
         *reads += 1;
@@ -110,12 +134,15 @@ impl Links {
             Some([]) => return Err(ErrorKind::UnexpectedEof.into()),
             bytes => input.extend_from_slice(bytes.unwrap_or_default()),
         }
-        while let Some((header, rest)) = input.split_first_chunk::<HEADER_BYTES>() {
+        while let Some((header, rest)) = input.split_first_chunk_mut::<HEADER_BYTES>() {
             let length = u32::from_be_bytes(*header) as usize;
-            if length > MESSAGE_BYTES_MAX {
+            if length > MESSAGE_BYTES_MAX + TAG_BYTES {
                 return Err(ErrorKind::InvalidData.into());
             }
-            let Some(body) = rest.get(..length) else { break };
+            let Some(mut body) = rest.get_mut(..length) else { break };
+            if let Some(cipher) = cipher {
+                body = cipher.open(body)?;
+            }
             let message = Message::from_slice(body).map_err(io::Error::other)?;
             self.events.push_back((id, LinkEvent::Received(message)));
             input.advance(HEADER_BYTES + length);

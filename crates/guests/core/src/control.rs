@@ -14,7 +14,7 @@ use crate::registry::Action;
 use crate::role::ReplicaRole;
 
 /// The version of the control protocol. The node passes it to each process on the command line.
-pub const CONTROL_VERSION: u32 = 2;
+pub const CONTROL_VERSION: u32 = 3;
 /// The maximum packet size.
 pub const CONTROL_BYTES_MAX: usize = 96 << 10;
 
@@ -24,7 +24,8 @@ pub enum Order {
     /// The guest's record and the cluster's members. The node sends this message first, and sends
     /// it again after each change.
     Update(Box<Record>, Vec<NodeId>),
-    /// A new connection. The packet carries its file descriptor.
+    /// A new connection. The packet carries its file descriptor. If the process must encrypt the link, a
+    /// Unix socket follows, which holds the link's key and must stay open for as long as the link.
     Link(Peer),
     /// Asks the primary to write an image to the socket that the packet carries.
     Export(Export),
@@ -99,9 +100,11 @@ pub enum Greeting {
     Module([u8; 32]),
     /// A request to the primary of the guest with this name. A 16-bit length and an [`Export`] follow.
     Export(String),
+    /// Like `Replica`, but the two processes take the connection over from TLS, with a key of its own. From level 15 on.
+    KeyedReplica(String),
 }
 
-wire_format!(Leb128: enum Greeting { 1 => Replica(name), 2 => Module(hash), 3 => Export(name) });
+wire_format!(Leb128: enum Greeting { 1 => Replica(name), 2 => Module(hash), 3 => Export(name), 4 => KeyedReplica(name) });
 
 impl Greeting {
     /// The size of an encoded greeting. It is fixed so that the node cannot accidentally consume

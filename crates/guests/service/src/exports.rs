@@ -53,7 +53,7 @@ async fn connect(
 ) -> io::Result<(Source, u64)> {
     let mut source = if to == local_guests.node() {
         let (near, far) = UnixStream::pair()?;
-        replica(local_guests, name)?.pass(&Order::Export(what), &far.into());
+        replica(local_guests, name)?.pass(&Order::Export(what), &[far.into()]);
         near.set_nonblocking(true)?;
         Source::Process(near.try_into()?)
     } else {
@@ -77,7 +77,7 @@ pub(super) async fn accept(
     let mut what = vec![0; u16::from_be_bytes(length).into()];
     channel.read_exact(&mut what).await?;
     let order = Order::Export(Export::from_slice(&what).map_err(io::Error::other)?);
-    replica(local_guests, name)?.pass(&order, &descriptor(channel.detach()?)?);
+    replica(local_guests, name)?.pass(&order, &[descriptor(channel.detach()?)?]);
     Ok(())
 }
 

@@ -1,14 +1,20 @@
 //! Sets up connections for guest processes. After the handshake between members, the node passes
-//! the socket to the process, so no data flows through the node. If TLS is enabled, the process
-//! gets a Unix socket instead, and a thread in the node encrypts the traffic.
+//! the socket to the process, so no data flows through the node.
+//!
+//! With TLS, the process also gets a key that is exported from the session. It opens no other link, so
+//! the node's own key stays away from the guests. Below level 15, and for an edge outside the cluster,
+//! the process gets a Unix socket instead, and a thread in the node encrypts the traffic.
 
+use std::cell::Cell;
 use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_guests::{Greeting, Order, Peer};
+use quorate_runtime::members::passing;
 use quorate_runtime::net::child::descriptor;
 use quorate_runtime::net::{Accepted, Channel, Limit, Port};
 use quorate_runtime::threads::tasks::spawn_local;
@@ -27,18 +33,44 @@ pub(super) async fn dial(
     process: Rc<Process>,
     to: NodeId,
 ) {
-    let connect = async {
-        if to != local_guests.node() {
-            return descriptor(local_guests.dial(to, &Greeting::Replica(name)).await?.detach()?);
-        }
-        let (near, far) = UnixStream::pair()?;
-        replica(&local_guests, &name)?.pass(&Order::Link(Peer::Member(to)), &far.into());
-        Ok(near.into())
-    };
-    if process.dialling.borrow_mut().insert(to) {
-        connect.await.iter().for_each(|link| process.pass(&Order::Link(Peer::Dialled(to)), link));
-        process.dialling.borrow_mut().remove(&to);
+    if !process.dialling.borrow_mut().insert(to) {
+        return;
     }
+    // The process may ask for another link while this task still waits for the end of the first.
+    let is_dialling = Cell::new(true);
+    let finish = || {
+        if is_dialling.replace(false) {
+            process.dialling.borrow_mut().remove(&to);
+        }
+    };
+    let deliver = |fds: Vec<OwnedFd>| {
+        process.pass(&Order::Link(Peer::Dialled(to)), &fds);
+        finish();
+    };
+    _ = connect(&local_guests, name, to, deliver).await;
+    finish();
+}
+
+async fn connect(
+    local_guests: &LocalGuests,
+    name: String,
+    to: NodeId,
+    deliver: impl FnOnce(Vec<OwnedFd>),
+) -> io::Result<()> {
+    if to == local_guests.node() {
+        let (near, far) = UnixStream::pair()?;
+        replica(local_guests, &name)?.pass(&Order::Link(Peer::Member(to)), &[far.into()]);
+        deliver(vec![near.into()]);
+    } else if local_guests.connector.tls().is_some()
+        && local_guests.level.has(Feature::SixthRelease)
+    {
+        let channel = local_guests.dial(to, &Greeting::KeyedReplica(name)).await?;
+        passing::await_end_of_session(channel, deliver).await?;
+    } else {
+        let channel = local_guests.dial(to, &Greeting::Replica(name)).await?;
+        deliver(vec![descriptor(channel.detach()?)?]);
+    }
+    Ok(())
 }
 
 /// Accepts connections from edges that run outside the cluster.
@@ -64,7 +96,14 @@ pub(super) async fn read_greeting(
             if peer == Peer::Remote {
                 check_remote_edge(&local_guests, &name)?;
             }
-            replica(&local_guests, &name)?.pass(&Order::Link(peer), &descriptor(channel.detach()?)?)
+            replica(&local_guests, &name)?
+                .pass(&Order::Link(peer), &[descriptor(channel.detach()?)?])
+        }
+        Greeting::KeyedReplica(name) if peer != Peer::Remote => {
+            let process = replica(&local_guests, &name)?;
+            spawn_local(passing::end_session(channel, move |fds| {
+                process.pass(&Order::Link(peer), &fds)
+            }));
         }
         Greeting::Module(hash) if peer != Peer::Remote => {
             modules::send(&local_guests, hash, &channel).await?
@@ -72,7 +111,7 @@ pub(super) async fn read_greeting(
         Greeting::Export(name) if peer != Peer::Remote => {
             timeout(GREETING_TIMEOUT, exports::accept(&local_guests, &name, channel)).await??
         }
-        Greeting::Module(_) | Greeting::Export(_) => {}
+        Greeting::KeyedReplica(_) | Greeting::Module(_) | Greeting::Export(_) => {}
     }
     Ok(())
 }

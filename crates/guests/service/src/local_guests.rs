@@ -11,6 +11,7 @@ use quorate_contracts::{GroupId, NodeId, RequestId};
 use quorate_guests::{
     Action, Command, Durability, Greeting, Hash, Order, Phase, Record, ReplicaStats, Request, Spec,
 };
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::{Certified, Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -36,6 +37,7 @@ pub(super) struct LocalGuests {
     pub(super) budget: Budget,
     pub(super) directory: PathBuf,
     pub(super) connector: Connector,
+    pub(super) level: ClusterLevel,
     pub(super) certified: Option<Rc<Certified>>,
     pub(super) queue: RequestQueue<Request>,
     pub(super) last_request: Cell<RequestId>,

@@ -59,7 +59,7 @@ impl Process {
 
     /// Passes a connection to the process. If the process is not reading, the connection is closed
     /// and the peer will reconnect.
-    pub(super) fn pass(&self, order: &Order, link: &OwnedFd) {
-        _ = try_send(&self.socket, &order.encoded(), &[link.as_fd()]);
+    pub(super) fn pass(&self, order: &Order, fds: &[OwnedFd]) {
+        _ = try_send(&self.socket, &order.encoded(), &Vec::from_iter(fds.iter().map(AsFd::as_fd)));
     }
 }

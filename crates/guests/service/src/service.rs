@@ -117,6 +117,7 @@ fn start(
         budget: Budget::new(node.budgets, DESCRIPTOR.name, config),
         directory: node.data_dir.path().join("guests"),
         connector: node.connector(LANE),
+        level: node.level.clone(),
         certified: node.certified.clone(),
         queue,
         last_request: Cell::new(first_request()?),

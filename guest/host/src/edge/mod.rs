@@ -133,7 +133,9 @@ impl Driver {
             Token::Mailbox => {
                 for (target, stream) in self.dialler.take_connected() {
                     match target {
-                        Target::Node(node) => self.links.open(stream.into(), Peer::Dialled(node)),
+                        Target::Node(node) => {
+                            self.links.open(stream.into(), None, Peer::Dialled(node))
+                        }
                         Target::Upstream => self.sockets.add_upstream(&mut self.edge, stream),
                     }
                 }

@@ -1,6 +1,7 @@
 //! Passes another replica's connection from the node, which has admitted it, to the replica's process.
 //!
-//! With a second TLS session, the process also gets a *lifeline*, a Unix socket that carries the key.
+//! If the node's TLS session ends there, the process also gets a *lifeline*, a Unix socket that carries a key
+//! from that session. A Redis replica binds a second session to it, and a guest encrypts its messages with it.
 //! The node keeps its handle to the connection until the lifeline closes, so it can still end the
 //! connection if the peer's certificate is revoked.
 
@@ -22,8 +23,32 @@ pub async fn pass(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -> io::R
         deliver(vec![descriptor(channel.detach()?)?]);
         return Ok(());
     }
+    end_session(channel, deliver).await
+}
+
+/// Tells the dialler that TLS has ended, and passes the socket with a key that only its two ends know.
+/// Returns when the connection has ended.
+pub async fn end_session(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -> io::Result<()> {
+    let key = second_session::end_first(&channel).await?;
+    hand_over(channel, key, deliver).await
+}
+
+/// The dialler's side of [`end_session`].
+pub async fn await_end_of_session(
+    channel: Channel,
+    deliver: impl FnOnce(Vec<OwnedFd>),
+) -> io::Result<()> {
+    let key = second_session::await_end_of_first(&channel).await?;
+    hand_over(channel, key, deliver).await
+}
+
+async fn hand_over(
+    channel: Channel,
+    key: second_session::Key,
+    deliver: impl FnOnce(Vec<OwnedFd>),
+) -> io::Result<()> {
     let (mut near, far) = UnixStream::pair()?;
-    near.write_all(&second_session::end_first(&channel).await?)?;
+    near.write_all(&key)?;
     near.set_nonblocking(true)?;
     let _revocable = channel.shared();
     deliver(vec![channel.into_socket().into_std()?.into(), far.into()]);

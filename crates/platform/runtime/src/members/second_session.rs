@@ -67,6 +67,16 @@ pub(crate) async fn end_first(first: &Channel) -> io::Result<Key> {
     first.export_key(LABEL)
 }
 
+/// The dialling node's side, if it too gives the socket to a child.
+pub(crate) async fn await_end_of_first(first: &Channel) -> io::Result<Key> {
+    let mut answer = [0];
+    tokio::time::timeout(HELLO_TIMEOUT, first.read_exact(&mut answer)).await??;
+    if answer != [GO_AHEAD] {
+        return Err(ErrorKind::ConnectionRefused.into());
+    }
+    first.export_key(LABEL)
+}
+
 /// The child's side.
 pub(crate) async fn accept(
     socket: TcpStream,
