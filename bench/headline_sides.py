@@ -88,7 +88,8 @@ def redis(options: Options, binary: str | None) -> Iterator[Side]:
         return sample
 
     with redis_compare.named_instance(with_binary(options, binary)) if binary else redis_compare.redis(options, "always") as servers:
-        head = Target(servers.addresses[:1], servers.pids, servers.credentials)
+        address = production.open_instance_port(servers.cluster, production.INSTANCE, servers.addresses[0]) if servers.cluster else servers.addresses[0]
+        head = Target([address], servers.pids, servers.credentials)
         load = partial(head.redis_benchmark, *servers.credentials.redis_flags(), *REDIS_LOAD)
         # Quorate replies only when all replicas have synced.
         wait = "" if binary else "--wait-replicas 2 --wait-synced"

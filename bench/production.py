@@ -2,6 +2,7 @@
 
 import contextlib
 import signal
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +18,7 @@ PORTS = {"zk": "zookeeper", "kv": "etcd", "redis": "redis", "s3": "s3", "files":
 GROUPS = {"zk": "coordination", "kv": "kv", "s3": "files", "files": "files", "jobs": "jobs"}
 # If a cluster has this Redis instance, its user's Redis clients log in there.
 INSTANCE = "bench"
+INSTANCE_PORT_DISTANCE = 20
 HOME = f"/user/{USER}"
 # `redis-benchmark -t` uses keys that start with `key:`.
 GRANTS = ("zookeeper:/quorate-bench", "etcd:quorate-bench", "redis:quorate-bench/*", "redis:key:*", "s3:quorate-bench", f"files:{HOME}", "jobs")
@@ -54,6 +56,17 @@ def create_instance(cluster: Nodes) -> None:
     """The user must have a grant for it."""
     cluster.quorate(f"redis create {INSTANCE} --maxmemory 512M")
     settled(cluster, INSTANCE)
+
+
+def open_instance_port(cluster: Nodes, name: str, address: str) -> str:
+    """Returns the address at which a node serves the instance without its relay. An older build has only the relay."""
+    if "--port" not in cluster.quorate("redis set --help"):
+        return address
+    cluster.quorate(f"redis set {name} --port {6379 + INSTANCE_PORT_DISTANCE}")
+    host, _, usual = address.rpartition(":")
+    port = int(usual) + INSTANCE_PORT_DISTANCE
+    eventually(lambda: socket.create_connection((host, port)).close())
+    return f"{host}:{port}"
 
 
 def version(cluster: Nodes) -> str:

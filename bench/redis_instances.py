@@ -25,7 +25,7 @@ from tests.limits.caps import MB, resident_bytes, sampling
 from tests.redis.capacity import NAME, create_largest, fill, shards_for
 from tests.redis.chains import from_url, has_distinct_primaries, settled, start_chain, tag_of, wait_for_chain
 
-from . import setups
+from . import production, setups
 
 CLIENTS, KEYS, VALUE_BYTES, IDLE_INSTANCES = 48, 10_000, 100, 8
 PIPELINES = (1, 32)
@@ -97,7 +97,7 @@ def measure_idle(cluster: Nodes, seconds: float) -> list[str]:
 
 
 def measure_costs(options: argparse.Namespace) -> None:
-    """Each load runs at its instance's head. The three cases take turns, and the rates are medians."""
+    """Each load runs at its instance's head. The four cases take turns, and the rates are medians."""
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
     with capped_nodes(options.quorate, 3, 4_000 * MB) as cluster:
         start_chain(cluster)
@@ -116,13 +116,16 @@ def measure_costs(options: argparse.Namespace) -> None:
             url = cluster.admin.json("redis create named --maxmemory 64M")["url"]
             settled(cluster, "named")
             run("beside", default())
-            run("named", url_at_primary(cluster, url, settled(cluster, "named")["shards"][0]))
+            url = url_at_primary(cluster, url, settled(cluster, "named")["shards"][0])
+            run("named", url)
+            login, _, address = url.rpartition("@")
+            run("direct", f"{login}@{production.open_instance_port(cluster, 'named', address)}")
             cluster.quorate("redis delete named")
     compared = []
     for load in LOADS:
-        alone, *others = (statistics.median(rates[load, case]) for case in ("alone", "beside", "named"))
+        alone, *others = (statistics.median(rates[load, case]) for case in ("alone", "beside", "named", "direct"))
         compared.append([load, f"{alone:,.0f}", *(f"{it:,.0f} ({it / alone:.2f})" for it in others)])
-    print_table(["requests/s", "`default` alone", "`default` beside an idle instance", "a named instance"], compared)
+    print_table(["requests/s", "`default` alone", "`default` beside an idle instance", "a named instance", "the same at its own port"], compared)
     print(*sentences, sep="\n")
 
 

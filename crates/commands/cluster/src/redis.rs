@@ -137,6 +137,18 @@ struct Settings {
     /// Replicas of each shard [default at creation: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
+    /// A further port on every node, whose clients skip the node's relay, or `none`
+    #[arg(long, value_parser = parse_port)]
+    port: Option<u16>,
+}
+
+/// The admin port takes 0 for none.
+fn parse_port(text: &str) -> Result<u16, &'static str> {
+    match text.parse() {
+        Ok(port @ 1024..) => Ok(port),
+        _ if text.eq_ignore_ascii_case("none") => Ok(0),
+        _ => Err("give a number from 1024 to 65535, or `none`"),
+    }
 }
 
 pub(crate) type Cluster = Survey<ServicesStatus>;
@@ -150,13 +162,21 @@ impl Settings {
         durability: Option<&str>,
         shards: Option<usize>,
     ) -> Result<RedisOptions, Failure> {
-        let Self { maxmemory, replicas, .. } = *self;
+        let Self { maxmemory, replicas, port, .. } = *self;
         let policy = self.policy.as_deref().map(str::to_lowercase);
         let durability = serde_json::from_value(json!(durability.map(str::to_lowercase)));
         let durability = durability.map_err(|error| {
             Failure::new(Kind::Refused, "change the durability", error, "it is fixed at creation")
         })?;
-        Ok(RedisOptions { maxmemory, policy, durability, replicas, shards, ..Default::default() })
+        Ok(RedisOptions {
+            maxmemory,
+            policy,
+            durability,
+            replicas,
+            shards,
+            port,
+            ..Default::default()
+        })
     }
 }
 
@@ -311,7 +331,9 @@ fn describe(instance: &RedisInstance) -> String {
         format!("durability {}", durability(instance)),
     ];
     parts.extend(instance.cluster.then(|| counted(instance.shards.len() as u64, "shard")));
-    format!("{name}: {}, {}", parts.join(", "), counted((*replicas).into(), "replica"))
+    parts.push(counted((*replicas).into(), "replica"));
+    parts.extend(instance.port.map(|port| format!("port {port}")));
+    format!("{name}: {}", parts.join(", "))
 }
 
 fn durability(instance: &RedisInstance) -> String {
@@ -367,13 +389,15 @@ fn list(cluster: &Cluster) -> Output {
             shards.map_or("no shards".into(), |it| counted(it as u64, "shard"))
         ))
     });
-    Ok((json!(values), table.text(colours()) + &String::from_iter(changes)))
+    let ports =
+        instances.iter().filter_map(|it| Some(format!("\n{} also has port {}", it.name, it.port?)));
+    Ok((json!(values), table.text(colours()) + &String::from_iter(ports.chain(changes))))
 }
 
 pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions, is_forced: bool) -> Output {
     let what = format!("change {name}");
     if options == RedisOptions::default() {
-        let help = "pass --maxmemory, --policy, --replicas or --shards";
+        let help = "pass --maxmemory, --policy, --replicas, --port or --shards";
         return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
     }
     check_data_fits(cluster, name, &options)?;

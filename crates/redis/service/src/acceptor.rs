@@ -1,13 +1,15 @@
 //! Accepts the clients that no replica's process does: all of them while the cluster has named
 //! instances, and otherwise those of a node without a replica. It reads a client's login, and hands the
-//! connection to the gateway of that instance.
+//! connection to the gateway of that instance. It also opens the instances' own ports, and gives
+//! [direct](crate::direct) clients to their replicas.
 //!
 //! The acceptor has a thread, which starts with the first such client, and restarts after a failure.
 //! Each instance's gateway has another, so the clients of one instance delay no others.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,17 +22,18 @@ use quorate_runtime::net::{Accepted, Channel, Limit, Port, PortOptions};
 use quorate_runtime::threads::event_loop::RestartableThread;
 use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use quorate_runtime::tls::Reloadable;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::CHAIN;
 use super::gateway::{Arrival, GatewayThread, NodeFacts, Served};
 use super::instances::{Stored, grant_name};
 use super::logins::{Choice, choose};
 use super::replica::PORTS;
-use super::sockets::{KEEPALIVE, open};
+use super::sockets::{KEEPALIVE, TOO_MANY_CLIENTS, open};
+use super::{CHAIN, direct};
 
-const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+const OTHER_INSTANCE: &[u8] =
+    b"-WRONGPASS this address belongs to another instance than the login\r\n";
 /// In a cluster with users, a client that has not logged in after this long is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// What is read beyond the login counts against the gateway's limit, and has had no turn.
@@ -39,6 +42,8 @@ const READ_BYTES: usize = 512;
 /// What the service gives its acceptor.
 pub(super) struct AcceptorSetup {
     pub(super) ports: Vec<Port>,
+    /// The address of the first of them.
+    pub(super) listen: SocketAddr,
     pub(super) tls: Option<Reloadable<rustls::ServerConfig>>,
     pub(super) users: UserWatch,
     pub(super) node: NodeFacts,
@@ -46,7 +51,7 @@ pub(super) struct AcceptorSetup {
 
 impl AcceptorSetup {
     pub(super) async fn start_on_demand(mut self) {
-        loop {
+        while self.instance_ports().is_empty() {
             let mut clients = JoinSet::new();
             if self.must_accept() {
                 for port in self.ports.iter().map(Port::try_clone) {
@@ -70,7 +75,11 @@ impl AcceptorSetup {
             || !self.node.instances.borrow().instances.has_only_first_chain()
     }
 
-    /// Waits until [`Self::must_accept`] may have changed. Returns false once the node stops.
+    fn instance_ports(&self) -> BTreeSet<(String, u16)> {
+        direct::ports(&self.node.instances.borrow().instances)
+    }
+
+    /// Waits until [`Self::must_accept`] or the instances' ports may have changed. Returns false once the node stops.
     async fn changed(&mut self) -> bool {
         tokio::select! {
             Ok(()) = self.node.route.changed() => true,
@@ -98,6 +107,7 @@ impl AcceptorSetup {
         let ports = self.ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?;
         Ok(Self {
             ports,
+            listen: self.listen,
             tls: self.tls.clone(),
             users: self.users.clone(),
             node: self.node.clone(),
@@ -126,12 +136,34 @@ impl AcceptorSetup {
             gateways: RefCell::default(),
         });
         let mut tasks = Vec::new();
+        let mut instance_tasks = BTreeMap::<(String, u16), JoinHandle<()>>::new();
         loop {
+            let wanted = self.instance_ports();
+            for (_, task) in instance_tasks.extract_if(.., |key, _| !wanted.contains(key)) {
+                task.abort();
+                // Another instance may get the port.
+                _ = task.await;
+            }
+            for (name, port) in wanted {
+                instance_tasks.entry((name.clone(), port)).or_insert_with(|| {
+                    let (acceptor, options, listen) =
+                        (acceptor.clone(), options.clone(), self.listen);
+                    spawn_essential("port of a Redis instance", async move {
+                        let port = direct::bind_when_free(listen, &name, port).await;
+                        acceptor
+                            .accept(PortKind::Data, Rc::new(port.with(options)), Some(name))
+                            .await;
+                    })
+                });
+            }
             if !self.must_accept() {
-                tasks.drain(..).for_each(|task: tokio::task::JoinHandle<()>| task.abort());
+                tasks.drain(..).for_each(|task: JoinHandle<()>| task.abort());
             } else if tasks.is_empty() {
                 tasks.extend(ports.iter().map(|(kind, port)| {
-                    spawn_essential("Redis port", acceptor.clone().accept(*kind, port.clone()))
+                    spawn_essential(
+                        "Redis port",
+                        acceptor.clone().accept(*kind, port.clone(), None),
+                    )
                 }));
             }
             acceptor.gateways.borrow_mut().retain(|_, gateway| !gateway.has_ended());
@@ -151,13 +183,35 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>) {
+    /// `owner` is the instance whose own port this is.
+    async fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>, owner: Option<String>) {
         self.users.ready().await;
-        let serve = |accepted| drop(spawn_local(self.clone().serve(accepted, kind)));
+        let serve = |accepted| drop(spawn_local(self.clone().serve(accepted, kind, owner.clone())));
         port.clone_when_possible().await.accept(serve).await;
     }
 
-    async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) -> Option<()> {
+    /// Gives a direct client to this node's replica of its instance. Returns false if it must be relayed.
+    async fn pass_to_replica(&self, name: &str, client: &Accepted) -> bool {
+        let state = self.node.instances.borrow().clone();
+        direct::is_possible(name, &state.instances)
+            && self.node.dialler.pass_client(direct::chain_of(name, &state.instances), client).await
+    }
+
+    async fn serve(
+        self: Rc<Self>,
+        accepted: Accepted,
+        port: PortKind,
+        mut named: Option<String>,
+    ) -> Option<()> {
+        if named.is_none() && port == PortKind::Data {
+            let host = Box::pin(accepted.server_name()).await.ok()?;
+            named = host.as_deref().and_then(direct::instance_of_host).map(Into::into);
+        }
+        if let Some(name) = &named
+            && self.pass_to_replica(name, &accepted).await
+        {
+            return Some(());
+        }
         let (channel, peer, slot) = Box::pin(open(accepted, port)).await?;
         let mut greeting = Greeting::default();
         let has_instances = !self.node.instances.borrow().instances.has_only_first_chain();
@@ -169,6 +223,10 @@ impl Acceptor {
                 false => login.await.ok()??,
             }
         };
+        // The replica would refuse this login too, so the outcome is the same at every node.
+        if named.is_some_and(|named| named != name) {
+            return channel.write_all(OTHER_INSTANCE).await.ok();
+        }
         let state = self.node.instances.borrow().clone();
         let served = match state.instances.live.get(&name) {
             Some(instance) => Served::of(&name, instance, port).ok()?,

@@ -1,15 +1,17 @@
 //! Passes data between the client sockets and the Redis server.
 
 use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpStream};
+use std::rc::Rc;
 
 use crate::chains::Operation;
 use quorate_chain::Replica;
 use quorate_contracts::{Feature, Time};
 use quorate_redis::{
-    Accounts, Config, Defragmentation, Dialect, LOW_PERCENT, Request, Response, Server, Store,
+    Accounts, Config, Defragmentation, Dialect, LOW_PERCENT, Port, Request, Response, Server, Store,
 };
 use quorate_runtime::cluster::users::{Credential, Users};
-use quorate_runtime::net::Channel;
+use quorate_runtime::net::{Admission, Channel};
 use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::oneshot;
 
@@ -22,6 +24,8 @@ use super::status::Report;
 pub(super) struct RedisAdapter {
     config: Config,
     connections: Connections,
+    /// Admits the direct clients, which the node has accepted.
+    direct: Rc<Admission>,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
     sessions: Option<std::sync::Arc<super::sessions::Sessions>>,
@@ -33,11 +37,12 @@ pub(super) struct RedisAdapter {
 }
 
 impl RedisAdapter {
-    pub(super) fn new(config: Config, connections: Connections) -> Self {
+    pub(super) fn new(config: Config, connections: Connections, direct: Admission) -> Self {
         let (catching_up, denials, reported, pass, memory_percent) = Default::default();
         Self {
             config,
             connections,
+            direct: Rc::new(direct),
             catching_up,
             has_started: false,
             sessions: None,
@@ -116,6 +121,17 @@ impl RedisAdapter {
     /// Begins or ceases to accept clients on the ports. A new adapter does not accept.
     pub(super) fn set_accepting(&mut self, accepts: bool) {
         self.connections.set_accepting(accepts);
+    }
+
+    /// Serves a direct client, beginning with its TLS handshake.
+    pub(super) fn serve_client(&mut self, socket: TcpStream, address: SocketAddr) {
+        let sockets = self.connections.sockets.clone();
+        let admission = self.direct.clone();
+        spawn_local(async move {
+            if let Some(accepted) = admission.admit(socket, address).await {
+                sockets.serve(accepted, Port::Data).await;
+            }
+        });
     }
 
     /// Serves the clients that another node relays over this connection.

@@ -11,6 +11,7 @@
 //! | `connections` | writes, throttles and closes sockets |
 //! | `instances` | named instances: their options, routes, processes and status |
 //! | `acceptor` | accepts the clients that no replica's process does, and finds their instances |
+//! | `direct` | the clients that name their instance before the handshake |
 //! | `logins` | the instance that a login chooses |
 //! | `gateway`, `relay` | relay the clients of one instance to its replicas |
 //! | `links` | the connections from a gateway or a mover to replicas |
@@ -32,6 +33,7 @@ mod adapter;
 mod chains;
 mod config;
 mod connections;
+mod direct;
 mod gateway;
 mod instances;
 mod limits;

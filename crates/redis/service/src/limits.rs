@@ -17,7 +17,7 @@ const RESERVED_DESCRIPTORS: u64 = 96;
 const INSTANCE_SHARE_BYTES: (u64, u64) = (40_000_000, 320_000_000);
 /// What a process without data needs.
 const PROCESS_BYTES: u64 = 8 << 20;
-/// The clients of one replica of a named instance. They are relayed, and take no descriptor.
+/// The clients of one replica of a named instance. Only the direct ones take a descriptor.
 const INSTANCE_CLIENTS: u64 = 10_000;
 
 /// The limits of the replica's process.
@@ -81,9 +81,11 @@ impl ProcessLimits {
         self.clients + RESERVED_DESCRIPTORS
     }
 
-    /// The most sockets of clients. Those beyond `clients` are open only to be sent a refusal.
-    pub(super) fn sockets(&self) -> usize {
-        (self.clients + RESERVED_DESCRIPTORS / 6) as usize
+    /// The most sockets of clients, in a process that may open so many files. Those beyond `clients` are
+    /// open only to be sent a refusal.
+    pub(super) fn sockets(&self, open_files_max: u64) -> u64 {
+        self.clients.min(open_files_max.saturating_sub(RESERVED_DESCRIPTORS))
+            + RESERVED_DESCRIPTORS / 6
     }
 
     pub(super) fn of_server(&self) -> Limits {

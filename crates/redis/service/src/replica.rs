@@ -11,7 +11,8 @@ use quorate_redis::{
     Addresses, Config as ServerConfig, DEFAULT_INSTANCE, Guards, InstanceConfig, Master,
     Port as PortKind, Position, SentinelAccess, SentinelConfig, Slots,
 };
-use quorate_runtime::net::{Limit, Port, PortOptions};
+use quorate_runtime::budget::{Meter, Unit};
+use quorate_runtime::net::{Admission, Limit, Port, PortOptions};
 use quorate_runtime::threads::supervision::install_panic_hook;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ use super::adapter::RedisAdapter;
 use super::connections::Connections;
 use super::limits::ProcessLimits;
 use super::process;
-use super::sockets::KEEPALIVE;
+use super::sockets::{KEEPALIVE, TOO_MANY_CLIENTS};
 
 /// The ports and their peers, in the order in which the node passes them.
 pub(super) const PORTS: [(PortKind, &str); 2] =
@@ -126,20 +127,25 @@ pub fn run_replica() -> io::Result<()> {
 fn start(context: ReplicaContext) -> io::Result<RedisAdapter> {
     let settings: Settings = serde_json::from_slice(&context.settings)?;
     quorate_runtime::net::owner::set_owner_only(settings.is_owner_only);
+    let sockets_max = settings.limits.sockets(context.descriptors);
+    let sockets = Meter::unlisted("connections", Unit::Descriptors, sockets_max);
     let options = PortOptions {
         tls: context.tls,
         keepalive: Some(KEEPALIVE),
-        limit: Some(Limit::waiting(settings.limits.sockets())),
+        limit: Some(Limit::metered_waiting(sockets.clone())),
         ..PortOptions::default()
     };
     let mut ports = Vec::new();
     for ((kind, who), listener) in PORTS.into_iter().zip(context.listeners) {
         ports.push((kind, Port::new(listener, who)?.with(options.clone())));
     }
+    // A client that the node has accepted can no longer wait in a port's backlog.
+    let limit = Some(Limit::metered(sockets, TOO_MANY_CLIENTS));
+    let direct = Admission::new(PORTS[0].1, PortOptions { limit, ..options });
     let output_bytes = settings.limits.output_bytes as usize;
     let replicas_min = context.replicas_min;
     let config = ServerConfig { replicas_min, ..server_config(settings, context.marker) };
-    Ok(RedisAdapter::new(config, Connections::new(ports, output_bytes, context.waker)))
+    Ok(RedisAdapter::new(config, Connections::new(ports, output_bytes, context.waker), direct))
 }
 
 fn server_config(settings: Settings, marker: Marker) -> ServerConfig {

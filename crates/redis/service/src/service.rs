@@ -74,7 +74,7 @@ fn restore(
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     node.with_min_replicas(serde_json::json!({
-        "listen": node.port(6379),
+        "listen": node.port(crate::direct::USUAL_PORT),
         "sentinel_listen": node.port(26379),
         "tls": node.tls("want"),
     }))
@@ -107,9 +107,7 @@ impl NodeService for Config {
 
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
-        if config.listen.is_none() {
-            return Ok(None);
-        }
+        let Some(listen) = config.listen else { return Ok(None) };
         let tls = config.tls.as_ref().map(|tls| node.loader.acceptor("redis_tls", tls, |_| {}));
         let tls = tls.transpose().map_err(ConfigError::from)?;
         let mut ports = Vec::new();
@@ -156,7 +154,7 @@ impl NodeService for Config {
                 );
             }
             let default = FirstChain::new(chain.clone(), config, settings.clone());
-            let (instances, manager) = host_instances(node, &default, &settings);
+            let (instances, manager) = host_instances(node, &default, &settings, listen);
             let limits = watch::Sender::new(settings.limits);
             let is_stopping = watch::Sender::new(false);
             let facts = NodeFacts {
@@ -176,7 +174,7 @@ impl NodeService for Config {
                 spawn_essential("Redis resharding", resharding);
             }
             let users = node.users.clone();
-            let acceptor = AcceptorSetup { ports: gateway_ports, tls, users, node: facts };
+            let acceptor = AcceptorSetup { ports: gateway_ports, listen, tls, users, node: facts };
             spawn_essential("redis acceptor supervisor", acceptor.start_on_demand());
             let records = default.clone().follow_records(instances.clone(), node.placement.clone());
             spawn_essential("Redis' first chain", records);
@@ -233,6 +231,7 @@ fn host_instances(
     node: &mut StartContext<'_>,
     first_chain: &Rc<FirstChain>,
     default: &Settings,
+    listen: SocketAddr,
 ) -> (InstanceChains, Remote<Manager>) {
     let address = default.client_address.clone();
     node.published.send_modify(|all| _ = all.insert(instances::ADDRESS.into(), address));
@@ -242,6 +241,7 @@ fn host_instances(
         chains: chains.clone(),
         first_chain: first_chain.clone(),
         level: node.level.clone(),
+        listen,
         has_users: default.has_users,
         is_secured: default.password.is_some() || default.needs_tls,
         master_name: default.master_name.clone().unwrap_or(SentinelConfig::default().master_name),

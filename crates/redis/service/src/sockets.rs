@@ -23,6 +23,7 @@ const ROUND_BYTES: usize = 256 << 10;
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
 /// The idle time before TCP keepalive probes start. Redis uses the same value.
 pub(super) const KEEPALIVE: Duration = Duration::from_secs(300);
+pub(super) const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 pub(super) struct Socket {
     pub(super) outbox: Rc<Outbox>,
@@ -115,7 +116,7 @@ impl Sockets {
         })
     }
 
-    async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) {
+    pub(super) async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) {
         let Some((channel, peer, _slot)) = Box::pin(open(accepted, port)).await else { return };
         let id = self.next_id();
         self.push(Request::Connected(id, Box::new(peer)));

@@ -69,6 +69,7 @@ struct InstanceText {
     durability: Option<Spanned<String>>,
     replicas: Option<u32>,
     shards: Option<usize>,
+    port: Option<u16>,
     password: Option<Secret>,
 }
 
@@ -200,8 +201,8 @@ impl CorsText {
 
 impl InstanceText {
     fn options(&self, name: &Spanned<String>, directory: &Path) -> Result<RedisOptions, Mistake> {
-        let Self { replicas, shards, .. } = *self;
-        let mut options = RedisOptions { replicas, shards, ..Default::default() };
+        let Self { replicas, shards, port, .. } = *self;
+        let mut options = RedisOptions { replicas, shards, port, ..Default::default() };
         if let Some(size) = &self.maxmemory {
             let text = size.get_ref().as_str().map_or(size.get_ref().to_string(), String::from);
             options.maxmemory = Some(parse_size(&text).map_err(at(size))?);

@@ -54,6 +54,7 @@ pub(super) fn compare<'a>(
             policy: wanted.policy.clone().filter(|it| *it != instance.policy),
             replicas: wanted.replicas.filter(|it| *it != instance.replicas),
             shards: wanted.shards.filter(|it| Some(*it) != shards),
+            port: wanted.port.filter(|it| *it != instance.port.unwrap_or(0)),
             ..Default::default()
         };
         let parts = [
@@ -61,6 +62,7 @@ pub(super) fn compare<'a>(
             options.policy.as_ref().map(|it| format!("policy {it}")),
             options.replicas.map(|it| format!("replicas {it}")),
             options.shards.map(|it| format!("shards {it}")),
+            options.port.map(|it| format!("port {it}")),
         ];
         let text = Vec::from_iter(parts.into_iter().flatten()).join(", ");
         if !text.is_empty() {

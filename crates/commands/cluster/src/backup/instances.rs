@@ -79,6 +79,7 @@ impl Restoring {
         size.apply(&mut options);
         if from != to {
             options.password = None;
+            options.port = None;
         }
         let (parts, damaged) = self.split_off_damaged(parts)?;
         let store_of = |part: &str| state_of::<Store>(&self.repository, &self.manifest, part);

@@ -18,7 +18,7 @@ pub use channel::{Channel, Detached};
 pub use client_memory::{ClientMemory, Eviction, Reserved};
 pub use limit::{Activity, Busy, Limit, Slot};
 pub use outbox::Outbox;
-pub use port::{Accepted, Port, PortOptions};
+pub use port::{Accepted, Admission, Port, PortOptions};
 pub use progress::{Progress, STALL_MAX, StallDetector, TimeCredit, time_for};
 pub use stream::Stream;
 pub use transfers::{TRANSFERS, Transfer, Transfers};

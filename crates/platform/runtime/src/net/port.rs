@@ -20,6 +20,7 @@ use crate::budget::MeterStatus;
 use crate::error::ServeError;
 use crate::os::log_rate_limit::LogRateLimit;
 use crate::threads::supervision::restart_owner;
+use crate::threads::sync::{Mutex, lock};
 use crate::tls::{HandshakeFailures, Reloadable, handshakes};
 
 /// The listen backlog, capped by `net.core.somaxconn`. It is large because thousands of clients
@@ -184,14 +185,13 @@ impl Port {
     /// Passes each new connection to `serve`, until the future is dropped.
     pub async fn accept(self, mut serve: impl FnMut(Accepted)) {
         let Self { listener, peer_kind, options } = self;
-        let shared = Arc::new((options, HandshakeFailures::new(peer_kind)));
         let listener = match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => listener,
             Err(error) => return restart_owner(&format!("port for {peer_kind}"), error),
         };
-        let mut logged = LogRateLimit::default();
         let address = listener.local_addr().ok();
-        let guarded = if shared.0.admits_other_users { None } else { address };
+        let guarded = if options.admits_other_users { None } else { address };
+        let admission = Admission::new(peer_kind, options);
         let mut owner = OwnerCheck::default();
         loop {
             let accepted = listener.accept().await;
@@ -208,19 +208,43 @@ impl Port {
             {
                 continue;
             }
-            let mut accepted =
-                Accepted { socket, peer, slot: Slot::default(), shared: shared.clone() };
-            if let Some(limit) = &shared.0.limit {
-                match limit.admit().await {
-                    Ok(slot) => accepted.slot = slot,
-                    Err(refusal) => {
-                        log_refusal(&mut logged, peer_kind, peer, limit);
-                        accepted.refuse(refusal);
-                        continue;
-                    }
-                }
+            if let Some(accepted) = admission.admit(socket, peer).await {
+                serve(accepted);
             }
-            serve(accepted);
+        }
+    }
+}
+
+/// Applies a port's options and its limit to new connections. They may come from a listener in
+/// another process.
+pub struct Admission {
+    peer_kind: &'static str,
+    shared: Arc<(PortOptions, HandshakeFailures)>,
+    logged: Mutex<LogRateLimit<()>>,
+}
+
+impl Admission {
+    /// `peer_kind` describes the kind of peer that connects.
+    pub fn new(peer_kind: &'static str, options: PortOptions) -> Self {
+        let shared = Arc::new((options, HandshakeFailures::new(peer_kind)));
+        Self { peer_kind, shared, logged: Mutex::default() }
+    }
+
+    /// Takes a nonblocking socket. Returns `None` if the limit has refused it.
+    pub async fn admit(&self, socket: TcpStream, peer: SocketAddr) -> Option<Accepted> {
+        let mut accepted =
+            Accepted { socket, peer, slot: Slot::default(), shared: self.shared.clone() };
+        let Some(limit) = &self.shared.0.limit else { return Some(accepted) };
+        match limit.admit().await {
+            Ok(slot) => {
+                accepted.slot = slot;
+                Some(accepted)
+            }
+            Err(refusal) => {
+                log_refusal(&mut lock(&self.logged), self.peer_kind, peer, limit);
+                accepted.refuse(refusal);
+                None
+            }
         }
     }
 }
@@ -288,6 +312,22 @@ impl Accepted {
             while stream.read(&mut [0; 1024]).await.ok()? > 0 {}
             Some(())
         }));
+    }
+
+    /// Returns another descriptor of the socket, for another process to serve.
+    pub fn duplicate(&self) -> io::Result<OwnedFd> {
+        Ok(self.socket.try_clone()?.into())
+    }
+
+    /// The host name that a TLS client asks for (SNI). Its first message stays in the socket. Fails, and
+    /// logs a failed handshake, if the client stays silent.
+    pub async fn server_name(&self) -> io::Result<Option<String>> {
+        let (options, failures) = &*self.shared;
+        if options.tls.is_none() {
+            return Ok(None);
+        }
+        let name = handshakes::peek_server_name(&self.socket).await;
+        name.inspect_err(|reason| failures.log(self.peer, reason))
     }
 
     /// Sets up the socket without TLS.

@@ -10,6 +10,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::timeout;
@@ -26,6 +27,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// After this long, a handshake no longer counts towards the concurrency limit, so that slow
 /// clients do not block others.
 const SLOT_TIME: Duration = Duration::from_millis(100);
+/// As much as rustls reads at once. A ClientHello with a post-quantum key has under 2 KiB.
+const HELLO_BYTES_MAX: usize = 4096;
 const WORKERS_MAX: usize = 8;
 /// The workers run at a lower priority than the threads that serve connected clients.
 const NICENESS: i32 = 5;
@@ -40,6 +43,35 @@ pub(crate) async fn accept(
     config: Arc<ServerConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {
     next_worker()?.spawn(complete_handshake(socket, config)).await?
+}
+
+/// Reads the server name from a ClientHello, and leaves that in the socket. Input that is no
+/// ClientHello has no name; the handshake then says what is wrong with it.
+pub(crate) async fn peek_server_name(socket: &std::net::TcpStream) -> io::Result<Option<String>> {
+    let watched = TcpStream::from_std(socket.try_clone()?)?;
+    let peek = || {
+        let mut input = [0; HELLO_BYTES_MAX];
+        let length = socket.peek(&mut input)?;
+        let mut parser = rustls::server::Acceptor::default();
+        parser.read_tls(&mut &input[..length])?;
+        match parser.accept() {
+            Ok(Some(hello)) => Ok(hello.client_hello().server_name().map(Into::into)),
+            Ok(None) if length < input.len() => Err(io::ErrorKind::WouldBlock.into()),
+            Ok(None) | Err(_) => Ok(None),
+        }
+    };
+    let wait_for_hello = async {
+        loop {
+            let is_closed = watched.ready(Interest::READABLE).await?.is_read_closed();
+            match watched.try_io(Interest::READABLE, peek) {
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                Err(_) if is_closed => return Ok(None),
+                Err(_) => {}
+                Ok(name) => return Ok(name),
+            }
+        }
+    };
+    timeout(TIMEOUT, wait_for_hello).await?
 }
 
 async fn complete_handshake(

@@ -56,6 +56,8 @@ pub(crate) struct ReplicaContext {
     pub(crate) settings: Vec<u8>,
     /// The replicas that a write needs.
     pub(crate) replicas_min: usize,
+    /// The process's limit of open files.
+    pub(crate) descriptors: u64,
     /// The listeners that the node has bound, in the same order.
     pub(crate) listeners: Vec<TcpListener>,
     /// The TLS configuration for clients. It follows the node's reloads.
@@ -122,6 +124,7 @@ async fn run(
     let context = ReplicaContext {
         settings: start.service.clone(),
         replicas_min: start.replicas_min as usize,
+        descriptors: start.descriptors,
         listeners: fds.map(TcpListener::from).collect(),
         tls: tls.clients.clone(),
         waker: waker.clone(),
@@ -367,6 +370,11 @@ impl ReplicaProcess {
                     self.driver.env_mut().adapter.serve_gateway(channel);
                 }
             }
+            NodeMessage::Client(address) if !self.is_drained => {
+                if let (Some(socket), Ok(address)) = (fds.pop(), address.parse()) {
+                    self.driver.env_mut().adapter.serve_client(socket.into(), address);
+                }
+            }
             NodeMessage::Accept(accepts) => {
                 self.driver.env_mut().adapter.set_accepting(accepts && !self.is_drained);
             }
@@ -397,7 +405,10 @@ impl ReplicaProcess {
                 self.drain();
                 self.driver.stop(now);
             }
-            NodeMessage::Stop | NodeMessage::Start(_) | NodeMessage::Certificates(_) => {}
+            NodeMessage::Stop
+            | NodeMessage::Start(_)
+            | NodeMessage::Certificates(_)
+            | NodeMessage::Client(_) => {}
         }
     }
 

@@ -1,14 +1,15 @@
 //! Lets a node serve clients through any replica. The process of the service's own chain accepts on the
 //! clients' ports while the route is local and the service has no named instance. Otherwise the
-//! service's gateways do.
+//! node accepts, and gives each client to a gateway or straight to a replica's process.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 
 use quorate_contracts::NodeId;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::Chain;
 use super::instances::{InstanceChains, Purpose};
@@ -16,7 +17,7 @@ use super::protocol::NodeMessage;
 use super::supervisor::{Supervisor, Task};
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::child::{descriptor, into_channel};
-use quorate_runtime::net::{Channel, Detached};
+use quorate_runtime::net::{Accepted, Channel, Detached};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::tasks::spawn_essential;
 
@@ -27,7 +28,13 @@ pub(crate) struct GatewayDialler {
     instances: Connector,
     placement: PlacementWatch,
     /// Takes the connections to this node's replicas, each with the name of an instance's chain.
-    local: mpsc::UnboundedSender<(Option<String>, OwnedFd)>,
+    local: mpsc::UnboundedSender<(Option<String>, LocalConnection)>,
+}
+
+/// A socket on its way to the process of one of this node's replicas.
+enum LocalConnection {
+    Gateway(OwnedFd),
+    Client { socket: OwnedFd, address: SocketAddr, is_passed: oneshot::Sender<bool> },
 }
 
 impl GatewayDialler {
@@ -43,7 +50,8 @@ impl GatewayDialler {
     pub(crate) async fn dial(&self, chain: Option<&str>, node: NodeId) -> io::Result<Channel> {
         if node == self.node() {
             let (near, far) = UnixStream::pair()?;
-            self.local.send((chain.map(Into::into), far.into())).map_err(io::Error::other)?;
+            let request = (chain.map(Into::into), LocalConnection::Gateway(far.into()));
+            self.local.send(request).map_err(|_| io::ErrorKind::NotConnected)?;
             return into_channel(near.into());
         }
         let address = self.placement.borrow().addresses().remove(&node).unwrap_or_default();
@@ -53,6 +61,16 @@ impl GatewayDialler {
             }
             None => self.own_chain.connect(node, &address).await,
         }
+    }
+
+    /// Gives a new client to this node's replica of a chain. Returns false if that cannot serve it now.
+    pub(crate) async fn pass_client(&self, chain: Option<String>, client: &Accepted) -> bool {
+        let Ok(socket) = client.duplicate() else { return false };
+        let (is_passed, answer) = oneshot::channel();
+        _ = self
+            .local
+            .send((chain, LocalConnection::Client { socket, address: client.peer, is_passed }));
+        answer.await == Ok(true)
     }
 }
 
@@ -80,14 +98,19 @@ impl Chain {
         let supervisor = self.supervisor.clone();
         let own_chain =
             node.open_lane(lane, move |from, channel| supervisor.accept_gateway(from, channel));
-        let (local, mut connections) = mpsc::unbounded_channel::<(Option<String>, OwnedFd)>();
+        let (local, mut connections) =
+            mpsc::unbounded_channel::<(Option<String>, LocalConnection)>();
         let Self { supervisor: own, named, .. } = self.clone();
         spawn_essential("local gateways", async move {
-            while let Some((chain, socket)) = connections.recv().await {
+            while let Some((chain, connection)) = connections.recv().await {
                 let found = chain.map_or(Some(own.clone()), |it| named.borrow().get(&it).cloned());
-                if let Some(supervisor) = found {
-                    supervisor.tasks.push(Task::MarkUsed);
-                    supervisor.pass_gateway(Rc::new(socket));
+                let Some(supervisor) = found else { continue };
+                supervisor.tasks.push(Task::MarkUsed);
+                match connection {
+                    LocalConnection::Gateway(socket) => supervisor.pass_gateway(Rc::new(socket)),
+                    LocalConnection::Client { socket, address, is_passed } => {
+                        _ = is_passed.send(supervisor.pass_client(socket, address));
+                    }
                 }
             }
         });

@@ -12,7 +12,7 @@
 //! | --- | --- | --- |
 //! | `mod` | node | the interface for services |
 //! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Supervisor` decides |
-//! | `gateways` | node | which process accepts clients; connections from nodes without a replica |
+//! | `gateways` | node | which process accepts clients; direct clients; connections from gateways |
 //! | `proxy` | node | the replica's place in the node's event loop, where it follows the placement table |
 //! | `notices` | node | tells the other nodes that a replica is busy or has died of a command |
 //! | `instances` | node | the chains of the service's named instances, which come and go |
@@ -327,10 +327,8 @@ impl Chain {
         loaded: Reloadable<ServerConfig>,
     ) -> io::Result<()> {
         let chain = self.clone();
-        let pass = move |copies: Vec<_>| match peers {
-            Peers::Members => chain.for_each(|it| it.pass_certificates(peers, copies.clone())),
-            _ => chain.supervisor.pass_certificates(peers, copies),
-        };
+        let pass =
+            move |copies: Vec<_>| chain.for_each(|it| it.pass_certificates(peers, copies.clone()));
         pass(certificates::copy(peers, &tls)?);
         spawn_essential("chain certificates", async move {
             loop {

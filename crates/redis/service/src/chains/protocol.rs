@@ -33,6 +33,8 @@ pub(super) enum NodeMessage {
     Connection(NodeId),
     /// The descriptor is a connection from a gateway.
     Gateway,
+    /// The descriptor is a client's socket, from which nothing has been read. It connects from this address.
+    Client(String),
     /// Whether the process accepts clients on the ports.
     Accept(bool),
     /// The cluster has reached this level.
@@ -54,7 +56,7 @@ pub(super) enum NodeMessage {
 
 wire_format!(enum NodeMessage {
     20 => Gateway, 21 => Accept(accepts), 22 => Users, 23 => Time(reading),
-    24 => Limits(start), 25 => Recover(recovery),
+    24 => Limits(start), 25 => Recover(recovery), 26 => Client(address),
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop, 11 => Assign(assignment),

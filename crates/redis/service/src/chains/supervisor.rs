@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -138,8 +139,7 @@ impl Supervisor {
             replace_after: limits.replace_after,
         });
         let State { level, certificates, users, .. } = &*self.state.borrow();
-        let mut certificates = certificates.clone();
-        certificates.retain(|peers, _| *peers == Peers::Members);
+        let certificates = certificates.clone();
         let state = State { level: *level, certificates, users: users.clone(), ..State::default() };
         Self {
             name: self.name,
@@ -187,6 +187,19 @@ impl Supervisor {
         if let Some(link) = &self.state.borrow().link {
             link.offer(&NodeMessage::Gateway, vec![socket]);
         }
+    }
+
+    /// Returns false if no process could serve the client now.
+    pub(super) fn pass_client(&self, socket: OwnedFd, address: SocketAddr) -> bool {
+        let state = self.state.borrow();
+        let Some(link) = &state.link else { return false };
+        let has_all_data = state.process.memory_limit_bytes.is_some();
+        let is_ending = state.is_restart_planned || self.lifecycle.borrow().is_stopping();
+        if !self.route.borrow().is_local || !has_all_data || is_ending || !link.is_being_read() {
+            return false;
+        }
+        link.send(&NodeMessage::Client(address.to_string()), vec![Rc::new(socket)]);
+        true
     }
 
     pub(super) fn pass_certificates(&self, peers: Peers, copies: Vec<Rc<OwnedFd>>) {

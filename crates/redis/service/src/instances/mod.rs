@@ -61,6 +61,9 @@ pub(crate) struct Stored {
     /// The programs that have asked for the slot map or declared their kind, from level 15 on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) client_kinds: BTreeMap<Program, ClientKind>,
+    /// The instance's own port, from level 15 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) port: Option<u16>,
 }
 
 impl Stored {
@@ -78,6 +81,14 @@ impl Stored {
         if let Some(policy) = policy {
             self.policy = Some(policy.clone());
             self.policy_version += 1;
+        }
+    }
+
+    fn set_port(&mut self, port: Option<u16>) {
+        match port {
+            Some(0) => self.port = None,
+            Some(port) => self.port = Some(port),
+            None => {}
         }
     }
 
@@ -193,6 +204,14 @@ mod tests {
     #[test]
     fn the_first_format_of_the_settings_opens() {
         let settings = r#"{"maxmemory":8,"policy":"allkeys-lru","policy_version":2,"is_cluster":true,"password":"p","is_loading":true}"#;
+        let instance = Instance { settings: settings.into(), ..Instance::default() };
+        let stored = Stored::of("shop", &instance).unwrap();
+        assert_eq!(serde_json::to_string(&stored).unwrap(), settings);
+    }
+
+    #[test]
+    fn the_settings_with_a_port_open() {
+        let settings = r#"{"maxmemory":8,"policy":null,"policy_version":0,"is_cluster":false,"password":null,"is_loading":false,"port":6400}"#;
         let instance = Instance { settings: settings.into(), ..Instance::default() };
         let stored = Stored::of("shop", &instance).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), settings);

@@ -41,6 +41,9 @@ pub struct Options {
     pub password: Option<String>,
     /// Whether only an import or a restore may log in.
     pub loading: Option<bool>,
+    /// The instance's own port, for direct clients. A change to 0 closes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 /// An instance, as the admin port shows it.
@@ -61,6 +64,8 @@ pub struct Described {
     pub cluster: bool,
     /// See [`Options::loading`].
     pub loading: bool,
+    /// See [`Options::port`].
+    pub port: Option<u16>,
     /// Its shards. Without that protocol, it has one.
     pub shards: Vec<DescribedShard>,
     /// How often its shards have been replaced.
@@ -108,7 +113,8 @@ impl Described {
             let chains = (0..next.shards.len()).map(|shard| next.chain(name, shard)).collect();
             Ok(DescribedChange { shards: Options::of(name, next)?.shards.unwrap_or(0), chains })
         };
-        let Stored { maxmemory, policy, is_cluster, is_loading, .. } = Stored::of(name, instance)?;
+        let Stored { maxmemory, policy, is_cluster, is_loading, port, .. } =
+            Stored::of(name, instance)?;
         let describe = |(number, shard): (usize, &Shard)| {
             let Slots { first, last } = Slots::of_shard(number, instance.shards.len());
             DescribedShard {
@@ -130,6 +136,7 @@ impl Described {
             replicas: instance.replicas,
             cluster: is_cluster,
             loading: is_loading,
+            port,
             shards: instance.shards.iter().enumerate().map(describe).collect(),
             switches: instance.resharding.switches,
             change: next.map(change).transpose()?,
@@ -141,7 +148,7 @@ impl Described {
 impl Options {
     /// The options that create an instance again.
     pub(super) fn of(name: &str, instance: &Instance) -> Result<Self, MalformedRecord> {
-        let Stored { maxmemory, policy, is_cluster, password, is_loading, .. } =
+        let Stored { maxmemory, policy, is_cluster, password, is_loading, port, .. } =
             Stored::of(name, instance)?;
         Ok(Self {
             maxmemory: Some(maxmemory),
@@ -151,6 +158,7 @@ impl Options {
             shards: is_cluster.then_some(instance.shards.len()),
             password,
             loading: is_loading.then_some(true),
+            port,
         })
     }
 
@@ -192,6 +200,7 @@ impl Options {
             Self { shards: Some(count), .. } if !(1..=SHARDS_MAX).contains(count) => {
                 format!("an instance has 1 to {SHARDS_MAX} shards")
             }
+            Self { port: Some(1..=1023), .. } => "a port is a number from 1024 to 65535".into(),
             Self { password: Some(text), .. }
                 if !(1..=PASSWORD_BYTES_MAX).contains(&text.len())
                     || text.contains(char::is_control) =>
@@ -275,6 +284,7 @@ impl Options {
             if is_first_chain {
                 id.ok_or("the policy of `default` can be set from level 15 on, which starts when all nodes are upgraded")?;
                 stored.set_policy(self.policy.as_ref());
+                stored.set_port(self.port);
                 instance.settings = serde_json::json!(stored).to_string();
                 instances.live.insert(name.into(), instance);
                 return Ok(());
@@ -307,6 +317,7 @@ impl Options {
             && self.maxmemory.is_none_or(|it| Some(it) == all.maxmemory)
             && self.replicas.is_none_or(|it| it == all.replicas.unwrap_or(LENGTH_DEFAULT))
             && (self.policy.is_none() || self.policy == all.policy)
+            && self.port.is_none_or(|it| it == all.port.unwrap_or(0))
     }
 
     fn apply(
@@ -330,6 +341,7 @@ impl Options {
         }
         stored.is_loading = self.loading.unwrap_or(stored.is_loading);
         stored.set_policy(self.policy.as_ref());
+        stored.set_port(self.port);
         instance.replica_bytes = stored.limits(instance).reserved_bytes();
         instance.settings = serde_json::json!(stored).to_string();
         Ok(())

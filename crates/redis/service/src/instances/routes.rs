@@ -25,6 +25,7 @@ use super::api::{self, Deleted, InstanceReply, Listed, RecoverRequest, Refused, 
 use super::options::missing;
 use super::slot_rules::Replicas;
 use super::{Described, FirstChain, Options, Stored, grants};
+use crate::direct;
 use crate::process::secret_bytes;
 
 /// A cluster that has just started needs a moment to divide its memory.
@@ -40,6 +41,8 @@ pub(crate) struct Manager {
     pub(crate) chains: InstanceChains,
     pub(crate) first_chain: Rc<FirstChain>,
     pub(crate) level: ClusterLevel,
+    /// The address of this node's Redis port.
+    pub(crate) listen: std::net::SocketAddr,
     pub(crate) has_users: bool,
     /// Whether the port has a password file or TLS, so that it is not one for development.
     pub(crate) is_secured: bool,
@@ -300,6 +303,7 @@ impl Manager {
         instances: &mut Instances,
         cluster: &Cluster<'_>,
     ) -> Result<(), String> {
+        self.check_port(name, options, instances)?;
         if name == DEFAULT_INSTANCE && !instances.has_default_moved() {
             if options.moves_default() && instances.next(name).is_none() {
                 self.first_chain.check_move(options)?;
@@ -307,6 +311,36 @@ impl Manager {
             self.first_chain.add_record(id.unwrap_or_default(), instances, cluster);
         }
         options.change(name, id, instances, cluster)
+    }
+
+    fn add(
+        &self,
+        name: &str,
+        options: &Options,
+        id: u32,
+        instances: &mut Instances,
+        cluster: &Cluster<'_>,
+    ) -> Result<(), String> {
+        self.check_port(name, options, instances)?;
+        options.create(name, id, instances, cluster)
+    }
+
+    /// Refuses a new port that another instance has, or that this node cannot open.
+    fn check_port(
+        &self,
+        name: &str,
+        options: &Options,
+        instances: &Instances,
+    ) -> Result<(), String> {
+        let Some(port @ 1..) = options.port else { return Ok(()) };
+        if !self.level.has(Feature::SixthRelease) {
+            return Err("an instance can have a port from level 15 on, which starts when all nodes are upgraded".into());
+        }
+        match direct::ports(instances).into_iter().find(|(_, used)| *used == port) {
+            Some((owner, _)) if owner == name => Ok(()),
+            Some((owner, _)) => Err(format!("port {port} belongs to the instance {owner}")),
+            None => direct::bind(self.listen, port).map(drop),
+        }
     }
 
     /// Makes the changes on a copy of the instances, so that each one counts those before it.
@@ -322,7 +356,7 @@ impl Manager {
                         .and_then(|()| self.edit(name, options, id, &mut copy, cluster))
                 } else {
                     let checked = options.check(name).and_then(|()| self.check_new(name, options));
-                    checked.and_then(|()| options.create(name, 0, &mut copy, cluster))
+                    checked.and_then(|()| self.add(name, options, 0, &mut copy, cluster))
                 };
                 outcome.err().map(|cause| Refused { name: name.clone(), cause })
             }))
@@ -374,7 +408,7 @@ impl Manager {
         };
         let id = random_u64().map_err(ApiError::conflict)? as u32;
         self.chains
-            .change(|instances, cluster| options.create(name, id, instances, cluster))
+            .change(|instances, cluster| self.add(name, &options, id, instances, cluster))
             .await?;
         tracing::info!(name, "created a Redis instance");
         describe(&self.chains.current(), name)

@@ -94,9 +94,14 @@ impl Link {
 
     /// Sends a message, unless the other process has stopped reading.
     pub fn offer(&self, message: &impl WireFormat, fds: Vec<Rc<OwnedFd>>) {
-        if self.queue.borrow().len() < QUEUED_MAX {
+        if self.is_being_read() {
             self.send(message, fds);
         }
+    }
+
+    /// Whether the other process keeps up with the messages.
+    pub fn is_being_read(&self) -> bool {
+        self.queue.borrow().len() < QUEUED_MAX
     }
 
     /// Sends the queued packets. Fails only with `WouldBlock`.
