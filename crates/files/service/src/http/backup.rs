@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
+use futures_util::future::join_all;
 use quorate_admin::{ApiError, BodyReader};
 use quorate_contracts::{Feature, WireReader};
 use quorate_files::{Error, PIECE_BYTES_MAX};
@@ -13,7 +14,11 @@ use quorate_namespace::{Change, Edit, Extent};
 use quorate_runtime::os::unix_ms;
 
 use super::api::Api;
+use crate::data_path::Upload;
 use crate::file_system::BackupCall;
+
+/// The most edits that a request commits at once. It also does so once they have a whole piece of bytes.
+const BATCH_EDITS: usize = 64;
 
 /// The status and the cause. A client may repeat a call after status 503.
 struct Refusal(StatusCode, String);
@@ -58,10 +63,7 @@ async fn execute(api: &Api, call: BackupCall) -> Result<Bytes, Refusal> {
         BackupCall::Read(extents) => return read(api, extents).await,
         BackupCall::Change(command) => _ = api.data_path.change(command).await??,
         BackupCall::Write(body) => {
-            let mut body = Input { ready: Bytes::new(), rest: BodyReader::new(body) };
-            while body.has_more().await? {
-                write(api, &mut body).await?;
-            }
+            write_all(api, Input { ready: Bytes::new(), rest: BodyReader::new(body) }).await?
         }
     }
     Ok(Bytes::new())
@@ -79,12 +81,48 @@ async fn read(api: &Api, extents: Vec<Extent>) -> Result<Bytes, Refusal> {
     Ok(reserved.into_iter().fold(bytes.into(), |bytes, reserved| reserved.attach(bytes)))
 }
 
-/// Applies the next edit of a request.
-async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
+/// An edit with the last piece of its bytes. The others have been written.
+struct Uncommitted {
+    upload: Upload,
+    last_piece: Bytes,
+    edit: Edit,
+}
+
+/// Applies the edits of a request. They do not depend on each other, so small ones share their syncs.
+async fn write_all(api: &Api, mut body: Input) -> Result<(), Refusal> {
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    while body.has_more().await? {
+        let (next, bytes) = match receive(api, &mut body).await {
+            Ok(received) => received,
+            // A request breaks off at a damaged piece of the repository. The edits before it count.
+            Err(refusal) => return commit(batch).await.and(Err(refusal)),
+        };
+        batch.push(next);
+        batch_bytes += bytes;
+        if batch.len() >= BATCH_EDITS || batch_bytes >= PIECE_BYTES_MAX.into() {
+            commit(std::mem::take(&mut batch)).await?;
+            batch_bytes = 0;
+        }
+    }
+    commit(batch).await
+}
+
+async fn commit(batch: Vec<Uncommitted>) -> Result<(), Refusal> {
+    let commits = batch.into_iter().map(|it| it.upload.commit(it.last_piece, it.edit.into()));
+    for outcome in join_all(commits).await {
+        outcome??;
+    }
+    Ok(())
+}
+
+/// Reads the next edit of a request. Also returns its size with its bytes.
+async fn receive(api: &Api, body: &mut Input) -> Result<(Uncommitted, u64), Refusal> {
     let mut head = body.take(14).await?;
     let size = head.get_u32();
     let replication = head.get_u16();
     let mut left = head.get_u64();
+    let bytes = left.saturating_add(size.into());
     let edit = body.take(size.min(PIECE_BYTES_MAX).into()).await?;
     let edit = Edit::read_versioned(&mut WireReader::new(&edit)).map_err(|_| malformed())?;
     check_restores(api, &edit.change).await?;
@@ -98,8 +136,7 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
             return Err(result.err().unwrap_or(Error::Interrupted).into());
         }
     }
-    upload.commit(body.take(left).await?, edit.into()).await??;
-    Ok(())
+    Ok((Uncommitted { upload, last_piece: body.take(left).await?, edit }, bytes))
 }
 
 /// Refuses what no restore does. The client chooses an edit's time, which could otherwise end a lock.
