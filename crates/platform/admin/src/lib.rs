@@ -51,6 +51,7 @@ use quorate_runtime::budget::OwnPort;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::catalog::query::Query;
 use quorate_runtime::cluster::records::ClusterRecords;
+use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
@@ -163,7 +164,15 @@ pub fn open(
         let records = node.records.clone();
         let assessor = health::Assessor::new(health);
         let node = Remote::new(Rc::new(node));
-        let admin = AdminHandle { node, catalog, log, records, assessor, may_back_up };
+        let admin = AdminHandle {
+            node,
+            catalog,
+            log,
+            records,
+            users: users.clone(),
+            assessor,
+            may_back_up,
+        };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router = Router::new().serve(api::METRICS, give_metrics).with_state(admin.clone());
@@ -186,6 +195,7 @@ pub struct AdminHandle {
     catalog: Catalog,
     log: PathBuf,
     records: ClusterRecords,
+    users: UserWatch,
     assessor: Arc<health::Assessor>,
     /// Whether the port authenticates its clients or listens on loopback. Only then can admins take a
     /// backup, which gives them access to all data.
@@ -267,7 +277,7 @@ fn router(
     config: &NodeConfig,
     web: &'static [&'static Web],
     access: Arc<Access>,
-    users: quorate_runtime::cluster::users::UserWatch,
+    users: UserWatch,
 ) -> Router {
     let dashboard = dashboard::router(admin.clone(), config, web);
     let logins = dashboard::login::Logins::new(config, web);

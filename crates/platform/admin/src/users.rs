@@ -244,7 +244,7 @@ impl Call {
 
     /// Returns a certificate, and its lifetime if the cluster's level allows storing that.
     async fn issue_certificate(&self) -> Result<(Issued, Option<u64>), ApiError> {
-        let users = read_users(&self.admin.records().current());
+        let users = self.admin.users.with_expired();
         let previous = users.by_name(&self.name).and_then(|user| user.lifetime_days());
         let days = self.body.days.or(previous).unwrap_or(DAYS_DEFAULT);
         if !(1..=DAYS_MAX).contains(&days) {
@@ -262,8 +262,7 @@ impl Call {
         let (issued, lifetime_days) = self.issue_certificate().await?;
         let (secrets, credential) =
             Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()))?;
-        let previous =
-            read_users(&self.admin.records().current()).by_name(&self.name).and_then(|it| it.end());
+        let previous = self.admin.users.with_expired().by_name(&self.name).and_then(|it| it.end());
         let asked = self.end(previous.map(|end| end.lifetime_s)).await?;
         // Otherwise a stolen credential could keep itself alive.
         let limit =
@@ -374,7 +373,7 @@ async fn visible_grants(
     State(admin): State<AdminHandle>,
     Extension(caller): Extension<Caller>,
 ) -> Json<BTreeSet<Grant>> {
-    let users = read_users(&admin.records().current());
+    let users = admin.users.with_expired();
     Json(match caller.has(ADMIN) {
         true => users.iter().flat_map(|user| user.grants.clone()).collect(),
         false => caller.user.iter().flat_map(|user| user.grants.clone()).collect(),
@@ -382,7 +381,7 @@ async fn visible_grants(
 }
 
 async fn list(call: Call) -> Json<Vec<Described>> {
-    let users = read_users(&call.admin.records().current());
+    let users = call.admin.users.with_expired();
     let listed = users.iter().filter(|user| user.host().is_none());
     Json(listed.map(|user| describe(user)).collect())
 }
@@ -405,7 +404,7 @@ async fn add(call: Call) -> Audited<Changed> {
 }
 
 async fn remove(call: Call) -> Answer<Removed> {
-    let users = read_users(&call.admin.records().current());
+    let users = call.admin.users.with_expired();
     let warning = call.warn_of_files().await;
     // The reply to an earlier removal may have been lost, and the warning with it.
     let missing = || warning.iter().fold(call.missing(), |cause, it| format!("{cause}; {it}"));
@@ -417,7 +416,7 @@ async fn remove(call: Call) -> Answer<Removed> {
 async fn declare(call: Call) -> Audited<Declared> {
     let UserRequest { grants, keys, dry_run, .. } = &call.body;
     check_name(&call.name).map_err(ApiError::invalid)?;
-    let users = read_users(&call.admin.records().current());
+    let users = call.admin.users.with_expired();
     let known = users.by_name(&call.name).map(|user| User::clone(user));
     if known.is_none() {
         check_not_removed(&call.admin.records().current(), &call.name)
@@ -557,7 +556,7 @@ async fn remove_key(Path(Named { id, .. }): Path<Named>, call: Call) -> Audited<
 }
 
 async fn refusals(call: Call) -> Answer<RefusalList> {
-    if read_users(&call.admin.records().current()).by_name(&call.name).is_none() {
+    if call.admin.users.with_expired().by_name(&call.name).is_none() {
         return Err(ApiError::not_found(call.missing()));
     }
     let name = call.name.clone();

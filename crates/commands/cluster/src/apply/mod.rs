@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | `file` | reads and checks the file |
 //! | `instances`, `buckets`, `users`, `issuers` | compare one section with the cluster |
+//! | `changes` | makes the changes |
 //! | `retrying` | repeats a request to S3 or Redis |
 //! | `key_file` | the users' keys in a cluster from `quorate up`, which has no users |
 
 mod buckets;
+mod changes;
 mod file;
 mod instances;
 mod issuers;
@@ -21,12 +23,13 @@ mod users;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, print_result};
+use quorate_cli::failure::{Done, Failure, print_result};
 use quorate_cli::target::{self, Target};
-use quorate_cli::terminal::{counted, printable};
+use quorate_cli::terminal::counted;
 use serde_json::json;
 
 use crate::backup::Cluster;
+use changes::Change;
 pub(crate) use file::Declaration;
 
 /// Create the users, buckets and Redis instances that a file declares
@@ -62,18 +65,6 @@ pub struct Apply {
     json: bool,
 }
 
-/// A difference between the file and the cluster, and how to remove it.
-struct Change<'a> {
-    text: String,
-    make: Box<dyn FnOnce() -> Result<(), Failure> + 'a>,
-}
-
-impl<'a> Change<'a> {
-    fn new(text: String, make: impl FnOnce() -> Result<(), Failure> + 'a) -> Self {
-        Self { text, make: Box::new(make) }
-    }
-}
-
 impl Apply {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
@@ -100,14 +91,16 @@ impl Declaration {
             true => changes.extend(issuers::compare(self, &cluster)?),
             false => issuers::check_are_none(self)?,
         }
-        let texts = Vec::from_iter(changes.iter().map(|it| printable(&it.text).to_string()));
-        for (at, change) in changes.into_iter().enumerate() {
+        let texts = Vec::from_iter(changes.iter().map(|it| it.text.clone()));
+        let announce = |text: &str| {
             if !as_json {
-                print_result(&texts[at]);
+                print_result(text);
             }
-            if !is_dry_run {
-                (change.make)().map_err(|failure| stopped(&failure, &texts, at))?;
-            }
+        };
+        if is_dry_run {
+            texts.iter().for_each(|text| announce(text));
+        } else {
+            changes::make_all(changes, announce)?;
         }
         if has_users && !is_dry_run {
             users::prepare(self, &cluster)?;
@@ -121,16 +114,4 @@ impl Declaration {
         });
         Ok(())
     }
-}
-
-/// Says how far the command got before the change `at` failed. The advice of that one step may deny
-/// that anything has changed, so it is left out.
-fn stopped(failure: &Failure, texts: &[String], at: usize) -> Failure {
-    let made = match &texts[..at] {
-        [] => "this was the first change".into(),
-        made => format!("made {} before it: {}", counted(at as u64, "change"), made.join("; ")),
-    };
-    let doubt = if failure.kind() == Kind::Unknown { " It may have taken effect." } else { "" };
-    let help = format!("{made}.{doubt} Remove the cause, and repeat the command to make the rest");
-    Failure::new(failure.kind(), format!("make the change `{}`", texts[at]), failure.cause(), help)
 }

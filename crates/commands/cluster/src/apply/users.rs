@@ -34,6 +34,7 @@ pub(super) fn compare<'a>(
             Err(Fault::Refused(400 | 409, cause)) => return Err(file.mistake(*line, cause)),
             Err(fault) => return Err(explain(&format!("check the user {name}"), fault)),
         };
+        let first = changes.len();
         match &file.credentials {
             Some(directory) => {
                 let folder = directory.join(name);
@@ -68,6 +69,9 @@ pub(super) fn compare<'a>(
                     declared.map(drop).map_err(|it| explain(&format!("change {name}"), it))
                 },
             ));
+        }
+        if !exists {
+            changes[first..].iter_mut().for_each(|change| change.new_user = Some(name));
         }
     }
     Ok(changes)
