@@ -61,6 +61,7 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         "ceiling": f"bench/ceiling.py {timing}",
         "instance-costs": f"bench/redis_instances.py {rounds} --only costs",
         "instance-growth": f"bench/redis_instances.py {rounds} --only growth",
+        "scaling": f"bench/scaling.py --quorate {quorate}",
         "s3-versions": f"bench/s3_versions.py {quorate} --rounds {options.rounds} --seconds {options.seconds} --markers {options.entries}",
         "curves": f"bench/curves --quorate {quorate} --repeat 1 --seconds {options.seconds} --max {options.entries} --out {out}",
         "workers": f"bench/workers.py --quorate {quorate} --workers 4 8 16 --idle-workers 0 30 --seconds 12 --out {out}",

@@ -19,7 +19,7 @@ PART = re.compile(r"(<!-- figures: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 # These steps name their own binary and machine, so each can be published without the others.
 ALONE = ("headline", "tls", "listing")
 # These steps print their part of a page.
-VERBATIM = ("neighbours", "guests", "backups", "ceiling", "instance-costs", "instance-growth", "s3-versions", "namespace")
+VERBATIM = ("neighbours", "guests", "backups", "ceiling", "instance-costs", "instance-growth", "scaling", "s3-versions", "namespace")
 # These save their part as NAME.md.
 COMPARISONS = ("zookeeper", "etcd", "redis", "hdfs", "s3", "jobs")
 CAPPED = {
