@@ -190,27 +190,28 @@ impl Acceptor {
         port.clone_when_possible().await.accept(serve).await;
     }
 
-    /// Gives a direct client to this node's replica of its instance. Returns false if it must be relayed.
-    async fn pass_to_replica(&self, name: &str, client: &Accepted) -> bool {
+    /// Gives a direct client to this node's replica of its instance. Returns it if it must be relayed.
+    async fn pass_to_replica(&self, name: &str, client: Accepted) -> Option<Accepted> {
         let state = self.node.instances.borrow().clone();
-        direct::is_possible(name, &state.instances)
-            && self.node.dialler.pass_client(direct::chain_of(name, &state.instances), client).await
+        if !direct::is_possible(name, &state.instances) {
+            return Some(client);
+        }
+        self.node.dialler.pass_client(direct::chain_of(name, &state.instances), client).await
     }
 
     async fn serve(
         self: Rc<Self>,
-        accepted: Accepted,
+        mut accepted: Accepted,
         port: PortKind,
         mut named: Option<String>,
     ) -> Option<()> {
         if named.is_none() && port == PortKind::Data {
-            let host = Box::pin(accepted.server_name()).await.ok()?;
+            let host;
+            (accepted, host) = Box::pin(accepted.with_server_name()).await?;
             named = host.as_deref().and_then(direct::instance_of_host).map(Into::into);
         }
-        if let Some(name) = &named
-            && self.pass_to_replica(name, &accepted).await
-        {
-            return Some(());
+        if let Some(name) = &named {
+            accepted = self.pass_to_replica(name, accepted).await?;
         }
         let (channel, peer, slot) = Box::pin(open(accepted, port)).await?;
         let mut greeting = Greeting::default();

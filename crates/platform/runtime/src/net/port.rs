@@ -319,15 +319,17 @@ impl Accepted {
         Ok(self.socket.try_clone()?.into())
     }
 
-    /// The host name that a TLS client asks for (SNI). Its first message stays in the socket. Fails, and
-    /// logs a failed handshake, if the client stays silent.
-    pub async fn server_name(&self) -> io::Result<Option<String>> {
+    /// Adds the host name that a TLS client asks for (SNI). Its first message stays in the socket.
+    /// Returns `None`, and logs a failed handshake, if the client stays silent.
+    pub async fn with_server_name(self) -> Option<(Self, Option<String>)> {
         let (options, failures) = &*self.shared;
         if options.tls.is_none() {
-            return Ok(None);
+            return Some((self, None));
         }
-        let name = handshakes::peek_server_name(&self.socket).await;
-        name.inspect_err(|reason| failures.log(self.peer, reason))
+        let socket = tokio::net::TcpStream::from_std(self.socket).ok()?;
+        let name = handshakes::peek_server_name(&socket).await;
+        let name = name.inspect_err(|reason| failures.log(self.peer, reason)).ok()?;
+        Some((Self { socket: socket.into_std().ok()?, ..self }, name))
     }
 
     /// Sets up the socket without TLS.

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use rustix::net::{RecvFlags, recv};
 use rustls::ServerConfig;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -47,11 +48,10 @@ pub(crate) async fn accept(
 
 /// Reads the server name from a ClientHello, and leaves that in the socket. Input that is no
 /// ClientHello has no name; the handshake then says what is wrong with it.
-pub(crate) async fn peek_server_name(socket: &std::net::TcpStream) -> io::Result<Option<String>> {
-    let watched = TcpStream::from_std(socket.try_clone()?)?;
+pub(crate) async fn peek_server_name(socket: &TcpStream) -> io::Result<Option<String>> {
     let peek = || {
         let mut input = [0; HELLO_BYTES_MAX];
-        let length = socket.peek(&mut input)?;
+        let (length, _) = recv(socket, &mut input, RecvFlags::PEEK)?;
         let mut parser = rustls::server::Acceptor::default();
         parser.read_tls(&mut &input[..length])?;
         match parser.accept() {
@@ -62,8 +62,8 @@ pub(crate) async fn peek_server_name(socket: &std::net::TcpStream) -> io::Result
     };
     let wait_for_hello = async {
         loop {
-            let is_closed = watched.ready(Interest::READABLE).await?.is_read_closed();
-            match watched.try_io(Interest::READABLE, peek) {
+            let is_closed = socket.ready(Interest::READABLE).await?.is_read_closed();
+            match socket.try_io(Interest::READABLE, peek) {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
                 Err(_) if is_closed => return Ok(None),
                 Err(_) => {}

@@ -3,7 +3,6 @@
 //! node accepts, and gives each client to a gateway or straight to a replica's process.
 
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
@@ -34,7 +33,8 @@ pub(crate) struct GatewayDialler {
 /// A socket on its way to the process of one of this node's replicas.
 enum LocalConnection {
     Gateway(OwnedFd),
-    Client { socket: OwnedFd, address: SocketAddr, is_passed: oneshot::Sender<bool> },
+    /// The client is sent back if no process can serve it.
+    Client(Accepted, oneshot::Sender<Accepted>),
 }
 
 impl GatewayDialler {
@@ -63,14 +63,15 @@ impl GatewayDialler {
         }
     }
 
-    /// Gives a new client to this node's replica of a chain. Returns false if that cannot serve it now.
-    pub(crate) async fn pass_client(&self, chain: Option<String>, client: &Accepted) -> bool {
-        let Ok(socket) = client.duplicate() else { return false };
-        let (is_passed, answer) = oneshot::channel();
-        _ = self
-            .local
-            .send((chain, LocalConnection::Client { socket, address: client.peer, is_passed }));
-        answer.await == Ok(true)
+    /// Gives a new client to this node's replica of a chain. Returns it if that cannot serve it now.
+    pub(crate) async fn pass_client(
+        &self,
+        chain: Option<String>,
+        client: Accepted,
+    ) -> Option<Accepted> {
+        let (back, returned) = oneshot::channel();
+        _ = self.local.send((chain, LocalConnection::Client(client, back)));
+        returned.await.ok()
     }
 }
 
@@ -104,12 +105,17 @@ impl Chain {
         spawn_essential("local gateways", async move {
             while let Some((chain, connection)) = connections.recv().await {
                 let found = chain.map_or(Some(own.clone()), |it| named.borrow().get(&it).cloned());
-                let Some(supervisor) = found else { continue };
-                supervisor.tasks.push(Task::MarkUsed);
+                found.iter().for_each(|supervisor| supervisor.tasks.push(Task::MarkUsed));
                 match connection {
-                    LocalConnection::Gateway(socket) => supervisor.pass_gateway(Rc::new(socket)),
-                    LocalConnection::Client { socket, address, is_passed } => {
-                        _ = is_passed.send(supervisor.pass_client(socket, address));
+                    LocalConnection::Gateway(socket) => {
+                        if let Some(supervisor) = found {
+                            supervisor.pass_gateway(Rc::new(socket));
+                        }
+                    }
+                    LocalConnection::Client(client, back) => {
+                        if !found.is_some_and(|supervisor| supervisor.pass_client(&client)) {
+                            _ = back.send(client);
+                        }
                     }
                 }
             }

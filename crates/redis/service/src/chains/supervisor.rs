@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -34,8 +33,8 @@ use super::{
 };
 use quorate_runtime::cluster::views::ViewService;
 use quorate_runtime::members::LinkEvent;
-use quorate_runtime::net::Port;
 use quorate_runtime::net::child::{Link, socket_pair};
+use quorate_runtime::net::{Accepted, Port};
 use quorate_runtime::os::{MemoryUse, boot_clock, cluster_time, cpu_ms_of};
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -190,7 +189,7 @@ impl Supervisor {
     }
 
     /// Returns false if no process could serve the client now.
-    pub(super) fn pass_client(&self, socket: OwnedFd, address: SocketAddr) -> bool {
+    pub(super) fn pass_client(&self, client: &Accepted) -> bool {
         let state = self.state.borrow();
         let Some(link) = &state.link else { return false };
         let has_all_data = state.process.memory_limit_bytes.is_some();
@@ -198,7 +197,8 @@ impl Supervisor {
         if !self.route.borrow().is_local || !has_all_data || is_ending || !link.is_being_read() {
             return false;
         }
-        link.send(&NodeMessage::Client(address.to_string()), vec![Rc::new(socket)]);
+        let Ok(socket) = client.duplicate() else { return false };
+        link.send(&NodeMessage::Client(client.peer.to_string()), vec![Rc::new(socket)]);
         true
     }
 
