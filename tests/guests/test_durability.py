@@ -8,6 +8,7 @@ import signal
 import sqlite3
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 
@@ -26,10 +27,13 @@ def test_both_replicas_sync_the_log_before_the_reply_leaves(cluster, ann):
     ann.quorate(f"guest run kv {MODULES}/kv.wasm --port 7100")
     replicas, trace = replicas_of(cluster, "kv"), cluster.dir / "trace"
     options = ["-f", "-y", "-s", "200", "-e", "trace=pwrite64,fdatasync,sendto", "-e", "inject=fdatasync:delay_enter=50000"]
-    options += [f"-p{report_of(node, 'kv')['pid']}" for node in replicas]
+    # Links are encrypted, so the reply can be recognized only where the client's edge sends it.
+    (edge,) = (pid for pid in cluster[1].pids() if re.search(rb"\0\S*edge\0", Path(f"/proc/{pid}/cmdline").read_bytes()))
+    traced = [edge, *(report_of(node, "kv")["pid"] for node in replicas)]
+    options += [f"-p{pid}" for pid in traced]
     with connect(cluster[1], 7100) as kv, subprocess.Popen(["strace", *options, "-o", trace], stderr=subprocess.PIPE) as strace:
         try:
-            assert all(b"attached" in strace.stderr.readline() for _ in replicas)
+            assert all(b"attached" in strace.stderr.readline() for _ in traced)
             assert kv.ask("INCRBY traced 424242") == ":424242"
         finally:
             strace.terminate()
