@@ -135,7 +135,6 @@ def files(cluster: Cluster, count: int) -> Iterator[Step]:
     yield "`backup`, unchanged", f"quorate backup {REPOSITORY}"
     yield "`backup verify`", f"quorate backup verify {REPOSITORY}"
     yield "`restore --path`", f"quorate restore {REPOSITORY} --path /tree --as /restored"
-    yield "`mr run grep`", "quorate mr run grep --pattern needle --encoding latin1 --input '/tree/d1/*-*' --output /found"
     yield "`fs rm -r`", "quorate fs rm -r /copy"
 
 

@@ -106,11 +106,11 @@ def test_a_direct_client_ends_with_its_replica_and_connects_again(cluster, users
     node_id, pid = next(iter(replica_pids(cluster, "shop").items()))
     direct, relayed = (users["shop"].redis(cluster[node_id], "shop", port=port, single_connection_client=True) for port in (6400, 6379))
     assert direct.set("kept", 1) and relayed.ping() and pid in holders(cluster[node_id], 6400)
-    assert relayed.client_setname("same")
+    assert relayed.client_setname("same") and direct.client_setname("same")
     expect_error(KILLED)
     processes.kill(pid)
     assert relayed.get("kept") == b"1" and relayed.client_getname() in ("same", b"same")
-    assert retry(direct.get, "kept") == b"1"
+    assert retry(direct.get, "kept") == b"1" and direct.client_getname() is None
     settled(cluster, "shop")
 
 

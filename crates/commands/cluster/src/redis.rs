@@ -137,7 +137,7 @@ struct Settings {
     /// Replicas of each shard [default at creation: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
-    /// A further port on every node, whose clients skip the node's relay, or `none`
+    /// Open a dedicated port on every node, for direct connections. `none` closes it
     #[arg(long, value_parser = parse_port)]
     port: Option<u16>,
 }

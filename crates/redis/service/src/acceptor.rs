@@ -183,7 +183,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    /// `owner` is the instance whose own port this is.
+    /// If the port is dedicated to one instance, `owner` names that instance.
     async fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>, owner: Option<String>) {
         self.users.ready().await;
         let serve = |accepted| drop(spawn_local(self.clone().serve(accepted, kind, owner.clone())));

@@ -1,9 +1,9 @@
 //! Direct clients: those that name their instance before the TLS handshake, by its own port or by the
 //! host name `INSTANCE.direct.DOMAIN`.
 //!
-//! A TLS session cannot move to another process, so the node must relay a client whose login it has
-//! read. It can give a direct client's socket to the replica's process instead. Such a connection ends
-//! with that process.
+//! A TLS session cannot move to another process. So once the node has done the handshake to read a
+//! login, it must relay that client. A direct client needs no such handshake, and the node passes its
+//! socket to the replica's process. The connection ends when that process does.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

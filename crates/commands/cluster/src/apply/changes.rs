@@ -112,7 +112,8 @@ mod tests {
         let both_have_begun = Barrier::new(2);
         let made = Mutex::new(Vec::new());
         let change = |text: &'static str, new_user| {
-            let (both_have_begun, made) = (&both_have_begun, &made);
+            let both_have_begun = &both_have_begun;
+            let made = &made;
             let make = move || {
                 if text.starts_with("create") {
                     both_have_begun.wait();
