@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::budget::{Meter, Taken, Unit};
+use crate::budget::{Meter, Taken};
 use crate::threads::sync::{Mutex, lock};
 
 /// How often a port at its limit looks for room that none of its own connections has freed.
@@ -44,11 +44,6 @@ enum AtLimit {
 }
 
 impl Limit {
-    /// At the limit, new clients wait in the listen backlog.
-    pub fn waiting(max: usize) -> Self {
-        Self::metered_waiting(Meter::unlisted("connections", Unit::Descriptors, max as u64))
-    }
-
     /// Each connection takes 1 from the meter. At its limit, new clients are sent `refusal`, after
     /// the handshake on a port with TLS, and disconnected. The refusal is counted and logged. It
     /// should name the limit, and is empty if the protocol has no way to say so.

@@ -432,7 +432,8 @@ mod tests {
 
     #[tokio::test]
     async fn at_a_waiting_limit_a_client_is_served_when_another_leaves() {
-        let (second, first, mut accepted) = connect_twice(Limit::waiting(1)).await;
+        let meter = Meter::unlisted("connections", Unit::Descriptors, 1);
+        let (second, first, mut accepted) = connect_twice(Limit::metered_waiting(meter)).await;
         tokio::task::yield_now().await;
         assert!(accepted.is_empty());
         drop(first);
