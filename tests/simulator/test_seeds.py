@@ -23,7 +23,7 @@ SEEDS = {
 GUESTS = "--release --manifest-path guest/Cargo.toml --test simulation --"
 # The simulations that are Rust tests: how many seeds or rounds, the variables that choose them, and the arguments of `cargo test`.
 RUST_TESTS = {
-    "hostile-packets": (2_000_000, "FUZZ_SEED={first} FUZZ_ROUNDS={count}", "-p quorate-zk --test service fuzz"),
+    "hostile-packets": (2_000_000, "FUZZ_SEED={first} FUZZ_ROUNDS={count}", "-p quorate-zookeeper --test service fuzz"),
     "guests": (600, "GUEST_SEED={first} GUEST_SEEDS={count}", f"{GUESTS} random_faults every_kill_point new_backups"),
     "durable-guests": (50, "GUEST_SEED={first} GUEST_SEEDS={count}", f"{GUESTS} durability"),
     "backups": (200, "BACKUP_SEEDS={first}..{last}", "-p quorate-backup --test simulation"),

@@ -1,8 +1,8 @@
 //! Request encoding. Each request is encoded once, and its xid is filled in when it is sent.
 
 use bytes::{Bytes, BytesMut};
-use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
-use quorate_zk::wire::{JuteWriter, opcode, xid};
+use quorate_zookeeper::command::{AclEntry, CreateMode, Identity, Op};
+use quorate_zookeeper::wire::{JuteWriter, opcode, xid};
 
 use crate::watches::WatchId;
 
@@ -212,7 +212,7 @@ impl Acl {
 
 #[cfg(test)]
 mod tests {
-    use quorate_zk::wire::Request;
+    use quorate_zookeeper::wire::Request;
 
     use super::*;
 

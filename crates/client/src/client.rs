@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op, SessionId, Stat};
-use quorate_zk::wire::{BadPacket, opcode};
+use quorate_zookeeper::command::{AclEntry, CreateMode, ErrorCode, Op, SessionId, Stat};
+use quorate_zookeeper::wire::{BadPacket, opcode};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::Tls;
@@ -260,8 +260,8 @@ impl Client {
     }
 
     /// The highest zxid that a server has sent to this client.
-    pub fn last_zxid(&self) -> quorate_zk::command::Zxid {
-        quorate_zk::command::Zxid(self.last_zxid.load(Ordering::Relaxed).cast_signed())
+    pub fn last_zxid(&self) -> quorate_zookeeper::command::Zxid {
+        quorate_zookeeper::command::Zxid(self.last_zxid.load(Ordering::Relaxed).cast_signed())
     }
 
     /// The session timeout that the server has granted.

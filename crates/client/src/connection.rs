@@ -5,9 +5,9 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_zk::command::{AclEntry, CreateMode, Op, Stat};
-use quorate_zk::tree::{anyone, perms};
-use quorate_zk::wire::{
+use quorate_zookeeper::command::{AclEntry, CreateMode, Op, Stat};
+use quorate_zookeeper::tree::{anyone, perms};
+use quorate_zookeeper::wire::{
     BadPacket, ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode, xid,
 };
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_zk::command::ErrorCode;
+use quorate_zookeeper::command::ErrorCode;
 use thiserror::Error;
 
 /// The reason why a request did not return a result.

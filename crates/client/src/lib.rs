@@ -64,7 +64,9 @@ pub use connection::{Connection, WatchEvent};
 pub use error::ClientError;
 pub use failure::{Answered, Cause, ConnectError, Failure, Refusal};
 pub use quorate_http1::{Tls, Wire, is_distrust, through};
-pub use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Identity, SessionId, Stat, Zxid};
+pub use quorate_zookeeper::command::{
+    AclEntry, CreateMode, ErrorCode, Identity, SessionId, Stat, Zxid,
+};
 pub use reply::{MultiRefused, MultiReply};
 pub use session::ServerIndex;
 pub use stream::Stream;

@@ -1,8 +1,8 @@
 //! Reply decoding.
 
 use bytes::Bytes;
-use quorate_zk::command::{AclEntry, Stat};
-use quorate_zk::wire::{BadPacket, JuteReader, opcode};
+use quorate_zookeeper::command::{AclEntry, Stat};
+use quorate_zookeeper::wire::{BadPacket, JuteReader, opcode};
 
 use crate::failure::Answered;
 
@@ -97,8 +97,8 @@ fn multi_result(opcode: i32, input: &mut JuteReader<'_>) -> Result<MultiReply, B
 
 #[cfg(test)]
 mod tests {
-    use quorate_zk::command::{ErrorCode, MultiFailure, OpReply};
-    use quorate_zk::wire::{JuteWriter, multi_reply};
+    use quorate_zookeeper::command::{ErrorCode, MultiFailure, OpReply};
+    use quorate_zookeeper::wire::{JuteWriter, multi_reply};
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_contracts::Time;
-use quorate_zk::wire::framing::{Frame, Framer};
+use quorate_zookeeper::wire::framing::{Frame, Framer};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ pub(crate) struct Task {
     tls: Option<Tls>,
     origin: Instant,
     packet_bytes_max: usize,
-    link: Link,
+    link: ServerConnection,
     last_call: u64,
     answers: BTreeMap<CallId, Answer>,
     watches: BTreeMap<WatchId, oneshot::Sender<Event>>,
@@ -62,7 +62,7 @@ pub(crate) struct Task {
 }
 
 /// The state of the connection to a server.
-enum Link {
+enum ServerConnection {
     Down,
     Dialing(Dialing),
     Up { stream: Stream, framer: Framer, input: BytesMut, unsent: BytesMut },
@@ -91,7 +91,7 @@ impl Task {
             tls,
             origin: Instant::now(),
             packet_bytes_max,
-            link: Link::Down,
+            link: ServerConnection::Down,
             last_call: 0,
             answers: BTreeMap::new(),
             watches: BTreeMap::new(),
@@ -174,7 +174,7 @@ impl Task {
     }
 
     fn on_dialed(&mut self, stream: Stream) {
-        self.link = Link::Up {
+        self.link = ServerConnection::Up {
             stream,
             framer: Framer::new(self.packet_bytes_max),
             input: BytesMut::new(),
@@ -184,7 +184,7 @@ impl Task {
     }
 
     fn on_down(&mut self) {
-        self.link = Link::Down;
+        self.link = ServerConnection::Down;
         self.step(Input::Disconnected);
     }
 
@@ -194,7 +194,7 @@ impl Task {
             return self.on_down();
         }
         let _ = self.distrust.set(error.to_string()); // keep only the first error
-        self.link = Link::Down;
+        self.link = ServerConnection::Down;
         self.step(Input::Distrusted);
     }
 
@@ -213,7 +213,7 @@ impl Task {
 
     fn on_bytes(&mut self) {
         loop {
-            let Link::Up { framer, input, .. } = &mut self.link else { return };
+            let ServerConnection::Up { framer, input, .. } = &mut self.link else { return };
             match framer.next(input) {
                 Ok(Some(Frame::Packet(packet))) => self.step(Input::Received(packet)),
                 Ok(None) => return,
@@ -237,11 +237,12 @@ impl Task {
         match output {
             Output::Connect(server) => {
                 let address = self.servers[server.0].clone();
-                self.link = Link::Dialing(Box::pin(Stream::dial(address, self.tls.clone())));
+                self.link =
+                    ServerConnection::Dialing(Box::pin(Stream::dial(address, self.tls.clone())));
             }
             Output::Disconnect => self.disconnect(),
             Output::Send(packet) => {
-                if let Link::Up { unsent, .. } = &mut self.link {
+                if let ServerConnection::Up { unsent, .. } = &mut self.link {
                     unsent.extend_from_slice(&packet);
                 }
             }
@@ -266,7 +267,7 @@ impl Task {
     /// Disconnects after a best-effort flush.
     fn disconnect(&mut self) {
         self.flush_unsent().ok();
-        self.link = Link::Down;
+        self.link = ServerConnection::Down;
     }
 
     fn flush(&mut self) {
@@ -276,7 +277,7 @@ impl Task {
     }
 
     fn flush_unsent(&mut self) -> io::Result<()> {
-        let Link::Up { stream, unsent, .. } = &mut self.link else { return Ok(()) };
+        let ServerConnection::Up { stream, unsent, .. } = &mut self.link else { return Ok(()) };
         while !unsent.is_empty() {
             match stream.try_write(unsent) {
                 Ok(written) => unsent.advance(written),
@@ -291,7 +292,7 @@ impl Task {
     }
 }
 
-impl Link {
+impl ServerConnection {
     async fn ready(&mut self) -> Woken {
         match self {
             Self::Down => std::future::pending().await,

@@ -14,9 +14,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_zk::wire::{JuteWriter, opcode, xid};
+use quorate_zookeeper::wire::{JuteWriter, opcode, xid};
 
-use quorate_zk::command::Zxid;
+use quorate_zookeeper::command::Zxid;
 
 /// Identifies one of this client's watches.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -142,7 +142,7 @@ fn set_watches(seen: Zxid, paths: &BTreeMap<Table, Vec<&str>>) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use quorate_zk::wire::{Request, SetWatches};
+    use quorate_zookeeper::wire::{Request, SetWatches};
 
     use super::*;
 

@@ -21,7 +21,7 @@ use quorate_client::{Acl, ErrorCode, Failure, Multi};
 use url::Url;
 
 use crate::settings::{Limits, Terms};
-use crate::task::{Link, Task};
+use crate::task::{QueuedUrl, Task};
 use crate::znodes::{CRAWLS, MALFORMED, Znodes, is_lost, repeat};
 
 /// The position of a task in the queue.
@@ -116,7 +116,7 @@ impl Frontier {
 
     async fn create_root(&self, terms: &Terms, start: &Url) -> Result<(), Failure> {
         let znodes = &self.znodes;
-        let first = Task::new(Link { url: start.clone(), is_sitemap: false }, 0);
+        let first = Task::new(QueuedUrl { url: start.clone(), is_sitemap: false }, 0);
         let crawl = || {
             let root = znodes.create(Multi::new(), &znodes.root, &terms.encode());
             let folders = ["seen", "queue", "claims", "hosts"].map(|it| znodes.folder(it));

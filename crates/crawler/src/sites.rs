@@ -14,7 +14,7 @@ use crate::content::{Download, Purpose, decoded, read_up_to};
 use crate::fetch::{FetchError, Headers, Response, fetch};
 use crate::robots::{self, Robots};
 use crate::scope::canonical;
-use crate::task::{Link, Links};
+use crate::task::{QueuedUrl, QueuedUrls};
 use crate::znodes::Znodes;
 use crate::{Crawl, pacing};
 
@@ -85,14 +85,14 @@ impl Visitor<'_> {
         &self,
         url: &Url,
         wanted: Purpose,
-        links: &mut Links,
+        links: &mut QueuedUrls,
     ) -> Result<Result<Response<Download>, FetchFailure>, Failure> {
         let robots = match self.rules().await? {
             Ok(robots) => robots,
             Err(miss) => return Ok(Err(miss)),
         };
         let sitemaps = robots.sitemaps.iter().flat_map(|it| self.rules_url.join(it));
-        links.extend(sitemaps.map(|url| Link { url: canonical(url), is_sitemap: true }));
+        links.extend(sitemaps.map(|url| QueuedUrl { url: canonical(url), is_sitemap: true }));
         if !robots.allows(url) {
             return Ok(Err(FetchFailure::Forbidden("disallowed by robots.txt".into())));
         }

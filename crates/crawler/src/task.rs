@@ -16,13 +16,13 @@ pub struct RecordId {
 
 /// A URL to visit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Link {
+pub(crate) struct QueuedUrl {
     pub(crate) url: Url,
     /// Whether `robots.txt` or a sitemap index named the URL.
     pub(crate) is_sitemap: bool,
 }
 
-pub(crate) type Links = BTreeSet<Link>;
+pub(crate) type QueuedUrls = BTreeSet<QueuedUrl>;
 
 /// What remains to be done for a URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,7 +30,7 @@ pub(crate) enum Work {
     /// Fetch the page, queue its links and store it.
     Visit,
     /// Queue these links of the page, which a limit has kept out of the queue.
-    Queue(Links),
+    Queue(QueuedUrls),
     /// Fetch the page only for its links, because they were too many to keep.
     Revisit,
 }
@@ -38,7 +38,7 @@ pub(crate) enum Work {
 /// An entry of the queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Task {
-    pub(crate) link: Link,
+    pub(crate) link: QueuedUrl,
     /// The number of consecutive redirects that led to this URL.
     pub(crate) redirects: u8,
     /// The id of the page's output record. It is set once a worker has started to store the page.
@@ -47,14 +47,14 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    pub(crate) fn new(link: Link, redirects: u8) -> Self {
+    pub(crate) fn new(link: QueuedUrl, redirects: u8) -> Self {
         Self { link, redirects, record: None, work: Work::Visit }
     }
 
     /// The first line is `URL REDIRECTS [WRITER SEQUENCE] [sitemap] [revisit]`. Each further line is
     /// a link to queue: `URL [sitemap]`.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mark = |link: &Link| if link.is_sitemap { " sitemap" } else { "" };
+        let mark = |link: &QueuedUrl| if link.is_sitemap { " sitemap" } else { "" };
         let record = self.record.map(|id| format!(" {} {}", id.writer, id.sequence));
         let mut text = format!(
             "{} {}{}{}",
@@ -75,14 +75,17 @@ impl Task {
 
     pub(crate) fn decode(data: &[u8]) -> Option<Self> {
         let link = |words: &[&str]| {
-            Some(Link { url: words.first()?.parse().ok()?, is_sitemap: words.contains(&"sitemap") })
+            Some(QueuedUrl {
+                url: words.first()?.parse().ok()?,
+                is_sitemap: words.contains(&"sitemap"),
+            })
         };
         let mut lines =
             str::from_utf8(data).ok()?.lines().map(|line| Vec::from_iter(line.split(' ')));
         let words = lines.next()?;
         let mut numbers = words.iter().skip(2).flat_map(|word| word.parse());
         let record = numbers.next().zip(numbers.next());
-        let work = match lines.map(|words| link(&words)).collect::<Option<Links>>()? {
+        let work = match lines.map(|words| link(&words)).collect::<Option<QueuedUrls>>()? {
             _ if words.contains(&"revisit") => Work::Revisit,
             links if links.is_empty() => Work::Visit,
             links => Work::Queue(links),
@@ -103,7 +106,7 @@ mod tests {
     /// The first two entries are all that format 1 has.
     #[test]
     fn entries_of_every_format_are_read_and_written() {
-        let link = |path: &str, is_sitemap| Link {
+        let link = |path: &str, is_sitemap| QueuedUrl {
             url: format!("http://s.test/{path}").parse().unwrap(),
             is_sitemap,
         };

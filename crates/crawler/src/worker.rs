@@ -17,7 +17,7 @@ use crate::crawl::random;
 use crate::fetch::Response;
 use crate::frontier::{Frontier, Place, Reason};
 use crate::sites::{FetchFailure, REDIRECTS_MAX, Sites};
-use crate::task::{Link, Links, Task, Work};
+use crate::task::{QueuedUrl, QueuedUrls, Task, Work};
 use crate::{Crawl, CrawlError, Limits, Outcome, RecordId};
 
 /// How often an idle worker looks for work.
@@ -101,7 +101,7 @@ impl<'a> Worker<'a> {
         if let Work::Queue(links) = &task.work {
             return Ok(self.follow(place, &task, links.clone(), false).await?);
         }
-        let mut links = Links::new();
+        let mut links = QueuedUrls::new();
         let end = self.visit(place, &mut task, &mut links).await?;
         let backoff = self.shared.backoffs.borrow_mut().remove(&place);
         let outcome = match end {
@@ -138,7 +138,7 @@ impl<'a> Worker<'a> {
         &mut self,
         place: Place,
         task: &mut Task,
-        links: &mut Links,
+        links: &mut QueuedUrls,
     ) -> Result<End, CrawlError> {
         if place.number >= self.limits.pages {
             return Ok(self.beyond_pages("beyond --pages"));
@@ -170,7 +170,7 @@ impl<'a> Worker<'a> {
                 links.extend(
                     std::mem::take(&mut page.links)
                         .into_iter()
-                        .map(|url| Link { url, is_sitemap: false }),
+                        .map(|url| QueuedUrl { url, is_sitemap: false }),
                 );
                 self.store(place, task, page).await?
             }
@@ -227,7 +227,7 @@ impl<'a> Worker<'a> {
         } else if task.redirects >= REDIRECTS_MAX {
             Outcome::Failed("too many redirects".into())
         } else {
-            let link = Link { url: target, is_sitemap: task.link.is_sitemap };
+            let link = QueuedUrl { url: target, is_sitemap: task.link.is_sitemap };
             if !self.queue([link].into(), Some(place.depth), task.redirects + 1).await?.is_empty() {
                 return Ok(self.beyond_pages("redirects to a URL beyond --pages"));
             }
@@ -242,7 +242,7 @@ impl<'a> Worker<'a> {
         &self,
         place: Place,
         task: &Task,
-        links: Links,
+        links: QueuedUrls,
         are_new: bool,
     ) -> Result<(), Failure> {
         let Shared { deferred, deferred_bytes, .. } = self.shared;
@@ -274,15 +274,15 @@ impl<'a> Worker<'a> {
     /// beyond the limit on depth.
     async fn queue(
         &self,
-        links: Links,
+        links: QueuedUrls,
         mut depth: Option<u16>,
         redirects: u8,
-    ) -> Result<Links, Failure> {
+    ) -> Result<QueuedUrls, Failure> {
         let Shared { crawl, queued, .. } = self.shared;
-        let is_new = |it: &Link| {
+        let is_new = |it: &QueuedUrl| {
             crawl.settings.scope.contains(&it.url) && !queued.borrow().contains(&it.url)
         };
-        let mut rest = Links::new();
+        let mut rest = QueuedUrls::new();
         for link in links.into_iter().filter(is_new) {
             // Concurrent workers can exceed the limit by one URL each. `visit` defers those.
             if depth.is_some() && self.frontier.seen().await? >= self.limits.pages {

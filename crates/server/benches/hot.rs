@@ -13,10 +13,10 @@ use quorate_etcd::command as etcd;
 use quorate_etcd::http2::{Connection, Field, FieldList, Limits};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::Store;
-use quorate_zk::command::{
+use quorate_zookeeper::command::{
     AclEntry, Attachment, Body, Command, CreateMode, Op, OpReply, Outcome, SessionId,
 };
-use quorate_zk::tree::{Tree, anyone, perms};
+use quorate_zookeeper::tree::{Tree, anyone, perms};
 
 type Part = (&'static str, fn(u64));
 

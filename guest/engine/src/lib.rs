@@ -22,4 +22,4 @@ pub use failure::{Exit, Failure};
 pub use program::{Ending, Program};
 pub use quorate_kernel::Setup;
 pub use recording::{Recording, Start};
-pub use supervisor::Supervisor;
+pub use supervisor::ProgramSupervisor;

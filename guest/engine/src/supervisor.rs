@@ -24,7 +24,7 @@ use crate::state::{decode_kernel, encode_kernel};
 const SUPERVISED: u8 = 3;
 
 /// Restarts and upgrades a guest's program.
-pub struct Supervisor<'a> {
+pub struct ProgramSupervisor<'a> {
     /// The module, unless the start names another.
     pub module: Hash,
     /// When the program starts again.
@@ -37,7 +37,7 @@ pub struct Supervisor<'a> {
     pub load: &'a dyn Fn(Hash) -> Result<Arc<Program>, Failure>,
 }
 
-impl Supervisor<'_> {
+impl ProgramSupervisor<'_> {
     /// Runs the guest on this thread, until this host cannot continue.
     pub fn run(
         &self,
@@ -45,7 +45,7 @@ impl Supervisor<'_> {
         hypervisor: Box<dyn Hypervisor>,
     ) -> Result<Infallible, Failure> {
         let (lifecycle, state) = self.split(start)?;
-        let relay = Relay(Rc::new(RefCell::new(Shared {
+        let relay = SharedHypervisor(Rc::new(RefCell::new(Shared {
             hypervisor,
             lifecycle,
             outputs: Vec::new(),
@@ -106,7 +106,7 @@ impl Supervisor<'_> {
         }
     }
 
-    fn run_program(&self, relay: &Relay, state: Bytes) -> Result<Kernel, Failure> {
+    fn run_program(&self, relay: &SharedHypervisor, state: Bytes) -> Result<Kernel, Failure> {
         let program = (self.load)(relay.0.borrow().lifecycle.module())?;
         let Ending { outputs, result, store, .. } =
             program.run(Start::State(state), self.recording, Box::new(relay.clone()));
@@ -192,9 +192,9 @@ impl Shared {
 
 /// The hypervisor that each program sees.
 #[derive(Clone)]
-struct Relay(Rc<RefCell<Shared>>);
+struct SharedHypervisor(Rc<RefCell<Shared>>);
 
-impl Hypervisor for Relay {
+impl Hypervisor for SharedHypervisor {
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next {
         self.0.borrow_mut().pause(pause, turn)
     }

@@ -31,7 +31,7 @@ const DEFERRED_BYTES_MAX: usize = 16 << 10;
 const MEMBER_BACKLOG_BYTES_MAX: usize = 2 * CONNECTIONS_MAX * WINDOW_BYTES;
 const REMOTE_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
-struct Link {
+struct LinkSocket {
     stream: Stream,
     input: BytesMut,
     backlog_max: usize,
@@ -45,7 +45,7 @@ pub(crate) struct Links {
     /// The link events that have not yet been passed to the protocol.
     pub(crate) events: VecDeque<(LinkId, LinkEvent)>,
     poller: Poller,
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, LinkSocket>,
     unflushed: Vec<LinkId>,
     last: LinkId,
     buffer: Vec<u8>,
@@ -71,7 +71,7 @@ impl Links {
         let Ok(stream) = Stream::new(fd, &self.poller, Token::Link(self.last)) else { return };
         let backlog_max =
             if peer == Peer::Remote { REMOTE_BACKLOG_BYTES_MAX } else { MEMBER_BACKLOG_BYTES_MAX };
-        let link = Link {
+        let link = LinkSocket {
             stream,
             input: BytesMut::new(),
             backlog_max,
@@ -88,7 +88,7 @@ impl Links {
     }
 
     pub(crate) fn send(&mut self, id: LinkId, message: &Message) {
-        let Some(Link { stream, cipher, .. }) = self.links.get_mut(&id) else { return };
+        let Some(LinkSocket { stream, cipher, .. }) = self.links.get_mut(&id) else { return };
         let start = stream.output.len() + HEADER_BYTES;
         stream.output.resize(start, 0);
         message.append_to(&mut stream.output);
@@ -105,8 +105,9 @@ impl Links {
 
     pub(crate) fn flush(&mut self) {
         while let Some(id) = self.unflushed.pop() {
-            let fails =
-                |it: &mut Link| it.stream.flush().is_err() || it.stream.backlog() > it.backlog_max;
+            let fails = |it: &mut LinkSocket| {
+                it.stream.flush().is_err() || it.stream.backlog() > it.backlog_max
+            };
             if self.links.get_mut(&id).is_some_and(fails) {
                 self.fail(id);
             }
@@ -123,7 +124,7 @@ impl Links {
     }
 
     fn read(&mut self, id: LinkId) -> io::Result<()> {
-        let Some(Link { stream, input, reads, cipher, .. }) = self.links.get_mut(&id) else {
+        let Some(LinkSocket { stream, input, reads, cipher, .. }) = self.links.get_mut(&id) else {
             return Ok(());
         };
         *reads += 1;

@@ -9,7 +9,7 @@ use std::thread;
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_engine::{Exit, Setup, Start, Supervisor};
+use quorate_engine::{Exit, ProgramSupervisor, Setup, Start};
 use quorate_guests::{CONTROL_VERSION, Durability, Hash, Spec, Tree};
 use quorate_host::{Certificate, Host, Launch, run_member_edge, run_remote_edge};
 
@@ -83,7 +83,8 @@ impl Replica {
         };
         let module = host.module();
         let restart = options.restart;
-        Ok(Supervisor { module, restart, can_capture, recording, load }.run(start, hypervisor)?)
+        Ok(ProgramSupervisor { module, restart, can_capture, recording, load }
+            .run(start, hypervisor)?)
     }
 
     fn await_start(&self, host: &Host, spec: &Spec) -> Result<Start, Box<dyn Error>> {

@@ -54,7 +54,7 @@ pub enum Poll {
     Wait(Option<Time>),
 }
 
-pub(crate) struct Link {
+pub(crate) struct PeerLink {
     pub(crate) peer: Peer,
     pub(crate) edge: Option<EdgeId>,
     pub(crate) silence: Silence,
@@ -73,7 +73,7 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     /// All log entries since the start. They are kept until the guest is known to support capture.
     pub(crate) history: Option<Vec<u8>>,
-    pub(crate) links: BTreeMap<LinkId, Link>,
+    pub(crate) links: BTreeMap<LinkId, PeerLink>,
     /// The pending proposal, which is resent until the epoch changes.
     pub(crate) proposal: Option<Action>,
     pub(crate) effects: Vec<Effect>,

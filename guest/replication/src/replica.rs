@@ -10,7 +10,7 @@ use quorate_machine::{ConnectionId, Origin, Output, Pause, Turn};
 use quorate_views::{Epoch, Member};
 
 use crate::backup::Backup;
-use crate::context::{Context, Effect, Link, Poll};
+use crate::context::{Context, Effect, PeerLink, Poll};
 use crate::journal::{Checkpoint, Journal, Stored};
 use crate::links::{LinkEvent, LinkId, Silence};
 use crate::message::{Ack, Body, Down, EdgeId, Message, ReplicaState, Signal};
@@ -387,7 +387,7 @@ impl Replica {
 
     fn open(&mut self, link: LinkId, peer: Peer) {
         let cx = &mut self.cx;
-        cx.links.insert(link, Link { peer, edge: None, silence: Silence::default() });
+        cx.links.insert(link, PeerLink { peer, edge: None, silence: Silence::default() });
         match (peer, cx.code) {
             (Peer::Dialled(_), _) if !matches!(self.role, Role::Primary(_)) => {
                 cx.send(link, Body::Probe)

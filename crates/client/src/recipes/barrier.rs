@@ -1,7 +1,7 @@
 //! Barriers (ZK-16). A simple barrier blocks clients until a znode is deleted. A double barrier
 //! makes a fixed number of clients enter and leave together.
 
-use quorate_zk::command::CreateMode;
+use quorate_zookeeper::command::CreateMode;
 
 use super::{Place, caught_up, children, created, drawn, known, made, removed, until_gone, woken};
 use crate::client::Client;

@@ -1,7 +1,7 @@
 //! A shared counter with exactly-once additions (ZK-3, ZK-16). Each addition is a read followed by a compare-and-set,
 //! with random backoff on conflict.
 
-use quorate_zk::command::ErrorCode;
+use quorate_zookeeper::command::ErrorCode;
 use thiserror::Error;
 
 use super::back_off::BackOff;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_zk::command::{CreateMode, ErrorCode};
+use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
 use super::{PAUSE, Place, caught_up, known, made, woken};
 use crate::call::Acl;

@@ -1,6 +1,6 @@
 //! Locks, shared locks and elections, built on sequential ephemeral znodes under a common parent.
 
-use quorate_zk::command::{CreateMode, ErrorCode, Zxid};
+use quorate_zookeeper::command::{CreateMode, ErrorCode, Zxid};
 use tokio::sync::oneshot;
 
 use super::lock_queue::{Mark, Turn, in_line, turn};

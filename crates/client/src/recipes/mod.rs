@@ -40,7 +40,7 @@ mod witness;
 
 use std::time::Duration;
 
-use quorate_zk::command::{CreateMode, ErrorCode, Zxid};
+use quorate_zookeeper::command::{CreateMode, ErrorCode, Zxid};
 
 pub use barrier::{Barrier, DoubleBarrier};
 pub use counter::{Added, Counter, CounterError};

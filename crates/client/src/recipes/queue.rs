@@ -1,7 +1,7 @@
 //! A FIFO queue of sequential znodes. Each item goes to exactly one consumer (ZK-16).
 
 use bytes::Bytes;
-use quorate_zk::command::{CreateMode, ErrorCode};
+use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
 use super::lock_queue::sequence;
 use super::witness::Witness;

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_zk::command::{CreateMode, ErrorCode};
+use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
 use super::{caught_up, created, known, made, removed, unless, woken};
 use crate::call::Acl;

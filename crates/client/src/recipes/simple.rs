@@ -5,7 +5,7 @@
 //! them all. It exists for comparison with [`Lock`](super::Lock). The tests in
 //! `crates/quorate/tests/suite/up/recipes.rs` count the notifications that each lock causes.
 
-use quorate_zk::command::{CreateMode, ErrorCode};
+use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
 use super::{Held, PAUSE, Place, drawn, known, until_gone};
 use crate::call::Acl;

@@ -1,7 +1,7 @@
 //! Exactly-once transactions. Each transaction also updates an ephemeral witness znode. If the
 //! reply is lost, the witness's version shows whether the transaction was applied.
 
-use quorate_zk::command::CreateMode;
+use quorate_zookeeper::command::CreateMode;
 
 use super::{Place, caught_up, created, drawn, known, made};
 use crate::call::Multi;

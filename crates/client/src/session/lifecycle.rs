@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::Time;
-use quorate_zk::command::SessionId;
-use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteWriter, opcode, xid};
+use quorate_zookeeper::command::SessionId;
+use quorate_zookeeper::wire::{ConnectRequest, ConnectResponse, JuteWriter, opcode, xid};
 
 use super::{CLOSE_TIMEOUT, CallId, Ending, Output, Phase, Session, State};
 use crate::call::Call;

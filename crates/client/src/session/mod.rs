@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{Random, Time};
-use quorate_zk::command::{SessionId, Zxid};
+use quorate_zookeeper::command::{SessionId, Zxid};
 
 pub(crate) use crate::call::Call;
 use crate::failure::Failure;

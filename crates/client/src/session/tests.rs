@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::Time;
-use quorate_zk::command::Zxid;
-use quorate_zk::wire::{
+use quorate_zookeeper::command::Zxid;
+use quorate_zookeeper::wire::{
     ConnectRequest, ConnectResponse, ReplyHeader, Request, notification, packet,
 };
 
@@ -99,7 +99,7 @@ fn disconnects(out: &[Output]) -> bool {
 }
 
 fn set_data() -> Call {
-    use quorate_zk::command::Op;
+    use quorate_zookeeper::command::Op;
     Call::write(5, &Op::SetData { path: "/a", data: Some(b"x"), version: -1 })
 }
 

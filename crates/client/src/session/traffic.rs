@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_contracts::Time;
-use quorate_zk::command::ErrorCode;
-use quorate_zk::wire::{BadPacket, JuteReader, ReplyHeader, xid};
+use quorate_zookeeper::command::ErrorCode;
+use quorate_zookeeper::wire::{BadPacket, JuteReader, ReplyHeader, xid};
 
 use super::{CallId, InFlight, Output, Phase, Session, Waiting};
 use crate::call::{Call, WatchRequest};

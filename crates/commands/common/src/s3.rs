@@ -76,7 +76,7 @@ impl Reply {
 }
 
 /// The handle that sends requests, and the future that moves their bytes.
-type Link = (SendRequest<Body>, http1::Connection<TokioIo<Stream>, Body>);
+type HttpConnection = (SendRequest<Body>, http1::Connection<TokioIo<Stream>, Body>);
 
 /// A connection that opens when it is needed, and closes after any failure.
 pub struct Connection {
@@ -85,7 +85,7 @@ pub struct Connection {
     pub at: usize,
     credentials: Credentials,
     signing_keys: quorate_s3::SigningKeys,
-    link: Option<Link>,
+    link: Option<HttpConnection>,
 }
 
 impl Connection {

@@ -29,7 +29,7 @@ pub(crate) use self::page::Page;
 use self::sitemap::Format;
 use crate::fetch::Headers;
 use crate::scope::canonical;
-use crate::task::Links;
+use crate::task::QueuedUrls;
 
 /// How much of a body is used to recognize its type.
 const START_BYTES: usize = 8 << 10;
@@ -41,7 +41,7 @@ const SNIFFED_BYTES: usize = 1445;
 pub(crate) enum Content {
     Page(Page),
     /// The URLs of a sitemap, and the reason why it could not be read to its end.
-    Sitemap(Links, Option<String>),
+    Sitemap(QueuedUrls, Option<String>),
     /// Something other than text. The string describes it.
     Other(String),
     TooLarge,

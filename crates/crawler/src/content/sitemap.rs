@@ -6,7 +6,7 @@ use quick_xml::events::{BytesStart, Event};
 use url::Url;
 
 use crate::scope::canonical;
-use crate::task::{Link, Links};
+use crate::task::{QueuedUrl, QueuedUrls};
 
 /// The size limit of the protocol, after decompression.
 pub(crate) const BYTES_MAX: usize = 50 << 20;
@@ -68,11 +68,11 @@ impl Format {
 
 /// Returns the URLs in a sitemap. If the sitemap is damaged, it returns the URLs before the damage,
 /// and the cause.
-pub(super) fn links(url: &Url, format: Format, source: &str) -> (Links, Option<String>) {
-    let mut links = Links::new();
+pub(super) fn links(url: &Url, format: Format, source: &str) -> (QueuedUrls, Option<String>) {
+    let mut links = QueuedUrls::new();
     let mut add = |text: &str| {
         let found = url.join(text).ok().filter(|_| !text.trim().is_empty()).map(canonical);
-        links.extend(found.map(|url| Link { url, is_sitemap: format == Format::Index }));
+        links.extend(found.map(|url| QueuedUrl { url, is_sitemap: format == Format::Index }));
     };
     let damage = match format {
         Format::Text => {

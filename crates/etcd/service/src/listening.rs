@@ -13,7 +13,7 @@ use super::api::{Api, NodeInfo, Shared};
 use super::group_handle::GroupHandle;
 use super::listen;
 use super::message::GroupMessage;
-use super::relay::Relay;
+use super::relay::ThreadProxy;
 
 /// What the request handlers start with.
 pub(super) struct Handlers {
@@ -39,7 +39,7 @@ impl Handlers {
             let info = self.info.clone();
             let shared = self.shared.clone();
             if self.has_connection_threads {
-                let relay = Relay::new(adapter.clone());
+                let relay = ThreadProxy::new(adapter.clone());
                 let create = || Api::new(GroupHandle::new(relay.attach()), info, shared);
                 jobs.serve_on_thread("etcd conns", create);
             } else {

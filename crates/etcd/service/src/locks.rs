@@ -38,7 +38,7 @@ pub(super) async fn answer(
         "/v3electionpb.Election/Resign" => LockRequest::Resign(decode(message)?),
         _ => return Err(unknown(method)),
     };
-    let driver = Driver::start(&api.group_handle, context, request)?;
+    let driver = LockDriver::start(&api.group_handle, context, request)?;
     let (client, reply) = oneshot::channel();
     // A cancelled call continues until it has left the queue.
     spawn_local(driver.run(client));
@@ -60,14 +60,14 @@ pub(super) async fn observe(
     out: &Sender,
 ) -> Result<(), Status> {
     let request = LockRequest::Observe(decode(requests.only().await?)?);
-    let driver = Driver::start(&api.group_handle, context, request)?;
+    let driver = LockDriver::start(&api.group_handle, context, request)?;
     tokio::select! {
         ended = driver.stream(out) => ended,
         () = out.closed() => Ok(()),
     }
 }
 
-struct Driver {
+struct LockDriver {
     call: LockCall,
     group_handle: GroupHandle,
     awaited: Awaited,
@@ -82,7 +82,7 @@ enum Awaited {
     Nothing,
 }
 
-impl Driver {
+impl LockDriver {
     fn start(
         group_handle: &GroupHandle,
         context: &Context,

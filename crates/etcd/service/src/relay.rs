@@ -19,7 +19,7 @@ use super::message::{Caller, GroupMessage, Listener, Packed, Relayed};
 type RelayedMessage = GroupMessage<u64, ()>;
 
 /// A relay that has not yet been attached to its connection thread.
-pub(super) struct Relay {
+pub(super) struct ThreadProxy {
     receiver_handle: Remote<RelayReceiver>,
     answers: Jobs<RefCell<Destinations>>,
 }
@@ -39,7 +39,7 @@ struct Destinations {
     packed: Packed,
 }
 
-impl Relay {
+impl ThreadProxy {
     /// Creates a relay. This must be called on the group's thread.
     pub(super) fn new(adapter: RequestQueue<GroupMessage>) -> Self {
         let (destinations, jobs) = Remote::<RefCell<Destinations>>::channel();

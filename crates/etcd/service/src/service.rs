@@ -26,7 +26,7 @@ use quorate_runtime::groups::{GroupQueue, first_request};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    ChartMetric, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -245,9 +245,9 @@ impl RunningEtcd {
 }
 
 impl Running for RunningEtcd {
-    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, node: &NodeStatus) -> Vec<ChartMetric> {
         let answers = node.services.get::<Status>().clients.answers_us.iter();
-        vec![Figure::Counter("etcd.requests", answers.map(|(_, count)| count).sum())]
+        vec![ChartMetric::Counter("etcd.requests", answers.map(|(_, count)| count).sum())]
     }
 
     fn reconfigure(&self, table: &dyn Any) {

@@ -10,7 +10,7 @@ use quorate_contracts::{NodeId, Time};
 use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request, ToVoter, Topology};
 use quorate_runtime::members::Connector;
 use quorate_runtime::os::Uptime;
-use quorate_runtime::threads::event_loop::{Driver, Next};
+use quorate_runtime::threads::event_loop::{LoopDriver, Next};
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 
 use super::data_path::{Command, Commands, DataPath, ToControl};
@@ -31,7 +31,7 @@ pub(super) struct Io {
     pub(super) shrink_at: Time,
 }
 
-impl Driver for Io {
+impl LoopDriver for Io {
     type End = Infallible;
 
     fn deadline(&mut self) -> Instant {

@@ -64,12 +64,12 @@ async fn receive(
 
 /// The outgoing connection to one member.
 pub(super) struct Writer {
-    link: Rc<Link>,
+    link: Rc<OutboundQueue>,
     _task: Task,
 }
 
 #[derive(Default)]
-struct Link {
+struct OutboundQueue {
     queue: RefCell<SendQueue>,
     /// The bytes that a bulk thread has taken from the queue.
     lent_bytes: Cell<usize>,
@@ -84,7 +84,7 @@ impl Writer {
         address: String,
         delay: Duration,
     ) -> Self {
-        let link = Rc::new(Link::default());
+        let link = Rc::new(OutboundQueue::default());
         let sending = link.clone();
         let task = spawn_local(async move {
             if !delay.is_zero() {
@@ -109,7 +109,7 @@ impl Writer {
     }
 }
 
-impl Link {
+impl OutboundQueue {
     async fn write(&self, mut channel: Channel, neighbours: &Neighbours) -> io::Result<()> {
         loop {
             let is_sent;

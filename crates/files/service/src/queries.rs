@@ -92,7 +92,7 @@ pub(super) async fn lack_of_hosts(
 }
 
 /// Objects if the leaving nodes hold the only replica of a chunk, or may hold one.
-pub(super) async fn loss_by(
+pub(super) async fn check_removal(
     inbox: &Inbox,
     file_system: &FileSystem,
     departure: &Departure,

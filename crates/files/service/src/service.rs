@@ -25,7 +25,7 @@ use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    Departure, Figure, Holding, Intent, LocalFuture, NodeService, OpenContext, Running, Start,
+    ChartMetric, Departure, Holding, Intent, LocalFuture, NodeService, OpenContext, Running, Start,
     StartContext,
 };
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
@@ -41,7 +41,7 @@ use super::disks::Disks;
 use super::http::s3::Keyring;
 use super::http::{Access, redirects, scope};
 use super::master_queue::MasterQueue;
-use super::queries::{buckets, catch_up, holdings, lack_of_hosts, lack_of_room, loss_by};
+use super::queries::{buckets, catch_up, check_removal, holdings, lack_of_hosts, lack_of_room};
 use super::scratch::{LoadError, load_snapshot};
 use super::scrub_file::ScrubFile;
 use super::thread::{Parts, start_on_first_use};
@@ -281,8 +281,8 @@ impl Running for RunningFiles {
         Box::pin(catch_up(&self.inbox))
     }
 
-    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
-        Box::pin(loss_by(&self.inbox, &self.file_system, departure))
+    fn check_removal<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
+        Box::pin(check_removal(&self.inbox, &self.file_system, departure))
     }
 
     fn objection<'a>(&'a self, intent: Intent<'a>) -> LocalFuture<'a, Option<String>> {
@@ -314,15 +314,15 @@ impl Running for RunningFiles {
         })
     }
 
-    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, node: &NodeStatus) -> Vec<ChartMetric> {
         let activity = self.shared.activity();
         let of_files = [
-            Figure::Counter("webhdfs.requests", activity.requests),
-            Figure::Counter("files.written", activity.counters.written_bytes),
-            Figure::Counter("files.read", activity.counters.read_bytes),
-            Figure::Gauge("files.bytes", node.services.get::<Status>().bytes),
+            ChartMetric::Counter("webhdfs.requests", activity.requests),
+            ChartMetric::Counter("files.written", activity.counters.written_bytes),
+            ChartMetric::Counter("files.read", activity.counters.read_bytes),
+            ChartMetric::Gauge("files.bytes", node.services.get::<Status>().bytes),
         ];
-        [of_files, activity.s3.figures()].concat()
+        [of_files, activity.s3.chart_metrics()].concat()
     }
 
     fn add_metrics<'a>(

@@ -20,7 +20,8 @@ use quorate_runtime::groups::{GroupLink, GroupQueue, Inbox, first_request};
 use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
-    Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    ChartMetric, Departure, Holding, LocalFuture, NodeService, OpenContext, Running, Start,
+    StartContext,
 };
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -187,10 +188,10 @@ struct RunningGuests {
 }
 
 impl Running for RunningGuests {
-    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, node: &NodeStatus) -> Vec<ChartMetric> {
         let guests = node.services.get::<Status>().all.iter();
         let own = guests.filter(|guest| guest.primary == Some(node.id));
-        vec![Figure::Gauge("guests.primaries", own.count() as u64)]
+        vec![ChartMetric::Gauge("guests.primaries", own.count() as u64)]
     }
 
     fn reconfigure(&self, _: &dyn Any) {
@@ -202,7 +203,7 @@ impl Running for RunningGuests {
         self.edges.iter().for_each(JoinHandle::abort);
     }
 
-    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
+    fn check_removal<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(async move {
             let query = self.inbox.query(GROUP, calls::Losses(departure.clone()));
             match &timeout(GUARD_TIMEOUT, query).await.map(Option::unwrap_or_default).as_deref() {

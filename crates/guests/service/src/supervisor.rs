@@ -35,7 +35,7 @@ enum Kind {
 
 /// Supervises a guest. Aborting this task kills the guest's processes.
 pub(super) async fn supervise(local_guests: Rc<LocalGuests>, guest: Rc<Guest>) {
-    let [replica, edge] = [Kind::Replica, Kind::Edge].map(|kind| Supervisor {
+    let [replica, edge] = [Kind::Replica, Kind::Edge].map(|kind| ProcessSupervisor {
         local_guests: &local_guests,
         guest: &guest,
         kind,
@@ -60,7 +60,7 @@ fn insist_on_durability(record: &Record, action: Action) -> Action {
     }
 }
 
-struct Supervisor<'a> {
+struct ProcessSupervisor<'a> {
     local_guests: &'a Rc<LocalGuests>,
     guest: &'a Guest,
     kind: Kind,
@@ -69,11 +69,11 @@ struct Supervisor<'a> {
 /// A process that is killed when this is dropped. A replica that is still needed is dropped only when
 /// the node exits, and may write a checkpoint first. That includes Ctrl-C, which services are not
 /// told about.
-struct Supervised<'a>(&'a Supervisor<'a>, Child);
+struct Supervised<'a>(&'a ProcessSupervisor<'a>, Child);
 
 impl Drop for Supervised<'_> {
     fn drop(&mut self) {
-        let Supervisor { local_guests, guest, kind } = *self.0;
+        let ProcessSupervisor { local_guests, guest, kind } = *self.0;
         let is_listed = local_guests.guest(&guest.name).is_some_and(|it| std::ptr::eq(&*it, guest));
         let is_needed = kind == Kind::Replica && is_listed && guest.record.borrow().is_durable();
         while is_needed
@@ -86,7 +86,7 @@ impl Drop for Supervised<'_> {
     }
 }
 
-impl Supervisor<'_> {
+impl ProcessSupervisor<'_> {
     async fn run_while(&self, is_needed: fn(&Record) -> bool) {
         let mut record = self.guest.record.subscribe();
         loop {

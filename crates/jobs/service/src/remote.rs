@@ -49,12 +49,13 @@ pub(super) fn start(
     let remote =
         RemoteJobs { slots, busy_slots: busy_slots.clone(), link: link.clone(), placement };
     node.groups.add_remote(GROUP, remote);
-    let driver = Driver { service, link, link_events, events, worker: worker.clone(), busy_slots };
+    let driver =
+        RemoteDriver { service, link, link_events, events, worker: worker.clone(), busy_slots };
     spawn_essential("jobs of a worker", driver.run(waker));
     worker
 }
 
-struct Driver {
+struct RemoteDriver {
     service: RemoteWorker,
     link: Link,
     link_events: Queue<LinkEvent>,
@@ -63,7 +64,7 @@ struct Driver {
     busy_slots: Rc<Cell<u32>>,
 }
 
-impl Driver {
+impl RemoteDriver {
     async fn run(mut self, waker: Arc<Notify>) {
         let mut uptime = Uptime::start();
         loop {

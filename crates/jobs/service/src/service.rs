@@ -17,7 +17,7 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{GroupLink, Inbox};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    ChartMetric, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::{keep_running, spawn_essential};
@@ -192,11 +192,11 @@ impl RunningJobs {
 }
 
 impl Running for RunningJobs {
-    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, node: &NodeStatus) -> Vec<ChartMetric> {
         let status = node.services.get::<Status>();
         vec![
-            Figure::Gauge("jobs.running", status.running),
-            Figure::Gauge("jobs.tasks", status.busy_slots.into()),
+            ChartMetric::Gauge("jobs.running", status.running),
+            ChartMetric::Gauge("jobs.tasks", status.busy_slots.into()),
         ]
     }
 

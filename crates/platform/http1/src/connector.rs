@@ -82,7 +82,7 @@ impl Dialler {
     }
 
     /// Also completes the TLS handshake, so that its failure is not mistaken for an unknown outcome.
-    fn dial(&self) -> io::Result<Link> {
+    fn dial(&self) -> io::Result<HttpTransport> {
         let Server { address, tls, timeout, layer, .. } = &self.server;
         let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
         let socket = first.map_or_else(|| self.server.connect(), Ok)?;
@@ -92,14 +92,18 @@ impl Dialler {
         let mut wire = through(tls.as_ref(), address, socket.try_clone()?)?;
         wire.flush()?;
         socket.set_read_timeout(Some(*timeout))?;
-        Ok(Link::new(layer.iter().fold(wire, |wire, it| it.wrap(wire)), Some(socket)))
+        Ok(HttpTransport::new(layer.iter().fold(wire, |wire, it| it.wrap(wire)), Some(socket)))
     }
 }
 
 impl Connector for Dialler {
-    type Out = Link;
+    type Out = HttpTransport;
 
-    fn connect(&self, _: &ConnectionDetails<'_>, _: Option<()>) -> Result<Option<Link>, Error> {
+    fn connect(
+        &self,
+        _: &ConnectionDetails<'_>,
+        _: Option<()>,
+    ) -> Result<Option<HttpTransport>, Error> {
         Ok(Some(self.dial().map_err(SendError::NotSent)?))
     }
 }
@@ -125,10 +129,14 @@ impl EarlyReply {
 struct Recorded(Vec<u8>);
 
 impl Connector for Recorded {
-    type Out = Link;
+    type Out = HttpTransport;
 
-    fn connect(&self, _: &ConnectionDetails<'_>, _: Option<()>) -> Result<Option<Link>, Error> {
-        let mut link = Link::new(Box::new(io::empty()), None);
+    fn connect(
+        &self,
+        _: &ConnectionDetails<'_>,
+        _: Option<()>,
+    ) -> Result<Option<HttpTransport>, Error> {
+        let mut link = HttpTransport::new(Box::new(io::empty()), None);
         let count = self.0.as_slice().read(link.buffers.input_append_buf())?;
         link.buffers.input_appended(count);
         Ok(Some(link))
@@ -137,7 +145,7 @@ impl Connector for Recorded {
 
 /// A connection.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct HttpTransport {
     /// The mutex only makes the link `Sync`.
     wire: Mutex<Box<dyn Wire>>,
     socket: Option<TcpStream>,
@@ -148,7 +156,7 @@ pub(crate) struct Link {
     head_bytes: usize,
 }
 
-impl Link {
+impl HttpTransport {
     fn new(wire: Box<dyn Wire>, socket: Option<TcpStream>) -> Self {
         let buffers = LazyBuffers::new(BUFFER_BYTES, BUFFER_BYTES);
         Self { wire: Mutex::new(wire), socket, buffers, held: Vec::new(), head_bytes: 0 }
@@ -174,7 +182,7 @@ impl Link {
     }
 }
 
-impl Transport for Link {
+impl Transport for HttpTransport {
     fn buffers(&mut self) -> &mut dyn Buffers {
         &mut self.buffers
     }

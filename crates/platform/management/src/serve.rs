@@ -16,7 +16,7 @@ use quorate_node::Node;
 use quorate_roster::{Registrar, Roster};
 use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::cluster::membership::Registry;
+use quorate_runtime::cluster::membership::MembershipAdapter;
 use quorate_runtime::cluster::records::{ClusterRecords, QUEUE_MAX, Requests};
 use quorate_runtime::cluster::users::{AskedSession, UserWatch};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
@@ -40,7 +40,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use self::handles::Handles;
 use crate::calls::Reporter;
-use crate::driver::Driver;
+use crate::driver::ManagerDriver;
 use crate::lending::Lending;
 use crate::parts;
 use crate::records;
@@ -79,7 +79,7 @@ pub struct NodeHandle {
     /// The running services.
     pub services: Services,
     /// Admits, drains, removes and restarts nodes, and manages the level and the authority.
-    pub manager: Rc<Driver>,
+    pub manager: Rc<ManagerDriver>,
     /// Changes the settings of the whole cluster.
     pub settings: Settings,
     /// The cluster's users and settings.
@@ -364,7 +364,12 @@ fn start(
         views.connect(&mut groups, links);
     } else {
         groups.service = "system";
-        host_own_groups(config, catalog, Registry::new(membership, known.clone()), &mut groups)?;
+        host_own_groups(
+            config,
+            catalog,
+            MembershipAdapter::new(membership, known.clone()),
+            &mut groups,
+        )?;
         views.host(&mut groups, links, &known)?;
     }
     let (manager, calls) =
@@ -415,12 +420,12 @@ fn start(
 fn host_own_groups(
     config: &NodeConfig,
     catalog: Catalog,
-    adapter: Registry,
+    adapter: MembershipAdapter,
     groups: &mut GroupBuilder<'_>,
 ) -> io::Result<()> {
     let members = catalog.roster(&config.members).members;
     let registrar = Registrar::new(config.node, members, first_request()?);
-    let machine = quorate_roster::Registry::default();
+    let machine = quorate_roster::SystemState::default();
     groups.host(GroupId::SYSTEM, machine, registrar, adapter, |_| {})?;
     for number in 0..config.idle_groups {
         let id = GroupId(idle::FIRST_GROUP + number);

@@ -129,7 +129,7 @@ impl GatewayThread {
                 let served = served.clone();
                 let own = own.clone();
                 let main = async || {
-                    if let Some(mut driver) = Driver::new(node, served, own) {
+                    if let Some(mut driver) = GatewayDriver::new(node, served, own) {
                         EventLoop::new(driver.handle.waker.clone()).run(&mut driver).await;
                     }
                     Ok(())
@@ -238,7 +238,7 @@ impl NodeFacts {
     }
 }
 
-struct Driver {
+struct GatewayDriver {
     node: NodeFacts,
     served: Option<Served>,
     handle: GatewayThread,
@@ -253,7 +253,7 @@ struct Driver {
     load: LoadEstimate,
 }
 
-impl event_loop::Driver for Driver {
+impl event_loop::LoopDriver for GatewayDriver {
     type End = ();
 
     fn deadline(&mut self) -> Instant {
@@ -275,7 +275,7 @@ impl event_loop::Driver for Driver {
     }
 }
 
-impl Driver {
+impl GatewayDriver {
     fn new(node: NodeFacts, served: Option<Served>, handle: GatewayThread) -> Option<Self> {
         let Settings { config, map, .. } = node.settings(served.as_ref())?;
         let meter = |name| match served {

@@ -25,7 +25,7 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::service::{
-    Departure, Figure, Holding, Intent, LocalFuture, NodeService, OpenContext, Running, Start,
+    ChartMetric, Departure, Holding, Intent, LocalFuture, NodeService, OpenContext, Running, Start,
     StartContext,
 };
 use quorate_runtime::status::{ClientPort, NodeStatus};
@@ -329,18 +329,18 @@ struct RunningRedis {
 }
 
 impl Running for RunningRedis {
-    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, node: &NodeStatus) -> Vec<ChartMetric> {
         let status = node.services.get::<Status>();
         let named = |figure: fn(&instances::InstanceStatus) -> u64| {
             status.instances.iter().map(figure).sum::<u64>()
         };
         vec![
-            Figure::Counter("redis.requests", status.commands + named(|it| it.commands)),
-            Figure::Gauge(
+            ChartMetric::Counter("redis.requests", status.commands + named(|it| it.commands)),
+            ChartMetric::Gauge(
                 "redis.clients",
                 status.connections as u64 + named(|it| it.connections as u64),
             ),
-            Figure::Gauge("redis.memory", status.memory_bytes + named(|it| it.memory_bytes)),
+            ChartMetric::Gauge("redis.memory", status.memory_bytes + named(|it| it.memory_bytes)),
         ]
     }
 
@@ -382,8 +382,8 @@ impl Running for RunningRedis {
         })
     }
 
-    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
-        Box::pin(async { self.default.chain.loss_by(departure) })
+    fn check_removal<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<String>> {
+        Box::pin(async { self.default.chain.check_removal(departure) })
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {

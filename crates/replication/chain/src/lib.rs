@@ -88,7 +88,9 @@ mod supervision;
 mod view_change;
 
 pub use config::Config;
-pub use driver::{ChainEnvironment, Driver, DriverConfig, Durability, End, LogDirectory, Notice};
+pub use driver::{
+    ChainDriver, ChainEnvironment, DriverConfig, Durability, End, LogDirectory, Notice,
+};
 pub use message::{Body, Message};
 pub use outline::Outline;
 pub use placement::{
@@ -102,6 +104,6 @@ pub use request::{ChainReply, ChainRequest, LeasedView, Status};
 pub use restoring::Recovery;
 pub use slow_links::ARRIVAL_INTERVAL;
 pub use supervision::{
-    ChainRoute, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, SupervisorAction,
-    Verdict, ViewKnowledge, lacks_replica, loss_by,
+    ChainRoute, Deletion, Exit, Lifecycle, LifecycleAction, Needs, Path, Placer, PlacerConfig,
+    Verdict, ViewKnowledge, check_removal, lacks_replica,
 };

@@ -7,7 +7,7 @@ use quorate_contracts::{Entry, LogIndex, NodeId, Time};
 
 /// The successor's progress. The log entries after `acked` correspond to the paper's `Sent` list.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct Successor {
     pub(crate) to: NodeId,
     /// Whether the successor is a newcomer.
     pub(crate) joins: bool,
@@ -40,7 +40,7 @@ pub(crate) struct AckedPosition {
     pub(crate) synced: LogIndex,
 }
 
-impl Link {
+impl Successor {
     pub(crate) fn new(now: Time, to: NodeId, joins: bool) -> Self {
         Self {
             to,

@@ -15,7 +15,7 @@ use quorate_views::{Epoch, View};
 use crate::copy_stream::CopyStream;
 use crate::dirty::Dirty;
 use crate::executing::Executions;
-use crate::link::{AckedPosition, Link};
+use crate::link::{AckedPosition, Successor};
 use crate::log::Log;
 use crate::pacing::Pacing;
 use crate::plan::{Answer, DiskLag};
@@ -60,7 +60,7 @@ pub struct Replica<S: ChainService> {
     /// The predecessor's progress.
     pub(crate) predecessor: Predecessor,
     /// The successor's progress.
-    pub(crate) successor: Option<Link>,
+    pub(crate) successor: Option<Successor>,
     /// The last log index at the time this view was adopted. The previous tail may have committed
     /// entries up to this index.
     pub(crate) inherited: LogIndex,

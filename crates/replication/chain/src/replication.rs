@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_contracts::{ChainService, Entry, EntryId, LogIndex, NodeId, Output, Time, WriteMark};
 
-use crate::link::{AckedPosition, Link};
+use crate::link::{AckedPosition, Successor};
 use crate::{Body, Replica};
 
 /// How long to wait before requesting missing entries, in case they were merely reordered in
@@ -164,7 +164,7 @@ impl<S: ChainService> Replica<S> {
         let Some(synced) = self.synced_under_lease(now) else { return };
         // A newcomer that is about to become the tail must have every committed entry.
         let newcomer = self.successor.as_ref().filter(|link| link.is_close);
-        let bound = newcomer.map_or(LogIndex(u64::MAX), Link::synced);
+        let bound = newcomer.map_or(LogIndex(u64::MAX), Successor::synced);
         self.commit = self.commit.max(synced.min(bound));
         self.knows_commits |= self.commit >= self.inherited;
     }

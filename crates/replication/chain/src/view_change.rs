@@ -3,7 +3,7 @@
 use quorate_contracts::{ChainService, NodeId, Output, Time};
 use quorate_views::{Epoch, Role, View};
 
-use crate::link::Link;
+use crate::link::Successor;
 use crate::replication::Predecessor;
 use crate::slow_links::SlowLinks;
 use crate::state_transfer::Copying;
@@ -168,7 +168,7 @@ impl<S: ChainService> Replica<S> {
             Predecessor::default()
         };
         let successor = self.place.successor.filter(|_| self.is_serving());
-        self.successor = successor.map(|(to, role)| Link::new(now, to, role == Role::Joining));
+        self.successor = successor.map(|(to, role)| Successor::new(now, to, role == Role::Joining));
         // A replica that remains the tail still knows the commit index. Even if it missed a view in
         // which another replica was the tail, nothing can have committed in that view.
         self.knows_commits = knew && self.is_tail();

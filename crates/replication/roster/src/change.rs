@@ -209,7 +209,7 @@ impl WireFormat for Command {
 
 /// The state machine that stores the roster. It is empty until the first change is applied.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Registry {
+pub struct SystemState {
     roster: Option<Roster>,
     /// The proposer and nonce of the last change, which are used to detect duplicates.
     last: Option<(NodeId, RequestId)>,
@@ -222,7 +222,7 @@ pub struct Registry {
     pending_snapshot: Option<Bytes>,
 }
 
-impl Registry {
+impl SystemState {
     /// The roster, or `None` before the first change.
     pub fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
@@ -382,7 +382,7 @@ fn is_valid(members: &List) -> bool {
         && addresses.len() == members.len()
 }
 
-impl StateMachine for Registry {
+impl StateMachine for SystemState {
     type Outcome = Result<Roster, NotChanged>;
     /// The new roster.
     type Event = Roster;
@@ -404,7 +404,7 @@ impl StateMachine for Registry {
     }
 }
 
-impl Snapshottable for Registry {
+impl Snapshottable for SystemState {
     fn begin_snapshot(&mut self) {
         self.pending_snapshot = Some(self.to_bytes());
     }
@@ -433,7 +433,7 @@ impl Snapshottable for Registry {
     }
 }
 
-impl WireFormat for Registry {
+impl WireFormat for SystemState {
     fn encode(&self, out: &mut WireWriter) {
         // Each version adds fields at the end. Write the oldest one that fits, so that older builds
         // can read the snapshot.
@@ -499,7 +499,7 @@ mod tests {
 
     /// Applies a change with this nonce at index `at`.
     fn apply(
-        registry: &mut Registry,
+        registry: &mut SystemState,
         at: u64,
         nonce: u64,
         from: Option<u64>,
@@ -520,7 +520,7 @@ mod tests {
     /// version. A change that expects an outdated version is refused.
     #[test]
     fn each_change_creates_a_version_and_stale_versions_are_refused() {
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         assert_eq!(registry.roster(), None);
         assert_eq!(apply(&mut registry, 5, 1, Some(0), merge(&[(4, false)], &[])), Ok(5));
         let again = apply(&mut registry, 6, 2, Some(0), merge(&[], &[4]));
@@ -538,10 +538,10 @@ mod tests {
     #[test]
     fn a_retried_table_edit_is_applied_once_and_stores_no_roster() {
         let set = |value: &str| Edit::Table(TableEdit::Set("key".into(), Some(value.into())));
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         assert_eq!(apply(&mut registry, 5, 1, None, set("old")), Ok(0));
         assert_eq!(apply(&mut registry, 6, 2, None, set("new")), Ok(0));
-        let mut registry = Registry::from_bytes(&registry.to_bytes()).unwrap();
+        let mut registry = SystemState::from_bytes(&registry.to_bytes()).unwrap();
         assert_eq!(apply(&mut registry, 7, 1, None, set("old")), Ok(0));
         assert_eq!(registry.table().settings["key"], "new");
         assert_eq!(registry.roster(), None);
@@ -550,12 +550,12 @@ mod tests {
     /// A record that was created and deleted has its first version again.
     #[test]
     fn a_retried_creation_does_not_bring_a_deleted_record_back() {
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         let create = Edit::Records(vec![Records::default().put(crate::Section::USERS, "ann", "")]);
         assert_eq!(apply(&mut registry, 5, 1, None, create.clone()), Ok(0));
         let delete = Edit::Records(vec![registry.records().delete(crate::Section::USERS, "ann")]);
         assert_eq!(apply(&mut registry, 6, 2, None, delete), Ok(0));
-        let mut registry = Registry::from_bytes(&registry.to_bytes()).unwrap();
+        let mut registry = SystemState::from_bytes(&registry.to_bytes()).unwrap();
         assert_eq!(apply(&mut registry, 7, 1, None, create), Ok(0));
         assert_eq!((registry.records().version(), registry.records().bytes()), (2, 0));
     }
@@ -563,7 +563,7 @@ mod tests {
     /// A proposal takes effect only once, even if it is repeated.
     #[test]
     fn a_retried_change_is_applied_once() {
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         let join = || merge(&[(4, true)], &[]);
         assert_eq!(apply(&mut registry, 5, 1, None, join()), Ok(5));
         assert_eq!(apply(&mut registry, 9, 1, None, join()), Ok(5));
@@ -574,7 +574,7 @@ mod tests {
     /// roster version. Details cannot be published for a non-member.
     #[test]
     fn only_members_can_publish_service_addresses() {
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         let publish = |id, service: &str, another| Edit::Publish {
             member: NodeId(id),
             published: [(service.to_string(), format!("{service} at {id}"))].into(),
@@ -594,7 +594,7 @@ mod tests {
     /// current roster version. The request does not change the roster.
     #[test]
     fn a_group_added_later_is_bootstrapped_only_once() {
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         let bootstrap = |groups: &[u64], members: &'static str| Edit::Bootstrap {
             groups: groups.iter().copied().map(GroupId).collect(),
             members: members.into(),
@@ -608,12 +608,12 @@ mod tests {
         let expected = [(GroupId(3), "1 2 3".into()), (GroupId(4), "2 3 4".into())];
         assert_eq!(*registry.initial_members(), InitialMembers::from(expected));
         let bytes = registry.to_bytes();
-        assert_eq!(Registry::from_bytes(&bytes), Ok(registry));
+        assert_eq!(SystemState::from_bytes(&bytes), Ok(registry));
     }
 
     #[test]
     fn invalid_member_lists_are_refused() {
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         let twice = || {
             let mut list = list(&[(4, true)]);
             list.entry(NodeId(4)).and_modify(|member| member.address = "host1:7400".into());
@@ -625,17 +625,17 @@ mod tests {
         {
             assert_eq!(apply(&mut registry, 5, 1, None, edit), Err(NotChanged::InvalidMembership));
         }
-        assert_eq!(registry, Registry::default());
+        assert_eq!(registry, SystemState::default());
     }
 
     #[test]
     fn the_registry_round_trips_through_a_snapshot() {
-        let mut registry = Registry::default();
-        let restored = |registry: &mut Registry| {
+        let mut registry = SystemState::default();
+        let restored = |registry: &mut SystemState| {
             let mut bytes = Vec::new();
             registry.begin_snapshot();
             assert_eq!(registry.snapshot_slice(1, &mut bytes), Progress::Done);
-            Registry::restore(&mut &bytes[..]).expect("it reads")
+            SystemState::restore(&mut &bytes[..]).expect("it reads")
         };
         assert_eq!(restored(&mut registry), registry);
         apply(&mut registry, 5, 1, None, merge(&[(4, false)], &[2])).expect("it is sound");
@@ -646,7 +646,7 @@ mod tests {
     #[test]
     fn commands_and_snapshots_keep_their_encoding() {
         let published = [("zk".into(), "a:1".into())].into();
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         let mut encoded = Vec::new();
         for (at, from, edit) in [
             (1, Some(0), merge(&[(2, false)], &[9])),
@@ -663,7 +663,7 @@ mod tests {
             encoded.push(quorate_contracts::hex(&bytes));
         }
         encoded.extend(
-            [Registry::default(), registry].map(|it| quorate_contracts::hex(&it.to_bytes())),
+            [SystemState::default(), registry].map(|it| quorate_contracts::hex(&it.to_bytes())),
         );
         let expected = [
             "0100000000000000010000000000000001000000010000000000000001010000000a686f7374313a3734\

@@ -43,7 +43,7 @@ pub mod requests;
 mod roles;
 pub mod users;
 
-pub use change::{Change, Departure, Edit, InitialMembers, NotChanged, Registry, replacement};
+pub use change::{Change, Departure, Edit, InitialMembers, NotChanged, SystemState, replacement};
 pub use goal::{Goal, GroupProgress};
 pub use list::{List, Member, Roster, RosterVersion, host_of};
 pub use placement::{

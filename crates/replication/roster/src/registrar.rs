@@ -10,7 +10,7 @@ use quorate_contracts::{
     WireFormat,
 };
 
-use crate::change::{Change, Command, InitialMembers, NotChanged, Registry};
+use crate::change::{Change, Command, InitialMembers, NotChanged, SystemState};
 use crate::list::{List, Roster};
 use crate::placement::Table;
 use crate::records::Records;
@@ -189,7 +189,7 @@ impl Registrar {
     }
 
     /// Notifies the node of a new roster, a new table, new records or new groups.
-    fn announce_changes(&mut self, now: Time, registry: &Registry, out: &mut Outputs) {
+    fn announce_changes(&mut self, now: Time, registry: &SystemState, out: &mut Outputs) {
         if registry.roster() != self.announced.as_ref() {
             self.announced = registry.roster().cloned();
             let changed = self.announced.clone().map(RegistrarReply::RosterChanged);
@@ -217,7 +217,7 @@ impl Registrar {
 }
 
 impl Service for Registrar {
-    type Machine = Registry;
+    type Machine = SystemState;
     type Message = Infallible;
     type Request = RegistrarRequest;
     type Reply = RegistrarReply;
@@ -233,7 +233,7 @@ impl Service for Registrar {
         &mut self,
         now: Time,
         input: ServiceInput<'_, Self>,
-        registry: &Registry,
+        registry: &SystemState,
         out: &mut Outputs,
     ) {
         match input {
@@ -299,7 +299,7 @@ mod tests {
     /// A single node's registrar and state machine.
     struct Fixture {
         registrar: Registrar,
-        registry: Registry,
+        registry: SystemState,
         now: Time,
         index: u64,
         barriers: Vec<RequestId>,

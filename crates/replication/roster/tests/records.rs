@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_contracts::{Random, Snapshottable, StateMachine, WireFormat};
-use quorate_roster::{NotChanged, Records, Registry, Section};
+use quorate_roster::{NotChanged, Records, Section, SystemState};
 
 fn sample() -> Records {
     let mut records = Records::default();
@@ -77,8 +77,8 @@ fn values_are_never_printed() {
 #[test]
 fn a_snapshot_of_version_4_keeps_its_meaning() {
     let stored = include_bytes!("formats/snapshot-4");
-    let registry = Registry::of_records(sample());
-    assert_eq!(Registry::restore(&mut &stored[..]).unwrap(), registry);
+    let registry = SystemState::of_records(sample());
+    assert_eq!(SystemState::restore(&mut &stored[..]).unwrap(), registry);
     assert_eq!(registry.to_bytes(), stored[..]);
-    assert_ne!(registry.digest(), Registry::default().digest());
+    assert_ne!(registry.digest(), SystemState::default().digest());
 }

@@ -9,7 +9,7 @@ use quorate_contracts::{
 use quorate_roster::RoleChange::{Abandon, Begin, Demote, Finish};
 use quorate_roster::{
     Change, Edit, List, Member, NotChanged, Placement, Promotion, Registrar, RegistrarRequest,
-    Registration, Registry, RoleChange, Roster, TableEdit, Ticket,
+    Registration, RoleChange, Roster, SystemState, TableEdit, Ticket,
 };
 
 fn member(host: u64) -> Member {
@@ -40,13 +40,13 @@ fn begin(candidate: u64, replaces: Option<u64>) -> RoleChange {
 
 /// Voters 1 to 3 and workers 4 to 6.
 struct Cluster {
-    registry: Registry,
+    registry: SystemState,
     index: u64,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self { registry: Registry::default(), index: 0 };
+        let mut cluster = Self { registry: SystemState::default(), index: 0 };
         (1..=6).for_each(|id| cluster.register(id));
         cluster
     }
@@ -146,5 +146,5 @@ fn a_snapshot_with_the_table_keeps_its_format() {
     cluster.drain(5);
     cluster.change(begin(6, Some(3)));
     let mut fixture = &include_bytes!("formats/snapshot-3")[..];
-    assert_eq!(Registry::restore(&mut fixture).unwrap(), cluster.registry);
+    assert_eq!(SystemState::restore(&mut fixture).unwrap(), cluster.registry);
 }

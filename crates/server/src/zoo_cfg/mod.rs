@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_contracts::NodeId;
 use quorate_runtime::config::{ConfigError, NodeConfig, directory_of};
-use quorate_zk::server::OpenWords;
+use quorate_zookeeper::server::OpenWords;
 use quorate_zookeeper_service::Config;
 
 use crate::ServeConfig;

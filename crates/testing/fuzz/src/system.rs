@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_contracts::{GroupId, Incarnation, NodeId};
 use quorate_roster::{
     Edit, GroupRow, List, Member, NotChanged, Promotion, RecordEdit, Records, Registration,
-    Registry, Replicas, RoleChange, Roster, Section, Table, TableEdit,
+    Replicas, RoleChange, Roster, Section, SystemState, Table, TableEdit,
 };
 
 use crate::choices::Choices;
@@ -26,9 +26,9 @@ pub(crate) struct Commands {
 }
 
 impl Generator for Commands {
-    type Machine = Registry;
+    type Machine = SystemState;
 
-    fn command(&mut self, c: &mut Choices<'_>, registry: &Registry) -> Bytes {
+    fn command(&mut self, c: &mut Choices<'_>, registry: &SystemState) -> Bytes {
         self.nonce += 1;
         let version = c.option(|c| c.near(registry.roster().map_or(0, |it| it.version.0)));
         // Nodes may have different lists in their configuration files.
@@ -46,12 +46,12 @@ impl Generator for Commands {
         outcome.is_ok()
     }
 
-    fn read(&self, _: &mut Choices<'_>, registry: &Registry) -> String {
+    fn read(&self, _: &mut Choices<'_>, registry: &SystemState) -> String {
         format!("{:?}", (registry.roster(), registry.table(), registry.records()))
     }
 }
 
-fn edit(c: &mut Choices<'_>, registry: &Registry) -> Edit {
+fn edit(c: &mut Choices<'_>, registry: &SystemState) -> Edit {
     match c.kind(&KINDS) {
         "merge" => Edit::Merge { joining: members(c), leaving: c.list(2, Choices::node) },
         "replace" => Edit::Replace(members(c)),

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use quorate_contracts::RequestId;
-use quorate_zk::command::{
+use quorate_zookeeper::command::{
     AclEntry, Attachment, Body, Command, CreateMode, Identity, Op, OpReply, Outcome, SessionId,
     Zxid,
 };
-use quorate_zk::limits::Limit;
-use quorate_zk::tree::{Tree, anyone, perms};
+use quorate_zookeeper::limits::Limit;
+use quorate_zookeeper::tree::{Tree, anyone, perms};
 
 use crate::choices::Choices;
 use crate::generator::{Generator, encode};

@@ -14,10 +14,10 @@ use quorate_contracts::{GroupId, NodeId, RaftService, Random, Time};
 use quorate_etcd::messages::mvccpb::KeyValue;
 use quorate_etcd::server as etcd;
 use quorate_sim::{Cluster, Groups, Handle, WorldOptions};
-use quorate_zk::command::{AclEntry, AclList};
-use quorate_zk::import::ImportedZnode;
-use quorate_zk::server as zk;
-use quorate_zk::tree::{anyone, encode_item, perms};
+use quorate_zookeeper::command::{AclEntry, AclList};
+use quorate_zookeeper::import::ImportedZnode;
+use quorate_zookeeper::server as zk;
+use quorate_zookeeper::tree::{anyone, encode_item, perms};
 
 use crate::faults::fault_profile::FaultProfile;
 use crate::faults::plan;

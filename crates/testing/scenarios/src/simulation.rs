@@ -78,7 +78,7 @@ pub(crate) trait Workload {
     }
 
     /// The data that may lose its last replica if these nodes leave, as a voter knows it.
-    fn loss_by(&self, _: &Cluster, _voter: NodeId, _: &Departure) -> Option<String> {
+    fn check_removal(&self, _: &Cluster, _voter: NodeId, _: &Departure) -> Option<String> {
         None
     }
 
@@ -137,8 +137,13 @@ impl Workload for Vec<Box<dyn Workload>> {
         self.iter().flat_map(|it| it.holdings(cluster, voter, node)).collect()
     }
 
-    fn loss_by(&self, cluster: &Cluster, voter: NodeId, departure: &Departure) -> Option<String> {
-        self.iter().find_map(|it| it.loss_by(cluster, voter, departure))
+    fn check_removal(
+        &self,
+        cluster: &Cluster,
+        voter: NodeId,
+        departure: &Departure,
+    ) -> Option<String> {
+        self.iter().find_map(|it| it.check_removal(cluster, voter, departure))
     }
 
     fn shortfall(&self, cluster: &Cluster, node: NodeId) -> Option<String> {

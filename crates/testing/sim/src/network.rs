@@ -134,7 +134,7 @@ struct LinkRng {
 
 /// A directed link between two servers.
 #[derive(Debug)]
-struct Link {
+struct DirectedLink {
     rng: LinkRng,
     sent: u64,
     /// Whether the link drops all messages.
@@ -149,7 +149,7 @@ pub struct Network {
     nodes: u64,
     /// The links, indexed by sender and then by receiver. A link is created when it is first used,
     /// because a large cluster uses few of them.
-    links: Vec<Option<Box<Link>>>,
+    links: Vec<Option<Box<DirectedLink>>>,
     random: Random,
     /// If set, only these faults are injected.
     only: Option<BTreeSet<MessageFault>>,
@@ -218,11 +218,11 @@ impl Network {
         (from * self.nodes + to) as usize
     }
 
-    fn link(&mut self, from: NodeId, to: NodeId) -> &mut Link {
+    fn link(&mut self, from: NodeId, to: NodeId) -> &mut DirectedLink {
         let place = self.place(from, to);
         self.links[place].get_or_insert_with(|| {
             let rng = LinkRng::new(&self.random.derive(&format!("{} to {}", from.0, to.0)));
-            Box::new(Link { rng, sent: 0, cut: false })
+            Box::new(DirectedLink { rng, sent: 0, cut: false })
         })
     }
 

@@ -1,13 +1,13 @@
 //! Measures the resident memory per znode for a million znodes, and the time to take and restore a snapshot: `cargo run
-//! --release -p quorate-zk --example znode_memory [ZNODES]`.
+//! --release -p quorate-zookeeper --example znode_memory [ZNODES]`.
 
 use std::time::Instant;
 
 use quorate_contracts::{
     LogIndex, NodeId, Progress, Random, RequestId, Snapshottable, StateMachine, WireWriter,
 };
-use quorate_zk::command::{AclEntry, Attachment, Body, Command, CreateMode, Op, SessionId};
-use quorate_zk::tree::{Tree, anyone, perms};
+use quorate_zookeeper::command::{AclEntry, Attachment, Body, Command, CreateMode, Op, SessionId};
+use quorate_zookeeper::tree::{Tree, anyone, perms};
 
 /// The resident set size of this process, in bytes.
 fn resident() -> u64 {

@@ -1,4 +1,4 @@
-//! The front end of the coordination group. It passes requests to `quorate_zk` and routes the
+//! The front end of the coordination group. It passes requests to `quorate_zookeeper` and routes the
 //! replies back to the client connections.
 
 use std::collections::BTreeMap;
@@ -18,9 +18,9 @@ use quorate_runtime::groups::{GroupQueue, GroupWaker, Inspect};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::threads::event_loop::RequestQueue;
-use quorate_zk::command::ErrorCode;
-use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_text};
-use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
+use quorate_zookeeper::command::ErrorCode;
+use quorate_zookeeper::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_text};
+use quorate_zookeeper::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::budget::Meters;

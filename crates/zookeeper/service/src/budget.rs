@@ -1,7 +1,7 @@
 //! Divides the service's share of the node into limits, and reports their use.
 
 use quorate_runtime::budget::{Budgets, Meter, Share, Sizing, Unit};
-use quorate_zk::limits::{Limit, LimitUse, Limits};
+use quorate_zookeeper::limits::{Limit, LimitUse, Limits};
 
 use crate::{Config, DESCRIPTOR};
 
@@ -54,7 +54,7 @@ fn key(limit: Limit) -> &'static str {
     }
 }
 
-/// The meters of the limits that `quorate_zk` enforces, in the order of [`Limit::ALL`].
+/// The meters of the limits that `quorate_zookeeper` enforces, in the order of [`Limit::ALL`].
 pub(crate) struct Meters([Meter; Limit::ALL.len()]);
 
 impl Meters {

@@ -20,8 +20,8 @@ use quorate_runtime::threads::Remote;
 use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::subject;
-use quorate_zk::server::{ClientRequest, ConnectionId};
-use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
+use quorate_zookeeper::server::{ClientRequest, ConnectionId};
+use quorate_zookeeper::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 

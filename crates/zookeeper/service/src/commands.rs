@@ -1,4 +1,4 @@
-//! The AdminServer's index page and `last_snapshot` command. `quorate_zk` answers most other commands.
+//! The AdminServer's index page and `last_snapshot` command. `quorate_zookeeper` answers most other commands.
 //!
 //! The `snapshot` command is implemented in `admin`. `restore` is not supported, because it would
 //! replace the state while clients are connected. Use `quorate restore` instead, which creates a
@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 
 use quorate_contracts::GroupId;
 use quorate_runtime::status::NodeStatus;
-use quorate_zk::server::admin_commands;
+use quorate_zookeeper::server::admin_commands;
 use serde_json::{Value, json};
 
 use crate::Status;

@@ -10,9 +10,9 @@ use quorate_runtime::config::{ConfigError, NodeConfig, Setting};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::tls::ClientTls;
-use quorate_zk::limits::Limits;
-use quorate_zk::server::{OpenWords, ServerConfig, Tuning};
-use quorate_zk::wire::framing::PACKET_BYTES_MAX;
+use quorate_zookeeper::limits::Limits;
+use quorate_zookeeper::server::{OpenWords, ServerConfig, Tuning};
+use quorate_zookeeper::wire::framing::PACKET_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::adapter::ensemble;
@@ -154,7 +154,7 @@ impl Config {
         })
     }
 
-    /// Builds the `quorate_zk` server configuration for this node.
+    /// Builds the `quorate_zookeeper` server configuration for this node.
     pub(super) fn server(
         &self,
         node: &NodeConfig,

@@ -15,7 +15,7 @@
 //! | `conf` | the configuration under ZooKeeper's key names |
 //! | `dashboard` | the dashboard's page and the client list |
 //!
-//! `quorate_zk` implements the semantics of the requests.
+//! `quorate_zookeeper` implements the semantics of the requests.
 //!
 //! Out of scope: the meaning of requests.
 

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::clients::{ClientLimits, Dispatcher, GroupMessage};
-use super::relay::Relay;
+use super::relay::ThreadProxy;
 
 /// The bound ports, and what their connections need.
 pub(super) struct Ports {
@@ -29,7 +29,7 @@ pub(super) struct Ports {
 /// What a shutdown must stop.
 pub(super) struct Listening {
     pub(super) acceptor: JoinHandle<()>,
-    pub(super) relays: Vec<Remote<Relay>>,
+    pub(super) relays: Vec<Remote<ThreadProxy>>,
 }
 
 impl Ports {
@@ -38,7 +38,7 @@ impl Ports {
         self,
         adapter: &RequestQueue<GroupMessage>,
         serving: Rc<Notify>,
-    ) -> Vec<Remote<Relay>> {
+    ) -> Vec<Remote<ThreadProxy>> {
         let adapter = Remote::new(Rc::new(adapter.clone()));
         let (relays, mut queues): (Vec<_>, Vec<_>) =
             (0..self.connection_threads).map(|_| start_relay(adapter.clone())).unzip();
@@ -59,11 +59,11 @@ impl Ports {
 /// Starts a connection thread. Also returns its queue of requests.
 fn start_relay(
     adapter: Remote<RequestQueue<GroupMessage>>,
-) -> (Remote<Relay>, Remote<RequestQueue<GroupMessage>>) {
+) -> (Remote<ThreadProxy>, Remote<RequestQueue<GroupMessage>>) {
     let (relay, relay_jobs) = Remote::channel();
     let (queue, jobs) = Remote::channel();
     relay_jobs.serve_on_thread("zookeeper conns", || {
-        let relay = Relay::new(adapter);
+        let relay = ThreadProxy::new(adapter);
         spawn_essential("ZooKeeper's new connections", jobs.serve(Rc::new(relay.requests.clone())));
         relay
     });

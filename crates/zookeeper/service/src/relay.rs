@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::threads::event_loop::RequestQueue;
-use quorate_zk::server::{ClientReply, ConnectionId};
+use quorate_zookeeper::server::{ClientReply, ConnectionId};
 
 use super::clients::GroupMessage;
 use super::sockets::Sockets;
@@ -21,14 +21,14 @@ const BUFFER_BYTES: usize = 32 << 10;
 type Addressed = (ConnectionId, ClientReply);
 
 /// A proxy for the group's front end that runs on a connection thread.
-pub(super) struct Relay {
+pub(super) struct ThreadProxy {
     pub(super) sockets: Rc<RefCell<Sockets>>,
     pub(super) requests: RequestQueue<GroupMessage>,
     /// The queue of replies. If several batches are waiting, they are sent with a single flush.
     replies: RequestQueue<Addressed>,
 }
 
-impl Relay {
+impl ThreadProxy {
     pub(super) fn new(adapter: Remote<RequestQueue<GroupMessage>>) -> Rc<Self> {
         let sockets = Rc::new(RefCell::new(Sockets::default()));
         let send =
@@ -62,7 +62,7 @@ impl Relay {
 /// The group's end of a relay. It copies small replies into a shared buffer, because
 /// freeing many small allocations on a different thread is slow.
 pub(super) struct Replies {
-    relay: Remote<Relay>,
+    relay: Remote<ThreadProxy>,
     queue: RequestQueue<Addressed>,
     buffer: BytesMut,
     /// The connection to which the buffered bytes will be sent.
@@ -70,7 +70,7 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    pub(super) fn new(relay: &Remote<Relay>) -> Self {
+    pub(super) fn new(relay: &Remote<ThreadProxy>) -> Self {
         let queue = relay.clone().reply_queue(|relay, reply| relay.replies.push(reply));
         Self {
             relay: relay.clone(),

@@ -22,13 +22,13 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::GroupQueue;
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::{
-    Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    ChartMetric, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
-use quorate_zk::server::{ClientRequest, Server};
-use quorate_zk::tree::Tree;
+use quorate_zookeeper::server::{ClientRequest, Server};
+use quorate_zookeeper::tree::Tree;
 use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -38,7 +38,7 @@ use super::budget::{Budget, Meters};
 use super::clients::ClientLimits;
 use super::dashboard::{self, DashboardClient};
 use super::listening::{Listening, Ports};
-use super::relay::Relay;
+use super::relay::ThreadProxy;
 use super::users::{GRANT, READ_GRANT};
 use super::{admin, metrics};
 use crate::{Config, Status};
@@ -56,7 +56,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     groups: &[GroupId::COORDINATION],
     recovery_entry: |group, node, jump| {
         (group == GroupId::COORDINATION)
-            .then(|| quorate_zk::command::recovery_entry(node, jump.unix_ms))
+            .then(|| quorate_zookeeper::command::recovery_entry(node, jump.unix_ms))
     },
     published,
     dashboard_fields: &["znodes", "sessions"],
@@ -72,7 +72,8 @@ fn restore(
     options: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut tree: Tree = read_snapshot(snapshot)?;
-    let start = quorate_zk::tree::StartPosition::after_loss(tree.last_zxid(), options.jump.unix_ms);
+    let start =
+        quorate_zookeeper::tree::StartPosition::after_loss(tree.last_zxid(), options.jump.unix_ms);
     tree.reset_for_new_cluster(start);
     Ok(Box::new(tree))
 }
@@ -240,7 +241,7 @@ struct RunningZooKeeper {
 
 impl RunningZooKeeper {
     /// Runs a task on each connection thread, after the group's thread has taken its earlier jobs.
-    async fn ask_relays<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Relay>) -> F) {
+    async fn ask_relays<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<ThreadProxy>) -> F) {
         let asked = self
             .listening
             .ask(move |it| async move { ask_all::<_, _, ()>(&it.relays, task).await });
@@ -249,9 +250,9 @@ impl RunningZooKeeper {
 }
 
 impl Running for RunningZooKeeper {
-    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, node: &NodeStatus) -> Vec<ChartMetric> {
         let answers = node.services.get::<Status>().clients.answers_us.iter();
-        vec![Figure::Counter("zookeeper.requests", answers.map(|(_, count)| count).sum())]
+        vec![ChartMetric::Counter("zookeeper.requests", answers.map(|(_, count)| count).sum())]
     }
 
     fn reconfigure(&self, table: &dyn Any) {
@@ -276,7 +277,7 @@ impl Running for RunningZooKeeper {
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(self.ask_relays(Relay::flush))
+        Box::pin(self.ask_relays(ThreadProxy::flush))
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {

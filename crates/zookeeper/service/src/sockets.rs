@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_runtime::threads::event_loop::RequestQueue;
-use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
+use quorate_zookeeper::server::{ClientReply, ClientRequest, ConnectionId};
 
 use super::clients::{Client, GroupMessage};
 

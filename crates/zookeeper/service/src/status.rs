@@ -3,7 +3,7 @@
 use quorate_contracts::StateMachine;
 use quorate_raft::Replica;
 use quorate_runtime::status::{ClientsStatus, ServiceStatus, Stats};
-use quorate_zk::server::Server;
+use quorate_zookeeper::server::Server;
 use serde::{Deserialize, Serialize};
 
 /// Sessions, znodes and clients. These fields appear at the top level of `/status`.

@@ -8,8 +8,8 @@ use quorate_runtime::cluster::users::{
     AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
 };
 use quorate_runtime::cluster::users_lease::Reach;
-use quorate_zk::server::{ClientRequest, ConnectionId, Rights, Ungranted};
-use quorate_zk::wire::{Request, opcode};
+use quorate_zookeeper::server::{ClientRequest, ConnectionId, Rights, Ungranted};
+use quorate_zookeeper::wire::{Request, opcode};
 use tokio::sync::Notify;
 
 use super::metering::Metering;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::{Start, Supervisor};
+use quorate_engine::{ProgramSupervisor, Start};
 use quorate_guests::{Condition, Control, Phase, Restart};
 use quorate_machine::{Hypervisor, Next, Pause, Turn};
 
@@ -89,8 +89,13 @@ impl Hypervisor for Shared {
 fn run(first: u8, restart: Restart, controls: &[Control]) -> Vec<Seen> {
     let programs = [TRAP, SERVER, SLEEPER].map(|number| Arc::new(compile(&module(number))));
     let load = &|hash: [u8; 32]| Ok(programs[usize::from(hash[0])].clone());
-    let supervisor =
-        Supervisor { module: [first; 32], restart, can_capture: true, recording: None, load };
+    let supervisor = ProgramSupervisor {
+        module: [first; 32],
+        restart,
+        can_capture: true,
+        recording: None,
+        load,
+    };
     let [undisturbed, moved] = [false, true].map(|moves| {
         let script =
             Rc::new(RefCell::new(Script { controls: controls.into(), moves, ..Script::default() }));

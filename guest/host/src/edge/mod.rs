@@ -31,7 +31,7 @@ pub fn run_member_edge(
     let (record, nodes) = control::connect(&poller)?;
     let place = Place::Member { upstream: record.spec.upstream };
     let loaded = certificate.as_mut().map(Certificate::current).transpose();
-    let driver = loaded.and_then(|_| Driver::new(listen, poller, place, nodes));
+    let driver = loaded.and_then(|_| EdgeDriver::new(listen, poller, place, nodes));
     control::report(
         &driver
             .as_ref()
@@ -56,8 +56,12 @@ pub fn run_remote_edge(
     mut follows: impl FnMut(Option<&str>),
 ) -> io::Result<Infallible> {
     let place = Place::Remote { greeting: Greeting::Replica(name.into()), nodes: nodes.to_vec() };
-    let mut driver =
-        Driver::new(listen, Poller::new()?, place, (0..nodes.len() as u64).map(NodeId).collect())?;
+    let mut driver = EdgeDriver::new(
+        listen,
+        Poller::new()?,
+        place,
+        (0..nodes.len() as u64).map(NodeId).collect(),
+    )?;
     loop {
         let primary = driver.edge.primary();
         follows(primary.map(|node| nodes[node.0 as usize].as_str()));
@@ -78,7 +82,7 @@ enum Place {
     },
 }
 
-struct Driver {
+struct EdgeDriver {
     edge: Edge,
     place: Place,
     links: Links,
@@ -89,7 +93,7 @@ struct Driver {
     ticker: Ticker,
 }
 
-impl Driver {
+impl EdgeDriver {
     fn new(
         listen: SocketAddr,
         poller: Poller,

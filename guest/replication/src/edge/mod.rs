@@ -22,7 +22,7 @@ const HEARTBEAT_TICKS: u64 = 3;
 /// whole cluster may have been replaced.
 const TIMEOUT_TICKS: u64 = 600;
 
-struct Link {
+struct ReplicaLink {
     node: NodeId,
     replica_state: ReplicaState,
     silence: Silence,
@@ -41,7 +41,7 @@ struct Route {
 pub struct Edge {
     id: EdgeId,
     nodes: Vec<NodeId>,
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, ReplicaLink>,
     route: Option<Route>,
     /// The highest epoch of any primary, and its run.
     newest: (Epoch, Epoch),
@@ -126,7 +126,11 @@ impl Edge {
             {
                 self.links.insert(
                     link,
-                    Link { node, replica_state: ReplicaState::Spare, silence: Silence::default() },
+                    ReplicaLink {
+                        node,
+                        replica_state: ReplicaState::Spare,
+                        silence: Silence::default(),
+                    },
                 );
                 self.effects.push(EdgeEffect::Send(link, Message(Body::Attach(self.id))));
             }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use quorate_client::{AclEntry, Identity};
-use quorate_zk::tree::perms;
+use quorate_zookeeper::tree::perms;
 use serde_json::{Value, json};
 
 pub(super) const HELP: &str = "An ACL is a list of SCHEME:ID:PERMISSIONS, separated by commas. The permissions are c (create children),

@@ -2,7 +2,7 @@
 //! again, so the command sets its ACL and its data at version 0, which only one caller can do.
 
 use quorate_client::{AclEntry, ClientError, Connection, ErrorCode, Stat};
-use quorate_zk::tree::{acl_of_grants, anyone, perms};
+use quorate_zookeeper::tree::{acl_of_grants, anyone, perms};
 
 use crate::zk::child_path;
 

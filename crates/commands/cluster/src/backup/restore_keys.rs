@@ -13,7 +13,7 @@ use quorate_client::kv::{self, mvccpb::KeyValue, pb, prefix_end};
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Options};
 use quorate_contracts::load::Merged;
 use quorate_etcd::store::Store;
-use quorate_zk::tree::{Tree, Znode};
+use quorate_zookeeper::tree::{Tree, Znode};
 
 use super::options::not_in_backup;
 use super::restore::{Report, Restoring};

@@ -14,7 +14,7 @@ use quorate_runtime::catalog::{FirstState, TokenJump};
 use quorate_runtime::cluster::records::{Records, Section};
 use quorate_runtime::disk::rename_durably;
 use quorate_server::{REDIS_CHAIN, SnapshotContent, absolute};
-use quorate_zk::tree::{StartPosition, Tree};
+use quorate_zookeeper::tree::{StartPosition, Tree};
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,8 +4,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use quorate_cli::failure::{Failure, Kind, print_message};
-use quorate_zk::command::Zxid;
-use quorate_zk::import::{Files, ImportedTree, LogRead, choose, read_log, read_subtree};
+use quorate_zookeeper::command::Zxid;
+use quorate_zookeeper::import::{Files, ImportedTree, LogRead, choose, read_log, read_subtree};
 
 use super::report::Report;
 

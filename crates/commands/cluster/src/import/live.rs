@@ -10,8 +10,8 @@ use std::time::Duration;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::servers::{next_step, unreached};
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Options, Stat, Stream, Tls, is_distrust};
-use quorate_zk::command::{AclEntry, AclList, SessionId};
-use quorate_zk::import::{ImportedTree, ImportedZnode, Owner};
+use quorate_zookeeper::command::{AclEntry, AclList, SessionId};
+use quorate_zookeeper::import::{ImportedTree, ImportedZnode, Owner};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The maximum number of requests in flight.

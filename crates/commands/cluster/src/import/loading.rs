@@ -46,9 +46,9 @@ pub(crate) struct Service {
 
 pub(crate) const ZOOKEEPER: Service = Service {
     name: "zookeeper",
-    item_overhead_bytes: quorate_zk::tree::ITEM_OVERHEAD_BYTES,
+    item_overhead_bytes: quorate_zookeeper::tree::ITEM_OVERHEAD_BYTES,
     request_key: "zookeeper.packet_bytes_max",
-    request_bytes: quorate_zk::wire::framing::PACKET_BYTES_MAX,
+    request_bytes: quorate_zookeeper::wire::framing::PACKET_BYTES_MAX,
     importing: |node| node.services.zookeeper.importing.as_deref(),
 };
 

@@ -30,9 +30,9 @@ use quorate_cli::servers::listed_address;
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_etcd::store::Store;
 use quorate_server::{Bootstrap, BootstrapError, REDIS_CHAIN, ZooCfg, absolute};
-use quorate_zk::command::Zxid;
-use quorate_zk::import::{Difference, ImportedTree, compare};
-use quorate_zk::tree::{StartPosition, Tree};
+use quorate_zookeeper::command::Zxid;
+use quorate_zookeeper::import::{Difference, ImportedTree, compare};
+use quorate_zookeeper::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use complete::Completeness;

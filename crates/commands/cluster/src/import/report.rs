@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use quorate_cli::failure::{json_paths, print_result};
-use quorate_zk::command::Zxid;
-use quorate_zk::import::{Difference, Summary};
+use quorate_zookeeper::command::Zxid;
+use quorate_zookeeper::import::{Difference, Summary};
 use serde_json::json;
 
 use super::complete::MissingWrites;

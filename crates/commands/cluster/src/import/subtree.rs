@@ -6,8 +6,8 @@ use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::terminal::counted;
 use quorate_contracts::load::Import;
 use quorate_management::api::users;
-use quorate_zk::command::Identity;
-use quorate_zk::import::ImportedTree;
+use quorate_zookeeper::command::Identity;
+use quorate_zookeeper::import::ImportedTree;
 use serde_json::json;
 
 use super::loading::ZOOKEEPER;

@@ -27,9 +27,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pair of members, with the smaller id first. Cutting a link affects both directions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Link(NodeId, NodeId);
+pub(super) struct MemberPair(NodeId, NodeId);
 
-impl Link {
+impl MemberPair {
     pub(super) fn between(a: NodeId, b: NodeId) -> Self {
         Self(a.min(b), a.max(b))
     }
@@ -37,16 +37,16 @@ impl Link {
 
 /// The set of links that are currently cut.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cuts(Arc<watch::Sender<BTreeSet<Link>>>);
+pub(super) struct Cuts(Arc<watch::Sender<BTreeSet<MemberPair>>>);
 
 impl Cuts {
     /// Cuts a link. Returns false if it was cut already.
-    pub(super) fn cut(&self, link: Link) -> bool {
+    pub(super) fn cut(&self, link: MemberPair) -> bool {
         self.0.send_if_modified(|cuts| cuts.insert(link))
     }
 
     /// Heals a link. Returns false if it was not cut.
-    pub(super) fn heal(&self, link: Link) -> bool {
+    pub(super) fn heal(&self, link: MemberPair) -> bool {
         self.0.send_if_modified(|cuts| cuts.remove(&link))
     }
 
@@ -54,12 +54,12 @@ impl Cuts {
         self.0.borrow().iter().map(|link| [link.0, link.1]).collect()
     }
 
-    fn are(&self, link: Link) -> bool {
+    fn are(&self, link: MemberPair) -> bool {
         self.0.borrow().contains(&link)
     }
 
     /// Waits until the link is in the given state.
-    async fn until(&self, link: Link, cut: bool) {
+    async fn until(&self, link: MemberPair, cut: bool) {
         let _ = self.0.subscribe().wait_for(|cuts| cuts.contains(&link) == cut).await;
     }
 }
@@ -97,7 +97,7 @@ async fn relay(listener: TcpListener, to: NodeId, member: SocketAddr, cuts: Cuts
 async fn carry(mut dials: TcpStream, to: NodeId, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
     let mut hello = [0; HELLO_BYTES];
     tokio::time::timeout(HELLO_TIMEOUT, dials.read_exact(&mut hello)).await??;
-    let link = Link::between(dialler_of(&hello), to);
+    let link = MemberPair::between(dialler_of(&hello), to);
     if cuts.are(link) {
         // The link is cut, so do not forward even the hello message.
         cuts.until(link, false).await;
@@ -159,8 +159,8 @@ mod tests {
         heard.read_exact(&mut one).await.unwrap();
 
         assert!(
-            cuts.cut(Link::between(NodeId(2), NodeId(1)))
-                && !cuts.cut(Link::between(NodeId(1), NodeId(2)))
+            cuts.cut(MemberPair::between(NodeId(2), NodeId(1)))
+                && !cuts.cut(MemberPair::between(NodeId(1), NodeId(2)))
         );
         assert_eq!(cuts.all(), [[NodeId(1), NodeId(2)]]);
         tokio::task::yield_now().await;
@@ -172,7 +172,7 @@ mod tests {
         of_third.read_exact(&mut received).await.unwrap();
         assert_eq!(received, hello(3), "what was said over the cut link arrived");
 
-        assert!(cuts.heal(Link::between(NodeId(1), NodeId(2))));
+        assert!(cuts.heal(MemberPair::between(NodeId(1), NodeId(2))));
         assert_eq!(heard.read(&mut one).await.unwrap(), 0, "the old connection went on");
         assert_eq!(second.read(&mut one).await.unwrap_or(0), 0);
     }

@@ -37,7 +37,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::actions::{self, delay_ms};
-use super::relay::Link;
+use super::relay::MemberPair;
 use super::{ActionRequest, Done, NodeAction, Shared};
 
 /// The header that holds the key.
@@ -211,7 +211,7 @@ async fn tie(State(web): State<Web>, request: Request) -> Response {
         return respond_to_action(&web, Err(format!("there is no link between {a} and {b}"))).await;
     }
     let cuts = &web.shared.cuts;
-    let link = Link::between(a, b);
+    let link = MemberPair::between(a, b);
     let (changed, word) =
         if cut { (cuts.cut(link), "cut") } else { (cuts.heal(link), "whole again") };
     let text = format!("the link between {a} and {b} is {word}");

@@ -13,7 +13,7 @@ use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::servers::Endpoints;
 use quorate_cli::units;
 use quorate_contracts::Random;
-use quorate_zk::wire::{ConnectRequest, JuteReader, ReplyHeader, opcode, xid};
+use quorate_zookeeper::wire::{ConnectRequest, JuteReader, ReplyHeader, opcode, xid};
 use serde_json::json;
 
 use super::zk_connection::Connection;

@@ -14,8 +14,8 @@ use quorate_cli::servers::{Endpoints, Servers};
 use quorate_cli::units;
 use quorate_client::Acl;
 use quorate_contracts::Random;
-use quorate_zk::command::{CreateMode, Op};
-use quorate_zk::wire::{ConnectRequest, JuteReader, JuteWriter, ReplyHeader, opcode};
+use quorate_zookeeper::command::{CreateMode, Op};
+use quorate_zookeeper::wire::{ConnectRequest, JuteReader, JuteWriter, ReplyHeader, opcode};
 use serde_json::json;
 
 use super::block_on;

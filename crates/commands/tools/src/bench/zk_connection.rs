@@ -4,8 +4,8 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::Stream;
-use quorate_zk::wire::framing::{Frame, Framer};
-use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteWriter};
+use quorate_zookeeper::wire::framing::{Frame, Framer};
+use quorate_zookeeper::wire::{ConnectRequest, ConnectResponse, JuteWriter};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub(super) struct Connection {

@@ -26,7 +26,7 @@ use super::{Sandbox, TEMPORARY, real};
 
 const PATH_BYTES_MAX: usize = 4096;
 
-struct Supervisor {
+struct SyscallSupervisor {
     rules: Vec<(c_long, Rule)>,
     writable: Vec<PathBuf>,
     hidden: Vec<PathBuf>,
@@ -43,7 +43,7 @@ pub(super) fn start(sandbox: &Sandbox, landlock: ABI) -> io::Result<()> {
     if sandbox.port_rules.is_some() {
         rules.extend(calls::other_connections());
     }
-    let supervisor = Supervisor {
+    let supervisor = SyscallSupervisor {
         rules: rules.clone(),
         writable: real(&sandbox.writable),
         hidden: real(&sandbox.hidden),
@@ -61,7 +61,7 @@ pub(super) fn start(sandbox: &Sandbox, landlock: ABI) -> io::Result<()> {
         .map_err(|_| io::Error::other("the supervisor has stopped"))
 }
 
-impl Supervisor {
+impl SyscallSupervisor {
     fn decide(&self, call: &Notification) -> Result<(), Errno> {
         let rule = self.rules.iter().find(|(number, _)| *number == c_long::from(call.data.nr));
         let Some(&(_, Rule::Ask(target))) = rule else { return Err(Errno::NOSYS) };
@@ -165,7 +165,7 @@ mod tests {
         let paths = |all: &[&str]| all.iter().map(PathBuf::from).collect();
         let writable = paths(&["/tmp", "/tmp/up/n1/jobs/7"]);
         let hidden = paths(&["/tmp/up/n1", "/etc/key"]);
-        let supervisor = Supervisor { rules: Vec::new(), writable, hidden };
+        let supervisor = SyscallSupervisor { rules: Vec::new(), writable, hidden };
         for file in ["/tmp/mine", "/tmp/up/n1/jobs/7/work/a", "/tmp/up/n10", "pipe:[7]"] {
             assert!(supervisor.may_change(Path::new(file)), "{file}");
         }

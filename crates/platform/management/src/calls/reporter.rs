@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use quorate_contracts::NodeId;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::catalog::query::{Clients, ListClients, ListSessions, Sessions, Watched};
-use quorate_runtime::service::{Figure, Services};
+use quorate_runtime::service::{ChartMetric, Services};
 use quorate_runtime::status::{NodeStatus, Stats};
 use quorate_runtime::threads::tasks::{keep_running, spawn_local};
 use serde::de::DeserializeOwned;
@@ -160,11 +160,11 @@ impl Reporter {
     }
 
     async fn sample(self, services: Services) {
-        let mut before: Option<(NodeStatus, Vec<Figure>)> = None;
+        let mut before: Option<(NodeStatus, Vec<ChartMetric>)> = None;
         loop {
             tokio::time::sleep(EVERY).await;
             let Some(now) = self.0.client.inbox.status().await else { return };
-            let figures = services.figures(&now);
+            let figures = services.chart_metrics(&now);
             if let Some((status, earlier)) = &before {
                 let seconds = now.uptime_ms.saturating_sub(status.uptime_ms).max(1) as f32 / 1e3;
                 let stats = STATS.into_iter().zip(values(&Stats::between(&now, Some(status))));
@@ -338,12 +338,12 @@ fn used(mut value: Value, catalog: Catalog) -> Value {
 }
 
 /// A gauge's value, or a counter's rate since the earlier sample.
-fn measure(figure: Figure, earlier: &[Figure], seconds: f32) -> (&'static str, f32) {
+fn measure(figure: ChartMetric, earlier: &[ChartMetric], seconds: f32) -> (&'static str, f32) {
     match figure {
-        Figure::Gauge(name, value) => (name, value as f32),
-        Figure::Counter(name, count) => {
+        ChartMetric::Gauge(name, value) => (name, value as f32),
+        ChartMetric::Counter(name, count) => {
             let before = earlier.iter().find_map(|it| match it {
-                Figure::Counter(other, count) if *other == name => Some(*count),
+                ChartMetric::Counter(other, count) if *other == name => Some(*count),
                 _ => None,
             });
             (name, count.saturating_sub(before.unwrap_or(count)) as f32 / seconds)

@@ -16,14 +16,14 @@ use quorate_runtime::groups::Incoming;
 use quorate_runtime::members::Move;
 use quorate_runtime::threads::tasks::spawn_blocking;
 
-use super::{Driver, Parts};
+use super::{ManagerDriver, Parts};
 use crate::addresses::AddressFiles;
 use crate::calls::{MemberRequest, lead};
 use crate::enrolment::{TlsFolder, admin_addresses, host_folder};
 use crate::level::{HOLD_FILE, level_in};
 use crate::{backups, records, skip_file};
 
-impl Driver {
+impl ManagerDriver {
     pub(super) fn perform(self: &Rc<Self>, effect: Effect) {
         match effect {
             Effect::Call(to, call, timeout, done) => {

@@ -12,11 +12,11 @@ use quorate_runtime::net::Channel;
 use quorate_runtime::threads::supervision::catch_panic;
 use quorate_runtime::threads::tasks::spawn_local;
 
-use super::{Driver, Parts};
+use super::{ManagerDriver, Parts};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Driver {
+impl ManagerDriver {
     /// Serves a link that another node has opened, until it ends.
     pub(crate) async fn accept_link(self: Rc<Self>, peer: NodeId, channel: Channel) {
         let id = ConnectionId::Accepted(self.accepted.replace(self.accepted.get() + 1));
@@ -90,7 +90,7 @@ impl Parts {
 }
 
 /// Lets the members of a worker's newest roster connect to it.
-pub(super) async fn allow_members(driver: Rc<Driver>) {
+pub(super) async fn allow_members(driver: Rc<ManagerDriver>) {
     let known = &driver.node.client.members;
     let mut changes = known.watch();
     loop {

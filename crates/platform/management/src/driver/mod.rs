@@ -81,7 +81,7 @@ pub(crate) struct Parts {
 }
 
 /// A running node's management.
-pub struct Driver {
+pub struct ManagerDriver {
     node: Parts,
     manager: RefCell<Manager>,
     started: Instant,
@@ -118,7 +118,7 @@ impl Parts {
     }
 }
 
-impl Driver {
+impl ManagerDriver {
     /// Starts the manager's duties, and serves the node's requests about records.
     pub(crate) fn start(
         config: Config,

@@ -20,7 +20,7 @@ use quorate_runtime::status::{GroupStatus, ServiceStatuses};
 use serde::Deserialize;
 
 use super::effects::blocking;
-use super::{Driver, Parts};
+use super::{ManagerDriver, Parts};
 use crate::addresses::check_hosts;
 use crate::authority::{self, Authority, trusted};
 use crate::enrolment::{admin_addresses, host_folder, key_of};
@@ -29,7 +29,7 @@ use crate::{health, malformed};
 
 const DELAY_KEY: &str = "replace_dead_voters";
 
-impl Driver {
+impl ManagerDriver {
     pub(super) fn answer(self: &Rc<Self>, query: Query) {
         match query {
             Query::Status(done) => self.finish(done, async |node| node.status().await),

@@ -10,11 +10,11 @@ use quorate_manager::effects::{HostCredential, NewAuthority, NodeSubject, Rotati
 use quorate_roster::Records;
 use quorate_runtime::cluster::users::{Secrets, host_user_name, new_user, read_users};
 
-use super::{Driver, Parts};
+use super::{ManagerDriver, Parts};
 use crate::authority::{Authority, Signer};
 use crate::enrolment::host_folder;
 
-impl Driver {
+impl ManagerDriver {
     pub(super) fn sign(self: &Rc<Self>, signature: Signature) {
         match signature {
             Signature::Statement(text, done) => {

@@ -14,7 +14,7 @@ use quorate_contracts::{
     WireFormat, WriteMark,
 };
 use quorate_raft::Membership;
-use quorate_roster::Registry;
+use quorate_roster::SystemState;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState};
 use quorate_runtime::chain_directory::{ChainName, Directory};
 use quorate_runtime::cluster::records::Records;
@@ -116,7 +116,7 @@ impl Bootstrap {
 
     /// Writes the cluster's first records, and the level that they need.
     pub fn add_records(&mut self, records: &Records) -> Result<(), BootstrapError> {
-        self.add(GroupId::SYSTEM, &mut Registry::of_records(records.clone()))?;
+        self.add(GroupId::SYSTEM, &mut SystemState::of_records(records.clone()))?;
         for Seed { path, .. } in &self.seeds {
             records::store(&path.join("records"), records)
                 .map_err(|error| DataDirError::Io { path: path.clone(), error })?;
@@ -196,9 +196,9 @@ impl Seed {
 mod tests {
     use quorate_etcd::store::Store;
     use quorate_storage::Storage;
-    use quorate_zk::command::Zxid;
-    use quorate_zk::import::ImportedTree;
-    use quorate_zk::tree::{StartPosition, Tree};
+    use quorate_zookeeper::command::Zxid;
+    use quorate_zookeeper::import::ImportedTree;
+    use quorate_zookeeper::tree::{StartPosition, Tree};
 
     use super::*;
     use quorate_runtime::disk::RealDisk;

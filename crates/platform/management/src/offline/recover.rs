@@ -346,7 +346,7 @@ fn answers(address: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use quorate_contracts::{Proposal, StateMachine};
-    use quorate_roster::Registry;
+    use quorate_roster::SystemState;
     use tempfile::TempDir;
 
     use super::*;
@@ -441,7 +441,7 @@ mod tests {
         assert_eq!(kv.tail[0].data, "behind it");
         let system = &groups[&GroupId::SYSTEM];
         let command = Proposal::from_data(system.tail[1].data.clone()).unwrap();
-        let mut registry = Registry::default();
+        let mut registry = SystemState::default();
         registry.apply(system.last.index, command.command(), &mut Vec::new()).unwrap();
         assert_eq!(registry.roster(), Some(&roster), "as it is remembered");
     }

@@ -30,7 +30,7 @@ use super::{Exits, Opened, Setup, silence};
 use crate::addresses::AddressFiles;
 use crate::backups::Site;
 use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
-use crate::driver::{Driver, NodeLookups, Parts};
+use crate::driver::{ManagerDriver, NodeLookups, Parts};
 use crate::enrolment::TlsFolder;
 use crate::lending::Lending;
 use crate::level::HOLD_FILE;
@@ -147,7 +147,7 @@ impl<'a> Handles<'a> {
         published: watch::Receiver<BTreeMap<String, String>>,
         skips: StoredSkips,
         requests: Requests,
-    ) -> (Rc<Driver>, Calls) {
+    ) -> (Rc<ManagerDriver>, Calls) {
         let &Setup { config, catalog, ref cluster_settings, .. } = self.setup;
         let tls = config.member_tls.as_ref().and_then(|tls| tls.certificate.parent());
         let enrolment = tls.map(|it| TlsFolder(it.to_owned())).zip(AddressFiles::of(config));
@@ -194,7 +194,7 @@ impl<'a> Handles<'a> {
         let refusals = parts.refusals.clone();
         let moves = self.connector.moves().clone();
         let lookups = NodeLookups::new(config.node, catalog, moves, cluster_settings);
-        let driver = Driver::start(manager, lookups, parts, requests);
+        let driver = ManagerDriver::start(manager, lookups, parts, requests);
         let callee = driver.clone();
         let handlers = Handlers {
             manager: Rc::new(move |call| {

@@ -91,9 +91,9 @@ pub type CapacityFinder = fn(&Plan, &Records, &Placement, service: &str) -> Inst
 
 /// The services' shares, and all meters. Clones share the meters.
 #[derive(Clone)]
-pub struct Budgets(Arc<Registry>);
+pub struct Budgets(Arc<BudgetState>);
 
-struct Registry {
+struct BudgetState {
     plan: Plan,
     pool: Arc<Pool>,
     meters: Mutex<Vec<Meter>>,
@@ -109,7 +109,15 @@ impl Budgets {
         let pool = Arc::new(Pool::new(plan.common_descriptors));
         let (meters, grants, demands, demand_changed) = Default::default();
         let find_room = OnceLock::new();
-        Self(Arc::new(Registry { plan, pool, meters, grants, demands, demand_changed, find_room }))
+        Self(Arc::new(BudgetState {
+            plan,
+            pool,
+            meters,
+            grants,
+            demands,
+            demand_changed,
+            find_room,
+        }))
     }
 
     /// How the node's resources are divided.

@@ -31,7 +31,7 @@ use crate::status::{
     sample_waits,
 };
 use crate::threads::bulk::waited_for_cores;
-use crate::threads::event_loop::{Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX};
+use crate::threads::event_loop::{EventLoop, LoadEstimate, LoopDriver, Mailbox, Next, WAKES_MAX};
 use crate::threads::tasks::spawn_local;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ pub struct Host {
     failure: Option<String>,
 }
 
-impl Driver for Host {
+impl LoopDriver for Host {
     /// The error message of the disk that has failed.
     type End = String;
 
@@ -179,7 +179,7 @@ impl Host {
         mut self,
         mut event_loop: EventLoop,
         halted: oneshot::Receiver<()>,
-    ) -> JoinHandle<(Self, Option<<Self as Driver>::End>)> {
+    ) -> JoinHandle<(Self, Option<<Self as LoopDriver>::End>)> {
         spawn_local(async move {
             let failure = tokio::select! {
                 reason = event_loop.run(&mut self) => Some(reason),

@@ -15,7 +15,7 @@ use super::{Administered, GroupWaker, Inspect};
 use crate::os::{Uptime, unix_ms};
 use crate::status::NodeStatus;
 use crate::threads::event_loop::{
-    Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX, spawn_thread,
+    EventLoop, LoadEstimate, LoopDriver, Mailbox, Next, WAKES_MAX, spawn_thread,
 };
 use crate::traces::UnixNanos;
 
@@ -129,7 +129,7 @@ pub(super) fn start<S: RaftService + 'static, F: Inspect<S> + 'static>(
     Ok((sender, summary, report))
 }
 
-impl<S: RaftService, F: Inspect<S>> Driver for GroupDriver<S, F> {
+impl<S: RaftService, F: Inspect<S>> LoopDriver for GroupDriver<S, F> {
     type End = ();
 
     fn deadline(&mut self) -> Instant {

@@ -15,7 +15,7 @@ use crate::status::{Metrics, NodeStatus};
 pub use crate::threads::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
 pub use quorate_roster::Departure;
-pub use traits::{Figure, Holding, Intent, NodeService, Running};
+pub use traits::{ChartMetric, Holding, Intent, NodeService, Running};
 
 /// The services that have started.
 #[derive(Clone)]
@@ -71,11 +71,11 @@ impl Services {
         holdings
     }
 
-    /// Returns the services' answers to [`Running::loss_by`].
+    /// Returns the services' answers to [`Running::check_removal`].
     pub async fn losses_by(&self, departure: &Departure) -> Vec<String> {
         let mut losses = Vec::new();
         for service in &*self.running {
-            losses.extend(service.loss_by(departure).await);
+            losses.extend(service.check_removal(departure).await);
         }
         losses
     }
@@ -109,8 +109,8 @@ impl Services {
     }
 
     /// The figures of all services.
-    pub fn figures(&self, status: &NodeStatus) -> Vec<Figure> {
-        self.running.iter().flat_map(|service| service.figures(status)).collect()
+    pub fn chart_metrics(&self, status: &NodeStatus) -> Vec<ChartMetric> {
+        self.running.iter().flat_map(|service| service.chart_metrics(status)).collect()
     }
 
     /// Applies an edit from the dashboard.

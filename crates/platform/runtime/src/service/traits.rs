@@ -57,7 +57,7 @@ pub struct Holding {
 
 /// A number that the dashboard charts. Its name is the protocol's, a dot, and a word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Figure {
+pub enum ChartMetric {
     /// A count that only grows, and is charted as a rate.
     Counter(&'static str, u64),
     /// A current amount.
@@ -102,7 +102,7 @@ pub trait Running {
     }
 
     /// Names the data that may lose its last replica if these nodes leave, as in "the guest chat".
-    fn loss_by<'a>(&'a self, _: &'a Departure) -> LocalFuture<'a, Option<String>> {
+    fn check_removal<'a>(&'a self, _: &'a Departure) -> LocalFuture<'a, Option<String>> {
         Box::pin(async { None })
     }
 
@@ -125,7 +125,7 @@ pub trait Running {
     }
 
     /// The service's figures on this node.
-    fn figures(&self, _: &NodeStatus) -> Vec<Figure> {
+    fn chart_metrics(&self, _: &NodeStatus) -> Vec<ChartMetric> {
         Vec::new()
     }
 

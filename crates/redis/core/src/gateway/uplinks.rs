@@ -47,8 +47,8 @@ pub(super) struct Uplinks {
     /// Whether that replica was the last one to be dialled. If another is needed, it has failed.
     has_dialled_local: bool,
     return_at: Time,
-    current: Option<Link>,
-    candidate: Option<Link>,
+    current: Option<UplinkConnection>,
+    candidate: Option<UplinkConnection>,
     /// Counts the dials, from a random number on.
     turn: usize,
     dials: u64,
@@ -59,7 +59,7 @@ pub(super) struct Uplinks {
     idle_ticks: u32,
 }
 
-struct Link {
+struct UplinkConnection {
     id: ConnectionId,
     node: NodeId,
     frames: Frames,
@@ -96,7 +96,7 @@ impl Uplinks {
         self.current.iter().chain(&self.candidate).any(|link| link.id == id)
     }
 
-    fn link(&mut self, id: ConnectionId) -> Option<&mut Link> {
+    fn link(&mut self, id: ConnectionId) -> Option<&mut UplinkConnection> {
         self.current.iter_mut().chain(&mut self.candidate).find(|link| link.id == id)
     }
 
@@ -248,8 +248,15 @@ impl Uplinks {
         let Some(node) = local.or_else(|| self.others().nth(self.turn % count)) else { return };
         let id = ConnectionId(FIRST_ID + self.dials);
         let (frames, output, doubt_ticks, silent_ticks) = Default::default();
-        self.candidate =
-            Some(Link { id, node, frames, output, delivered_bytes: 0, doubt_ticks, silent_ticks });
+        self.candidate = Some(UplinkConnection {
+            id,
+            node,
+            frames,
+            output,
+            delivered_bytes: 0,
+            doubt_ticks,
+            silent_ticks,
+        });
         out.push(GatewayAction::Dial(id, node));
     }
 }

@@ -8,7 +8,7 @@ use quorate_keyspace::{Args, Reply};
 
 use super::blocking::FedKeys;
 use super::modes::Replies;
-use super::relay::Relay;
+use super::relay::RelayedClient;
 use super::remote_waiters::BatchCount;
 use super::saving::Download;
 use super::tracking::Tracking;
@@ -83,7 +83,7 @@ pub(super) struct Labels {
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) peer: Peer,
-    pub(super) relay: Option<Box<Relay>>,
+    pub(super) relay: Option<Box<RelayedClient>>,
     pub(super) requests: Requests,
     /// Replies that have not been passed to the driver yet.
     pub(super) reply: Reply,

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
-use self::indexed::{Indexed, Link};
+use self::indexed::{Indexed, ScoredEntry};
 use super::packed::{Items, Packed};
 use super::{either, rank_tree};
 use crate::heap::{Heap, reserve_one, shrink_if_sparse};
@@ -182,7 +182,7 @@ pub(crate) struct Members<'a>(Cursor<'a>);
 
 enum Cursor<'a> {
     Packed(Items<'a>, std::slice::Iter<'a, f64>),
-    Indexed(&'a Indexed, rank_tree::Iter<'a, Link>),
+    Indexed(&'a Indexed, rank_tree::Iter<'a, ScoredEntry>),
 }
 
 impl<'a> Iterator for Members<'a> {

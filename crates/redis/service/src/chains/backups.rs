@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::Chain;
-use super::supervisor::Supervisor;
+use super::supervisor::ReplicaSupervisor;
 use quorate_runtime::members::{Connector, Lane};
 use quorate_runtime::net::Channel;
 use quorate_runtime::service::StartContext;
@@ -60,7 +60,7 @@ impl Chain {
     }
 }
 
-impl Supervisor {
+impl ReplicaSupervisor {
     /// Takes a snapshot, or fetches one through `connector`.
     pub(super) async fn snapshot(&self, connector: &Connector) -> io::Result<File> {
         let name = &self.chain;
@@ -114,7 +114,7 @@ impl Supervisor {
 pub(super) fn open_lane(
     node: &mut StartContext<'_>,
     lane: Lane,
-    supervisor: Rc<Supervisor>,
+    supervisor: Rc<ReplicaSupervisor>,
 ) -> Connector {
     node.open_lane(lane, move |peer, channel| {
         if let Ok(channel) = channel.attach() {
@@ -124,7 +124,7 @@ pub(super) fn open_lane(
 }
 
 /// Sends a snapshot to a node that has connected for one.
-pub(super) async fn serve(supervisor: Rc<Supervisor>, peer: NodeId, channel: Channel) {
+pub(super) async fn serve(supervisor: Rc<ReplicaSupervisor>, peer: NodeId, channel: Channel) {
     let Ok(_permit) = SENDS.try_acquire() else { return };
     let snapshot = with_heartbeats(&channel, TICK, take_snapshot(&supervisor)).await;
     if let Err(error) = send(&channel, snapshot).await {
@@ -132,7 +132,7 @@ pub(super) async fn serve(supervisor: Rc<Supervisor>, peer: NodeId, channel: Cha
     }
 }
 
-async fn take_snapshot(supervisor: &Supervisor) -> io::Result<File> {
+async fn take_snapshot(supervisor: &ReplicaSupervisor) -> io::Result<File> {
     let name = &supervisor.chain;
     let (answer, file) = oneshot::channel();
     if !supervisor.has_replica() {

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_chain::{Config, Driver, DriverConfig, End, Message};
+use quorate_chain::{ChainDriver, Config, DriverConfig, End, Message};
 use quorate_contracts::{Feature, Incarnation, NodeId, Time, WireFormat};
 use quorate_storage::StorageOptions;
 use quorate_views::LeaseTerms;
@@ -33,7 +33,7 @@ use quorate_runtime::members::passing;
 use quorate_runtime::members::{
     Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane,
 };
-use quorate_runtime::net::child::{Link, into_channel};
+use quorate_runtime::net::child::{ChildSocket, into_channel};
 use quorate_runtime::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
 };
@@ -78,7 +78,7 @@ pub(crate) fn run_replica(
 ) -> io::Result<()> {
     fit_allocator_to_limits();
     local_runtime(name.name)?.block_on(async {
-        let node = Rc::new(Link::new(standard_input()?)?);
+        let node = Rc::new(ChildSocket::new(standard_input()?)?);
         let result = tokio::select! {
             result = spawn_local(run(name, node.clone(), adapter)) => {
                 result.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())))
@@ -97,7 +97,7 @@ fn standard_input() -> io::Result<OwnedFd> {
 
 async fn run(
     mut name: ChainName,
-    node: Rc<Link>,
+    node: Rc<ChildSocket>,
     adapter: fn(ReplicaContext) -> io::Result<RedisAdapter>,
 ) -> io::Result<()> {
     let (commands, receiver) = Commands::new();
@@ -155,7 +155,7 @@ async fn run(
         start,
     };
     let mut process =
-        ReplicaProcess::new(Driver::start(config, env)?, commands, receiver, member_tls)?;
+        ReplicaProcess::new(ChainDriver::start(config, env)?, commands, receiver, member_tls)?;
     loop {
         match EventLoop::new(waker.clone()).run(&mut process).await? {
             End::Ahead => process = process.start_over()?,
@@ -169,7 +169,7 @@ async fn run(
     Ok(())
 }
 
-async fn receive_start(node: &Link) -> io::Result<(Start, Configurations, Vec<OwnedFd>)> {
+async fn receive_start(node: &ChildSocket) -> io::Result<(Start, Configurations, Vec<OwnedFd>)> {
     let mut tls = Configurations::default();
     loop {
         match node.receive().await {
@@ -274,7 +274,7 @@ impl Commands {
         Ok(())
     }
 
-    async fn receive_node_messages(self, node: Rc<Link>, mut tls: Configurations) {
+    async fn receive_node_messages(self, node: Rc<ChildSocket>, mut tls: Configurations) {
         while let Some((order, fds)) = node.receive().await {
             let NodeMessage::Certificates(peers) = order else {
                 self.send(Command::NodeMessage(order, fds));
@@ -307,7 +307,7 @@ impl Commands {
 
 /// The driver and its inputs.
 struct ReplicaProcess {
-    driver: Driver<Environment>,
+    driver: ChainDriver<Environment>,
     inbox: MemberEvents,
     /// The newest connection from each member.
     inbounds: BTreeMap<NodeId, Rc<Inbound>>,
@@ -327,7 +327,7 @@ struct ReplicaProcess {
 
 impl ReplicaProcess {
     fn new(
-        driver: Driver<Environment>,
+        driver: ChainDriver<Environment>,
         commands: Commands,
         receiver: mpsc::UnboundedReceiver<Command>,
         member_tls: Option<Reloadable<ServerConfig>>,
@@ -501,7 +501,7 @@ impl ReplicaProcess {
     }
 }
 
-impl event_loop::Driver for ReplicaProcess {
+impl event_loop::LoopDriver for ReplicaProcess {
     type End = io::Result<End>;
 
     fn deadline(&mut self) -> Instant {

@@ -1,4 +1,4 @@
-//! The sockets, files and clock that a chain's driver (`quorate_chain::Driver`) gets in the
+//! The sockets, files and clock that a chain's driver (`quorate_chain::ChainDriver`) gets in the
 //! replica's process.
 
 use std::cell::RefCell;
@@ -20,7 +20,7 @@ use crate::adapter::RedisAdapter;
 use quorate_redis::Server;
 use quorate_runtime::disk::RealDisk;
 use quorate_runtime::members::Members;
-use quorate_runtime::net::child::Link;
+use quorate_runtime::net::child::ChildSocket;
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_runtime::status::{ViewStatus, log_alarm, numbers};
 use quorate_runtime::threads::event_loop::Mailbox;
@@ -30,7 +30,7 @@ pub(super) struct Environment {
     pub(super) start: Start,
     pub(super) identity: Identity,
     pub(super) directory: Directory,
-    pub(super) node: Rc<Link>,
+    pub(super) node: Rc<ChildSocket>,
     pub(super) waker: Arc<Notify>,
     pub(super) members: Members,
     pub(super) adapter: RedisAdapter,

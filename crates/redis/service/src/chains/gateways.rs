@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Chain;
 use super::instances::{InstanceChains, Purpose};
 use super::protocol::NodeMessage;
-use super::supervisor::{Supervisor, Task};
+use super::supervisor::{ReplicaSupervisor, Task};
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::child::{descriptor, into_channel};
 use quorate_runtime::net::{Accepted, Channel, Detached};
@@ -75,7 +75,7 @@ impl GatewayDialler {
     }
 }
 
-impl Supervisor {
+impl ReplicaSupervisor {
     pub(super) fn accept_gateway(&self, gateway: NodeId, channel: Detached) {
         if !self.has_process() {
             return;

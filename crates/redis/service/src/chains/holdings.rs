@@ -21,12 +21,12 @@ impl Chain {
     }
 
     /// Names the chains that may lose their last replica.
-    pub(crate) fn loss_by(&self, departure: &Departure) -> Option<String> {
+    pub(crate) fn check_removal(&self, departure: &Departure) -> Option<String> {
         let mut views = Vec::new();
         self.for_each(|supervisor| {
             let view = supervisor.views.latest(&supervisor.chain).unwrap_or_default();
             views.push((supervisor.chain.clone(), view));
         });
-        quorate_chain::loss_by(departure, &views, self.supervisor.views.is_current())
+        quorate_chain::check_removal(departure, &views, self.supervisor.views.is_current())
     }
 }

@@ -11,7 +11,7 @@
 //! | file | process | what it does |
 //! | --- | --- | --- |
 //! | `mod` | node | the interface for services |
-//! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Supervisor` decides |
+//! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Lifecycle` decides |
 //! | `gateways` | node | which process accepts clients; direct clients; connections from gateways |
 //! | `proxy` | node | the replica's place in the node's event loop, where it follows the placement table |
 //! | `notices` | node | tells the other nodes that a replica is busy or has died of a command |
@@ -23,7 +23,7 @@
 //! | `certificates`, `users` | both | pass certificates and users to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
 //! | `driver` | child | the main function and the event loop |
-//! | `environment` | child | sockets, files and a clock for `quorate_chain::Driver` |
+//! | `environment` | child | sockets, files and a clock for `quorate_chain::ChainDriver` |
 //! | `watchdog` | child | tells a busy process from a dead one |
 //! | `memory`, `upkeep` | child | the memory limit; frees garbage and defragments between rounds |
 
@@ -68,7 +68,7 @@ use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::{keep_running, spawn_essential, spawn_local};
 use quorate_runtime::tls::{ClientTls, Reloadable};
-use supervisor::{Lifecycle, Supervisor, Task};
+use supervisor::{Lifecycle, ReplicaSupervisor, Task};
 
 pub(crate) use driver::{ReplicaContext, run_replica};
 pub(crate) use gateways::GatewayDialler;
@@ -174,9 +174,9 @@ impl ChainSetup {
 /// A handle to a chain's replica.
 #[derive(Clone)]
 pub(crate) struct Chain {
-    supervisor: Rc<Supervisor>,
+    supervisor: Rc<ReplicaSupervisor>,
     /// The supervisors of the named instances' chains, by their names.
-    named: Rc<RefCell<BTreeMap<String, Rc<Supervisor>>>>,
+    named: Rc<RefCell<BTreeMap<String, Rc<ReplicaSupervisor>>>>,
     backups: Connector,
     placement: PlacementWatch,
 }
@@ -199,7 +199,7 @@ impl Chain {
             replace_after: setup.limits.replace_after,
         });
         let lifecycle = Lifecycle::new(directory.is_being_deleted());
-        let supervisor = Rc::new(Supervisor {
+        let supervisor = Rc::new(ReplicaSupervisor {
             name,
             chain: name.name.into(),
             arguments: [setup.command.to_owned()].into_iter().chain(log_arguments).collect(),
@@ -264,7 +264,7 @@ impl Chain {
     }
 
     /// Calls `visit` for the service's own chain, and for those of its instances.
-    fn for_each(&self, mut visit: impl FnMut(&Supervisor)) {
+    fn for_each(&self, mut visit: impl FnMut(&ReplicaSupervisor)) {
         visit(&self.supervisor);
         self.named.borrow().values().for_each(|supervisor| visit(supervisor));
     }

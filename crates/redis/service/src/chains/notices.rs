@@ -6,7 +6,7 @@ use quorate_contracts::{GroupId, NodeId, WireFormat, wire_format};
 use quorate_roster::Placement;
 
 use super::protocol::{MemberNotice, NodeMessage};
-use super::supervisor::{Supervisor, Task};
+use super::supervisor::{ReplicaSupervisor, Task};
 use quorate_runtime::groups::Shared;
 use quorate_runtime::members::Link;
 
@@ -20,7 +20,7 @@ wire_format!(struct InstanceNotice { chain, notice });
 
 /// The connections on which one chain's notices travel.
 pub(super) struct Notices<'a> {
-    pub(super) supervisor: &'a Supervisor,
+    pub(super) supervisor: &'a ReplicaSupervisor,
     pub(super) group: GroupId,
     pub(super) link: &'a Link,
     pub(super) shared: &'a Shared,
@@ -44,7 +44,7 @@ impl Notices<'_> {
     }
 
     fn send(&self, receivers: Vec<(NodeId, Path)>, notice: MemberNotice) {
-        let Supervisor { name, chain, .. } = self.supervisor;
+        let ReplicaSupervisor { name, chain, .. } = self.supervisor;
         match chain == name.name {
             true => self.send_all(receivers, &notice),
             false => self.send_all(receivers, &InstanceNotice { chain: chain.clone(), notice }),

@@ -13,7 +13,7 @@ use quorate_roster::{GroupRow, Placement, Replicas, TableEdit};
 
 use super::notices::Notices;
 use super::protocol::MemberNotice;
-use super::supervisor::{Supervisor, Task};
+use super::supervisor::{ReplicaSupervisor, Task};
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::groups::{Administered, Shared};
 use quorate_runtime::members::{Link, LinkEvent, PlacementWatch};
@@ -22,7 +22,7 @@ use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::spawn_essential;
 
 pub(super) struct Proxy {
-    supervisor: Rc<Supervisor>,
+    supervisor: Rc<ReplicaSupervisor>,
     link: Link,
     placement: PlacementWatch,
     membership: MembershipHandle,
@@ -31,7 +31,11 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    pub(super) fn new(node: &StartContext<'_>, supervisor: Rc<Supervisor>, link: Link) -> Self {
+    pub(super) fn new(
+        node: &StartContext<'_>,
+        supervisor: Rc<ReplicaSupervisor>,
+        link: Link,
+    ) -> Self {
         let placement = node.placement.clone();
         let membership = node.membership.clone();
         Self { supervisor, link, placement, membership, is_editing: Rc::default() }
@@ -77,14 +81,14 @@ impl Proxy {
     }
 
     fn follow_table(&self, now: Time, placement: &Placement, shared: &Shared) {
-        let Supervisor { placer, directory, .. } = &*self.supervisor;
+        let ReplicaSupervisor { placer, directory, .. } = &*self.supervisor;
         let view = self.supervisor.view();
         placer.borrow_mut().follow(now, placement, view.as_ref(), || directory.exists());
         pass_decisions(&self.supervisor, placement, shared);
     }
 
     fn plan(&self, now: Time, placement: &Placement, shared: &Shared) {
-        let Supervisor { name, views, placer, .. } = &*self.supervisor;
+        let ReplicaSupervisor { name, views, placer, .. } = &*self.supervisor;
         placer.borrow_mut().set_replace_after(self.supervisor.limits.borrow().replace_after);
         let view = views.latest(name.name);
         let views = ViewKnowledge { view: view.as_ref(), is_current: views.is_current() };
@@ -134,7 +138,11 @@ impl Proxy {
 }
 
 /// Passes what a chain's placer has decided to its process, with the addresses of its peers.
-pub(super) fn pass_decisions(supervisor: &Supervisor, placement: &Placement, shared: &Shared) {
+pub(super) fn pass_decisions(
+    supervisor: &ReplicaSupervisor,
+    placement: &Placement,
+    shared: &Shared,
+) {
     let mut members = shared.members.addresses();
     if let Some(peers) = supervisor.placer.borrow().peers() {
         let find = |it: &NodeId| Some((*it, members.get(it).or(address(placement, *it))?.clone()));

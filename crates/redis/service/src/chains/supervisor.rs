@@ -1,6 +1,6 @@
 //! Runs a replica's process while the replica is placed on this node or has files here. Passes its
 //! messages on, restarts it when it ends, and deletes its files once it has left for good. The decisions
-//! are those of `quorate_chain::Supervisor`.
+//! are those of `quorate_chain::Lifecycle`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,9 +12,9 @@ use std::process::ExitStatus;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(super) use quorate_chain::Supervisor as Lifecycle;
+pub(super) use quorate_chain::Lifecycle;
 use quorate_chain::{
-    Assignment, Deletion, Exit, Needs, Placer, PlacerConfig, SupervisorAction, Verdict,
+    Assignment, Deletion, Exit, LifecycleAction, Needs, Placer, PlacerConfig, Verdict,
 };
 use quorate_contracts::NodeId;
 use quorate_node::clock::{Reading, Source};
@@ -33,7 +33,7 @@ use super::{
 };
 use quorate_runtime::cluster::views::ViewService;
 use quorate_runtime::members::LinkEvent;
-use quorate_runtime::net::child::{Link, socket_pair};
+use quorate_runtime::net::child::{ChildSocket, socket_pair};
 use quorate_runtime::net::{Accepted, Port};
 use quorate_runtime::os::{MemoryUse, boot_clock, cluster_time, cpu_ms_of};
 use quorate_runtime::status::NodeStatus;
@@ -53,7 +53,7 @@ pub(super) enum Task {
     Link(LinkEvent),
 }
 
-pub(super) struct Supervisor {
+pub(super) struct ReplicaSupervisor {
     /// The chain of the service, and the name of this chain's view. They differ for a named instance.
     pub(super) name: ChainName,
     pub(super) chain: String,
@@ -105,7 +105,7 @@ pub(super) struct State {
     connections: BTreeMap<NodeId, Vec<Rc<OwnedFd>>>,
     backups: BTreeMap<u64, SnapshotRequest>,
     last_backup: u64,
-    link: Option<Rc<Link>>,
+    link: Option<Rc<ChildSocket>>,
     process: ProcessStatus,
     /// The CPU time of all earlier processes and of the current one, as last read.
     cpu_ms: (u64, u64),
@@ -118,7 +118,7 @@ struct Ended {
     operation: Option<Operation>,
 }
 
-impl Supervisor {
+impl ReplicaSupervisor {
     /// Creates the supervisor of a named instance's chain. It gets what all processes of the node are
     /// told from this one, which is that of the service's own chain.
     pub(super) fn sibling(
@@ -401,21 +401,21 @@ impl Supervisor {
         }
         loop {
             match self.next_action() {
-                SupervisorAction::Idle => self.wait_until_needed().await,
-                SupervisorAction::Start => self.start_and_watch().await,
-                SupervisorAction::Watch => {
+                LifecycleAction::Idle => self.wait_until_needed().await,
+                LifecycleAction::Start => self.start_and_watch().await,
+                LifecycleAction::Watch => {
                     unreachable!("a process is reaped before the next chore")
                 }
-                SupervisorAction::Pause { until, is_long } => {
+                LifecycleAction::Pause { until, is_long } => {
                     self.pause(until.since(boot_clock()), is_long).await
                 }
-                SupervisorAction::Delete(deletion) => self.delete_files(deletion).await,
-                SupervisorAction::Exit => return,
+                LifecycleAction::Delete(deletion) => self.delete_files(deletion).await,
+                LifecycleAction::Exit => return,
             }
         }
     }
 
-    fn next_action(&self) -> SupervisorAction {
+    fn next_action(&self) -> LifecycleAction {
         let must_run = self.placer.borrow().must_run();
         self.lifecycle
             .borrow()
@@ -455,7 +455,7 @@ impl Supervisor {
                 clients.spawn_local(async { port?.wait_for_client().await });
             }
         }
-        while self.next_action() == SupervisorAction::Idle
+        while self.next_action() == LifecycleAction::Idle
             && self.state.borrow().shares_ports == shares_ports
         {
             tokio::select! {
@@ -483,7 +483,7 @@ impl Supervisor {
     async fn run_process(&self) -> io::Result<Ended> {
         let (own, theirs) = socket_pair()?;
         let marker = MarkerFile::create()?;
-        let link = Rc::new(Link::new(own)?);
+        let link = Rc::new(ChildSocket::new(own)?);
         let memory = Rc::new(marker.share()?);
         // This path works even after an upgrade has replaced the program's file.
         let mut command = Command::new("/proc/self/exe");
@@ -513,7 +513,7 @@ impl Supervisor {
     }
 
     /// Tells a new process all that it needs.
-    fn introduce(&self, link: Rc<Link>, marker: Rc<OwnedFd>, pid: Option<u32>) {
+    fn introduce(&self, link: Rc<ChildSocket>, marker: Rc<OwnedFd>, pid: Option<u32>) {
         let accepts = self.accepts();
         let mut state = self.state.borrow_mut();
         state.is_restart_planned = false;

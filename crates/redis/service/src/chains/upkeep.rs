@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_chain::Driver;
+use quorate_chain::ChainDriver;
 use quorate_contracts::Time;
 
 use super::environment::Environment;
@@ -25,7 +25,7 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    pub(super) fn run(&mut self, now: Time, driver: &mut Driver<Environment>) {
+    pub(super) fn run(&mut self, now: Time, driver: &mut ChainDriver<Environment>) {
         if self.measure_at <= now {
             self.measure_at = now + MEASURE_EVERY;
             self.measure(now, driver);
@@ -42,7 +42,7 @@ impl Upkeep {
         self.continue_at = None;
     }
 
-    fn measure(&mut self, now: Time, driver: &mut Driver<Environment>) {
+    fn measure(&mut self, now: Time, driver: &mut ChainDriver<Environment>) {
         let status = driver.replica().status();
         let data_bytes = RedisAdapter::data_bytes(driver.replica());
         let has_garbage = RedisAdapter::reclaim(driver.replica());
@@ -63,7 +63,7 @@ impl Upkeep {
     }
 
     /// Returns whether there may be more to do.
-    fn step(&mut self, now: Time, driver: &mut Driver<Environment>) -> bool {
+    fn step(&mut self, now: Time, driver: &mut ChainDriver<Environment>) -> bool {
         if RedisAdapter::reclaim(driver.replica()) {
             return true;
         }

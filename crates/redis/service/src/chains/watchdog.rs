@@ -89,7 +89,7 @@ impl Activity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_runtime::net::child::{Link, socket_pair};
+    use quorate_runtime::net::child::{ChildSocket, socket_pair};
 
     #[test]
     fn a_threads_state_and_time_are_read() {
@@ -101,7 +101,7 @@ mod tests {
     #[tokio::test]
     async fn a_round_that_sleeps_is_reported_as_not_working() {
         let (node, child) = socket_pair().unwrap();
-        let node = Link::new(node).unwrap();
+        let node = ChildSocket::new(node).unwrap();
         let watchdog = Watchdog::start(child).unwrap();
         watchdog.begin_round();
         for expected in (1..).map(|ticks| ticks * TICK_MS) {

@@ -43,7 +43,7 @@ const LEAVE_AGAIN: Duration = Duration::from_millis(50);
 /// sockets.
 const WAKES_MAX: usize = 4;
 
-/// The settings of a [`Driver`].
+/// The settings of a [`ChainDriver`].
 #[derive(Clone, Copy, Debug)]
 pub struct DriverConfig {
     /// The name of the chain's view.
@@ -65,14 +65,14 @@ pub struct DriverConfig {
 pub enum End {
     /// The graceful shutdown is complete.
     Stopped,
-    /// The replica has writes that the chain has lost, or a state that a majority contradicts. Call [`Driver::start_over`].
+    /// The replica has writes that the chain has lost, or a state that a majority contradicts. Call [`ChainDriver::start_over`].
     Ahead,
     /// The replica is placed on another node and has left the chain. Delete its files.
     Retired,
 }
 
 /// A replica, its log and its lease.
-pub struct Driver<E: ChainEnvironment> {
+pub struct ChainDriver<E: ChainEnvironment> {
     config: DriverConfig,
     process: GatedProcess<LeasedReplica<E::Service>>,
     sink: Sink<E>,
@@ -102,7 +102,7 @@ struct Sink<E: ChainEnvironment> {
     repeats: Repeats,
 }
 
-impl<E: ChainEnvironment> Driver<E> {
+impl<E: ChainEnvironment> ChainDriver<E> {
     /// Recovers a replica from its directory.
     pub fn start(config: DriverConfig, mut env: E) -> io::Result<Self> {
         let (log, incarnation, recovered) = LogStore::open(&config, &mut env)?;

@@ -2,11 +2,11 @@
 
 use quorate_contracts::{Input, Time};
 
-use super::{ChainEnvironment, Driver, LEAVE_AGAIN, STOP_TIMEOUT, Stopping};
+use super::{ChainDriver, ChainEnvironment, LEAVE_AGAIN, STOP_TIMEOUT, Stopping};
 use crate::leased_replica::LeasedRequest;
 use crate::{Assignment, ChainRequest, Reason};
 
-impl<E: ChainEnvironment> Driver<E> {
+impl<E: ChainEnvironment> ChainDriver<E> {
     /// Tells the replica what the placement table says. Call this before the first update. A round
     /// must follow.
     pub fn assign(&mut self, now: Time, assignment: Option<Assignment>) {

@@ -34,7 +34,7 @@ pub fn lacks_replica(is_serving: Option<bool>, missing: &[NodeId]) -> bool {
 
 /// Names the chains that may lose their last replica. A chain that serves drops a failed member
 /// within seconds. So one that still lists such a member is down, and may need that member's disk.
-pub fn loss_by(
+pub fn check_removal(
     departure: &Departure,
     views: &[(String, View)],
     is_current: bool,

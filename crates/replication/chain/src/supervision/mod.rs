@@ -16,7 +16,7 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 
-pub use holdings::{lacks_replica, loss_by};
+pub use holdings::{check_removal, lacks_replica};
 pub use notices::Path;
 pub use placer::{ChainRoute, Placer, PlacerConfig, ViewKnowledge};
-pub use supervisor::{Deletion, Exit, Needs, Supervisor, SupervisorAction, Verdict};
+pub use supervisor::{Deletion, Exit, Lifecycle, LifecycleAction, Needs, Verdict};

@@ -23,12 +23,12 @@ pub struct Needs {
 
 /// What the node must do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SupervisorAction {
+pub enum LifecycleAction {
     /// Wait until the [`Needs`] change.
     Idle,
-    /// Start a process, and call [`Supervisor::started`].
+    /// Start a process, and call [`Lifecycle::started`].
     Start,
-    /// Watch the process, and call [`Supervisor::ended`] once it has been reaped.
+    /// Watch the process, and call [`Lifecycle::ended`] once it has been reaped.
     Watch,
     /// Wait before the next start.
     Pause {
@@ -37,7 +37,7 @@ pub enum SupervisorAction {
         /// Whether to disconnect the clients that arrive meanwhile.
         is_long: bool,
     },
-    /// Delete files, and call [`Supervisor::deleted`].
+    /// Delete files, and call [`Lifecycle::deleted`].
     Delete(Deletion),
     /// The node can stop.
     Exit,
@@ -95,14 +95,14 @@ enum Phase {
 
 /// Supervises the process of one replica.
 #[derive(Debug)]
-pub struct Supervisor {
+pub struct Lifecycle {
     phase: Phase,
     /// The delay after the next process, unless that one is healthy.
     next_delay: Duration,
     is_stopping: bool,
 }
 
-impl Supervisor {
+impl Lifecycle {
     /// Creates the supervisor of a node that has just started.
     pub fn new(has_leftovers: bool) -> Self {
         let phase = if has_leftovers { Phase::Deleting(Deletion::Leftovers) } else { Phase::Down };
@@ -110,16 +110,16 @@ impl Supervisor {
     }
 
     /// Returns what the node must do now.
-    pub fn next_action(&self, now: Time, needs: Needs) -> SupervisorAction {
+    pub fn next_action(&self, now: Time, needs: Needs) -> LifecycleAction {
         match self.phase {
-            Phase::Running { .. } => SupervisorAction::Watch,
-            Phase::Deleting(deletion) => SupervisorAction::Delete(deletion),
-            _ if self.is_stopping => SupervisorAction::Exit,
+            Phase::Running { .. } => LifecycleAction::Watch,
+            Phase::Deleting(deletion) => LifecycleAction::Delete(deletion),
+            _ if self.is_stopping => LifecycleAction::Exit,
             Phase::Pausing { since, delay } if now < since + delay => {
-                SupervisorAction::Pause { until: since + delay, is_long: delay >= LONG_DELAY }
+                LifecycleAction::Pause { until: since + delay, is_long: delay >= LONG_DELAY }
             }
-            _ if needs.must_run || needs.has_files => SupervisorAction::Start,
-            _ => SupervisorAction::Idle,
+            _ if needs.must_run || needs.has_files => LifecycleAction::Start,
+            _ => LifecycleAction::Idle,
         }
     }
 

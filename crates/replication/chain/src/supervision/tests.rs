@@ -40,10 +40,10 @@ fn placer(node: u64) -> Placer {
 
 #[test]
 fn the_delay_doubles_up_to_ten_seconds_and_ends_with_a_healthy_process() {
-    let mut supervisor = Supervisor::new(false);
+    let mut supervisor = Lifecycle::new(false);
     let mut now = Time::ZERO;
     let mut run = |uptime: Duration, is_serving| {
-        assert_eq!(supervisor.next_action(now, PLACED), SupervisorAction::Start);
+        assert_eq!(supervisor.next_action(now, PLACED), LifecycleAction::Start);
         supervisor.started(now);
         supervisor.set_serving(is_serving);
         let delay = supervisor.ended(now + uptime, Exit::Failed);
@@ -58,17 +58,17 @@ fn the_delay_doubles_up_to_ten_seconds_and_ends_with_a_healthy_process() {
 
 #[test]
 fn a_node_that_stops_finishes_a_deletion_but_not_a_pause() {
-    let mut supervisor = Supervisor::new(false);
+    let mut supervisor = Lifecycle::new(false);
     supervisor.started(Time::ZERO);
     supervisor.stop();
-    assert_eq!(supervisor.next_action(Time::ZERO, PLACED), SupervisorAction::Watch);
+    assert_eq!(supervisor.next_action(Time::ZERO, PLACED), LifecycleAction::Watch);
     supervisor.ended(Time::ZERO, Exit::Retired);
     assert_eq!(
         supervisor.next_action(Time::ZERO, PLACED),
-        SupervisorAction::Delete(Deletion::Replica)
+        LifecycleAction::Delete(Deletion::Replica)
     );
     supervisor.deleted(Time::ZERO, false);
-    assert_eq!(supervisor.next_action(Time::ZERO, PLACED), SupervisorAction::Exit);
+    assert_eq!(supervisor.next_action(Time::ZERO, PLACED), LifecycleAction::Exit);
 }
 
 #[test]

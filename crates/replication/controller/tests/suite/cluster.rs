@@ -10,7 +10,7 @@ use quorate_contracts::{
 use quorate_controller::{Controller, Policy, Report, RunId, Step, Survey, View};
 use quorate_roster::{
     Change, Edit, List, Member, NotChanged, Placement, RecordEdit, Records, Registrar,
-    RegistrarRequest, Registration, Registry, Roster, TableEdit, Ticket,
+    RegistrarRequest, Registration, Roster, SystemState, TableEdit, Ticket,
 };
 
 pub(crate) const LEVEL: u32 = 7;
@@ -26,7 +26,7 @@ fn founders() -> List {
 /// Voters 1 to 3 and workers 4 to 6, as leader 1 sees them. All are well. Nodes 1 and 4 are in one
 /// rack, 2 and 5 in another, and 3 and 6 in a third.
 pub(crate) struct Cluster {
-    registry: Registry,
+    registry: SystemState,
     index: u64,
     pub(crate) id: u64,
     pub(crate) unix_s: u64,
@@ -49,7 +49,7 @@ impl Cluster {
             ..Report::default()
         };
         let mut cluster = Self {
-            registry: Registry::default(),
+            registry: SystemState::default(),
             index: 0,
             id: 7,
             unix_s: 1_000_000,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_contracts::{BadSnapshot, WireFormat, wire_format};
 
-use crate::pages::page::{Address, Link};
+use crate::pages::page::{Address, PageRef};
 use crate::pages::pool::Durability;
 use crate::pages::segments::Segment;
 use crate::pages::tree::Tree;
@@ -101,7 +101,7 @@ impl Store {
             store.pager.segments.by_id.insert(id, Segment { bytes, live_bytes, _pin });
         }
         for Table { root, height, totals } in manifest.tables {
-            store.trees.push(Tree { root: Link::Stored(root), height, totals });
+            store.trees.push(Tree { root: PageRef::Stored(root), height, totals });
         }
         pool.check_suspect(|id| store.pager.segments.contains(id)).map_err(io::Error::other)?;
         store.opened_checkpoint().publish();

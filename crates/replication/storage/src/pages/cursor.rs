@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::pages::page::{Link, Page};
+use crate::pages::page::{Page, PageRef};
 use crate::pages::{ReadError, Store};
 
 /// A row. It keeps its page in memory, so a change of that page must copy it.
@@ -56,7 +56,7 @@ impl Cursor {
         Ok(None)
     }
 
-    fn descend(&mut self, store: &Store, root: &Link, start: &[u8]) -> Result<(), ReadError> {
+    fn descend(&mut self, store: &Store, root: &PageRef, start: &[u8]) -> Result<(), ReadError> {
         let mut page = store.pager.page(root)?;
         while !page.is_leaf() {
             let index = page.child_for(start);

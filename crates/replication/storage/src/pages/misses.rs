@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use crate::pages::Store;
-use crate::pages::page::{Address, Link};
+use crate::pages::page::{Address, PageRef};
 
 /// A prefetch gives up after this many pages for one item. Applying the item loads the rest.
 const ROUNDS_MAX: usize = 16;
@@ -52,7 +52,7 @@ impl Store {
             });
             for Miss(address) in misses {
                 // The next read of a damaged page reports it.
-                _ = self.pager.page(&Link::Stored(address));
+                _ = self.pager.page(&PageRef::Stored(address));
             }
         }
     }

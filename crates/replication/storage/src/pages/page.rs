@@ -28,7 +28,7 @@ wire_format!(struct Address { segment, offset, length, checksum });
 
 /// A reference to a page. The parent of a dirty page is dirty too.
 #[derive(Clone)]
-pub(crate) enum Link {
+pub(crate) enum PageRef {
     Stored(Address),
     Dirty(Arc<Page>),
 }
@@ -38,10 +38,10 @@ pub(crate) struct Page {
     /// In a branch, each key is the lower bound of a child, and the values are empty.
     pub(crate) rows: PackedRows,
     /// A leaf has none.
-    pub(crate) children: Vec<Link>,
+    pub(crate) children: Vec<PageRef>,
 }
 
-impl Link {
+impl PageRef {
     pub(crate) fn address(&self) -> Option<Address> {
         if let Self::Stored(address) = self { Some(*address) } else { None }
     }
@@ -61,19 +61,19 @@ impl Page {
         self.rows.find(key).unwrap_or_else(|after| after.saturating_sub(1))
     }
 
-    pub(crate) fn insert_child(&mut self, index: usize, bound: &[u8], child: Link) {
+    pub(crate) fn insert_child(&mut self, index: usize, bound: &[u8], child: PageRef) {
         self.rows.insert(index, (bound, &[]));
         self.children.reserve_exact(1);
         self.children.insert(index, child);
     }
 
-    pub(crate) fn remove_child(&mut self, index: usize) -> Link {
+    pub(crate) fn remove_child(&mut self, index: usize) -> PageRef {
         self.rows.remove(index);
         self.children.remove(index)
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.rows.bytes() + size_of::<Link>() * self.children.len()
+        OVERHEAD_BYTES + self.rows.bytes() + size_of::<PageRef>() * self.children.len()
     }
 
     pub(crate) fn is_overfull(&self, page_bytes: usize) -> bool {
@@ -131,7 +131,7 @@ impl Page {
             rest.split_at_checked(ADDRESS_BYTES * u32::from_le_bytes(*count) as usize)?;
         let children = addresses.as_chunks().0.as_chunks().0.iter().map(|words| {
             let [segment, offset, length, checksum] = words.map(u32::from_le_bytes);
-            Link::Stored(Address { segment, offset, length, checksum })
+            PageRef::Stored(Address { segment, offset, length, checksum })
         });
         Some(Self { rows: PackedRows::decode(rows)?, children: children.collect() })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::pages::page::{Address, Link, Page};
+use crate::pages::page::{Address, Page, PageRef};
 use crate::pages::segments::Segments;
 use crate::pages::{Options, Pool, ReadError};
 
@@ -31,10 +31,10 @@ impl Pager {
         self.pool.as_ref().expect("only a store with a pool has stored pages")
     }
 
-    pub(crate) fn page(&self, link: &Link) -> Result<Arc<Page>, ReadError> {
+    pub(crate) fn page(&self, link: &PageRef) -> Result<Arc<Page>, ReadError> {
         match link {
-            Link::Dirty(page) => Ok(page.clone()),
-            Link::Stored(at) => self.pool().cached(*at).map_or_else(|| self.load(*at), Ok),
+            PageRef::Dirty(page) => Ok(page.clone()),
+            PageRef::Stored(at) => self.pool().cached(*at).map_or_else(|| self.load(*at), Ok),
         }
     }
 
@@ -50,14 +50,14 @@ impl Pager {
     /// Makes a page dirty, and changes it. It is copied first if another store shares it.
     pub(crate) fn change<T>(
         &mut self,
-        link: &mut Link,
+        link: &mut PageRef,
         change: impl FnOnce(&mut Self, &mut Page) -> T,
     ) -> T {
-        if let Link::Stored(address) = *link {
+        if let PageRef::Stored(address) = *link {
             let page = self.release(address);
             *link = self.add(page);
         }
-        let Link::Dirty(page) = link else { unreachable!("the page was made dirty") };
+        let PageRef::Dirty(page) = link else { unreachable!("the page was made dirty") };
         let page = Arc::make_mut(page);
         self.dirty_bytes -= page.memory_bytes();
         let result = change(self, page);
@@ -66,17 +66,17 @@ impl Pager {
     }
 
     /// Counts a page that joins a tree.
-    pub(crate) fn add(&mut self, page: Arc<Page>) -> Link {
+    pub(crate) fn add(&mut self, page: Arc<Page>) -> PageRef {
         self.dirty_bytes += page.memory_bytes();
         self.trim_cache();
-        Link::Dirty(page)
+        PageRef::Dirty(page)
     }
 
     /// Returns a page that leaves its tree.
-    pub(crate) fn take(&mut self, link: Link) -> Arc<Page> {
+    pub(crate) fn take(&mut self, link: PageRef) -> Arc<Page> {
         match link {
-            Link::Stored(address) => self.release(address),
-            Link::Dirty(page) => {
+            PageRef::Stored(address) => self.release(address),
+            PageRef::Dirty(page) => {
                 self.dirty_bytes -= page.memory_bytes();
                 page
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use crate::pages::page::{Address, Link, Page};
+use crate::pages::page::{Address, Page, PageRef};
 use crate::pages::pool::Pin;
 use crate::pages::{Pool, SegmentId};
 
@@ -59,7 +59,7 @@ impl Segments {
     }
 
     /// Writes all dirty pages, and returns the new roots. After a failure, the old ones remain valid.
-    pub(crate) fn write(&mut self, pool: &Pool, roots: &[Link]) -> io::Result<Vec<Link>> {
+    pub(crate) fn write(&mut self, pool: &Pool, roots: &[PageRef]) -> io::Result<Vec<PageRef>> {
         let segments = Self { open: self.open.take(), ..self.clone() };
         let mut writer = Writer { pool, segments, buffer: Vec::new(), written: Vec::new() };
         let roots = writer.write_all(roots)?;
@@ -79,19 +79,19 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn write_all(&mut self, links: &[Link]) -> io::Result<Vec<Link>> {
+    fn write_all(&mut self, links: &[PageRef]) -> io::Result<Vec<PageRef>> {
         let mut stored = Vec::with_capacity(links.len());
         for link in links {
-            stored.push(Link::Stored(self.write_tree(link)?));
+            stored.push(PageRef::Stored(self.write_tree(link)?));
         }
         Ok(stored)
     }
 
-    fn write_tree(&mut self, link: &Link) -> io::Result<Address> {
+    fn write_tree(&mut self, link: &PageRef) -> io::Result<Address> {
         match link {
-            Link::Stored(address) => Ok(*address),
-            Link::Dirty(leaf) if leaf.is_leaf() => self.write_page(leaf.clone()),
-            Link::Dirty(branch) => {
+            PageRef::Stored(address) => Ok(*address),
+            PageRef::Dirty(leaf) if leaf.is_leaf() => self.write_page(leaf.clone()),
+            PageRef::Dirty(branch) => {
                 let children = self.write_all(&branch.children)?;
                 self.write_page(Arc::new(Page { rows: branch.rows.clone(), children }))
             }

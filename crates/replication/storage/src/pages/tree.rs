@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use crate::pages::Totals;
 use crate::pages::packed::{PackedRows, Pair};
-use crate::pages::page::{Address, Link, Page};
+use crate::pages::page::{Address, Page, PageRef};
 use crate::pages::pager::{Pager, or_panic};
 
 #[derive(Clone)]
 pub(crate) struct Tree {
-    pub(crate) root: Link,
+    pub(crate) root: PageRef,
     /// The number of branches on the path to a leaf.
     pub(crate) height: u32,
     pub(crate) totals: Totals,
@@ -18,7 +18,7 @@ pub(crate) struct Tree {
 /// What a changed page needs from its parent.
 enum Imbalance {
     /// A place for its upper part, which begins at this key.
-    Split(Vec<u8>, Link),
+    Split(Vec<u8>, PageRef),
     Sparse,
 }
 
@@ -90,7 +90,7 @@ impl Tree {
         }
     }
 
-    fn grow(&mut self, pager: &mut Pager, bound: &[u8], upper: Link) {
+    fn grow(&mut self, pager: &mut Pager, bound: &[u8], upper: PageRef) {
         let mut root = Page::default();
         root.insert_child(0, &[], self.root.clone());
         root.insert_child(1, bound, upper);
@@ -99,7 +99,7 @@ impl Tree {
     }
 
     fn shrink(&mut self, pager: &mut Pager) {
-        if matches!(&self.root, Link::Dirty(root) if root.children.len() == 1) {
+        if matches!(&self.root, PageRef::Dirty(root) if root.children.len() == 1) {
             self.root = pager.take(self.root.clone()).children[0].clone();
             self.height -= 1;
         }
@@ -108,13 +108,13 @@ impl Tree {
 
 pub(crate) fn get<T>(
     pager: &Pager,
-    link: &Link,
+    link: &PageRef,
     key: &[u8],
     read: impl FnOnce(&[u8]) -> T,
 ) -> Option<T> {
     let page = match link {
-        Link::Dirty(page) => page,
-        Link::Stored(_) => &or_panic(pager.page(link)),
+        PageRef::Dirty(page) => page,
+        PageRef::Stored(_) => &or_panic(pager.page(link)),
     };
     match page.is_leaf() {
         true => page.rows.find(key).ok().map(|index| read(page.rows.row(index).1)),
@@ -125,7 +125,7 @@ pub(crate) fn get<T>(
 /// Changes the leaf that covers a key, and rebalances the pages below `link`.
 fn edit_leaf(
     pager: &mut Pager,
-    link: &mut Link,
+    link: &mut PageRef,
     key: &[u8],
     edit: &mut dyn FnMut(&mut PackedRows),
 ) -> Option<Imbalance> {

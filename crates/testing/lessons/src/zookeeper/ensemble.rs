@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use quorate_contracts::{NodeId, RequestId};
 use quorate_sim::WorldOptions;
-use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op};
-use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, Server, ServerConfig};
-use quorate_zk::tree::{Tree, anyone};
-use quorate_zk::wire::{
+use quorate_zookeeper::command::{AclEntry, CreateMode, ErrorCode, Op};
+use quorate_zookeeper::server::{ClientReply, ClientRequest, ConnectionId, Server, ServerConfig};
+use quorate_zookeeper::tree::{Tree, anyone};
+use quorate_zookeeper::wire::{
     ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode, xid,
 };
 

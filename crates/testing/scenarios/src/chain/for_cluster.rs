@@ -117,7 +117,10 @@ mod tests {
                 let leaving = leaving.map(NodeId).collect();
                 let staying = &cluster.ids().into_iter().collect() - &leaving;
                 let departure = Departure { leaving, down: [].into(), staying };
-                assert_eq!(workload.loss_by(cluster, NodeId(2), &departure).is_some(), is_loss);
+                assert_eq!(
+                    workload.check_removal(cluster, NodeId(2), &departure).is_some(),
+                    is_loss
+                );
             }
             assert_eq!(
                 cluster.ids().into_iter().find_map(|it| workload.shortfall(cluster, it)),

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use quorate_chain::{Assignment, Driver, End, Recovery, Replica};
+use quorate_chain::{Assignment, ChainDriver, End, Recovery, Replica};
 use quorate_contracts::{NodeId, Time};
 use quorate_views::{SharedLease, ViewServerRequest, ViewUpdate};
 
@@ -78,7 +78,7 @@ pub(super) struct Node<C: ChainClients> {
 struct Slot<C: ChainClients> {
     volume: SharedVolume,
     /// The driver, or the error that ended it, if any.
-    driver: Result<Driver<Machine<C>>, Option<io::Error>>,
+    driver: Result<ChainDriver<Machine<C>>, Option<io::Error>>,
     hold: Hold,
     updates: Vec<ViewUpdate>,
     messages: Vec<(NodeId, MessageOf<C>)>,
@@ -127,14 +127,14 @@ impl<C: ChainClients> Node<C> {
         let volume = self.slots[chain].volume.clone();
         let config = self.setting.driver(self.id, chain);
         let machine = Machine::new(config.replica, chain, volume.clone(), self.wall_offset_ms);
-        let driver = Driver::start(config, machine).map_err(Some);
+        let driver = ChainDriver::start(config, machine).map_err(Some);
         self.effects.push((chain, Effect::Running(driver.is_ok())));
         self.slots[chain] = Slot { driver, ..Slot::idle(volume) };
     }
 
     /// A chain's replica, unless it has ended.
     pub(super) fn replica(&self, chain: usize) -> Option<&Replica<C::Service>> {
-        self.slots[chain].driver.as_ref().ok().map(Driver::replica)
+        self.slots[chain].driver.as_ref().ok().map(ChainDriver::replica)
     }
 
     /// The error that ended a chain's replica, or kept it from starting.

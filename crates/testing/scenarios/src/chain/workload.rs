@@ -264,7 +264,12 @@ impl<C: ChainClients> Workload for Chains<C> {
         vec![("Redis replicas", count)]
     }
 
-    fn loss_by(&self, cluster: &Cluster, voter: NodeId, departure: &Departure) -> Option<String> {
+    fn check_removal(
+        &self,
+        cluster: &Cluster,
+        voter: NodeId,
+        departure: &Departure,
+    ) -> Option<String> {
         let control = self.control.as_ref()?;
         let known = self.hosts.views_at(cluster, voter);
         let view = |(chain, name): (usize, &&str)| {
@@ -272,7 +277,11 @@ impl<C: ChainClients> Workload for Chains<C> {
             Some((name.to_string(), known?.0.all().get(*name)?.clone()))
         };
         let views = Vec::from_iter(self.hosts.setting.names.iter().enumerate().filter_map(view));
-        quorate_chain::loss_by(departure, &views, known.is_some_and(|(_, is_current)| is_current))
+        quorate_chain::check_removal(
+            departure,
+            &views,
+            known.is_some_and(|(_, is_current)| is_current),
+        )
     }
 
     fn shortfall(&self, cluster: &Cluster, node: NodeId) -> Option<String> {

@@ -189,7 +189,12 @@ impl Workload for Files {
     }
 
     /// A real node waits at a read barrier. Here, a master that lags behind gives no answer.
-    fn loss_by(&self, cluster: &Cluster, voter: NodeId, departure: &Departure) -> Option<String> {
+    fn check_removal(
+        &self,
+        cluster: &Cluster,
+        voter: NodeId,
+        departure: &Departure,
+    ) -> Option<String> {
         let Departure { leaving, staying, .. } = departure.clone();
         let removal = Removal { leaving, staying };
         let master = self.site.current_master(cluster, voter).and(self.master(cluster, voter));
@@ -252,7 +257,7 @@ mod tests {
         let loss = |run: &Run, leaving: &[u64], staying: &[u64]| {
             let [leaving, staying] =
                 [leaving, staying].map(|it| it.iter().copied().map(NodeId).collect());
-            run.workload.loss_by(
+            run.workload.check_removal(
                 &run.cluster,
                 VOTER,
                 &Departure { leaving, down: [].into(), staying },

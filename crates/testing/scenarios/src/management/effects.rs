@@ -224,7 +224,7 @@ impl Site {
                 self.finish(cluster, node, AT_ONCE, done, counts);
             }
             Query::Losses(departure, done) => {
-                let losses = Vec::from_iter(self.services.loss_by(cluster, node, &departure));
+                let losses = Vec::from_iter(self.services.check_removal(cluster, node, &departure));
                 self.finish(cluster, node, AT_ONCE, done, losses);
             }
             Query::LackOfRoom(_, done) => self.finish(cluster, node, AT_ONCE, done, None),

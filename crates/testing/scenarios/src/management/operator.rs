@@ -183,7 +183,8 @@ impl Site {
         let staying = listed.filter(|it| *it != node && cluster.is_up(*it)).collect();
         let departure = Departure { leaving, down: [node].into(), staying };
         let is_safe = |voter| {
-            cluster.is_up(voter) && self.services.loss_by(cluster, voter, &departure).is_none()
+            cluster.is_up(voter)
+                && self.services.check_removal(cluster, voter, &departure).is_none()
         };
         let is_idle = |host: &super::host::Host| {
             !host.is_lost && host.process.as_ref().is_none_or(|it| it.requests.is_empty())

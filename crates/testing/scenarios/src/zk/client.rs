@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_zk::command::{AclEntry, CreateMode, Op};
-use quorate_zk::tree::{anyone, perms};
-use quorate_zk::wire::{
+use quorate_zookeeper::command::{AclEntry, CreateMode, Op};
+use quorate_zookeeper::tree::{anyone, perms};
+use quorate_zookeeper::wire::{
     ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode, xid,
 };
 
@@ -562,7 +562,8 @@ impl Client {
             input.int()?;
             input.str().map(str::to_string)
         })();
-        let path = path.map_err(|e: quorate_zk::wire::BadPacket| self.protocol_violation(&e))?;
+        let path =
+            path.map_err(|e: quorate_zookeeper::wire::BadPacket| self.protocol_violation(&e))?;
         if path == READY {
             self.ready_events += 1;
         }
@@ -608,7 +609,7 @@ impl Client {
         input: &mut JuteReader<'_>,
         history: &mut History,
     ) -> Result<(), Failure> {
-        let bad = |e: quorate_zk::wire::BadPacket| {
+        let bad = |e: quorate_zookeeper::wire::BadPacket| {
             Failure::safety("answers are well formed", e.to_string())
         };
         match asked {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_sim::{Cluster, Handle, Mailbox, Violation};
-use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, Server};
+use quorate_zookeeper::server::{ClientReply, ClientRequest, ConnectionId, Server};
 
 use super::history::ClientId;
 

@@ -2,7 +2,7 @@
 
 use quorate_contracts::GroupId;
 use quorate_sim::{Cluster, Groups, Handle};
-use quorate_zk::server::Server;
+use quorate_zookeeper::server::Server;
 
 use super::{Load, ZkWorkload};
 use crate::CHECKER_STEPS;

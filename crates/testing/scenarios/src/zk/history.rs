@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_zk::command::Stat;
-use quorate_zk::tree::Tree;
+use quorate_zookeeper::command::Stat;
+use quorate_zookeeper::tree::Tree;
 
 use super::recorder::Recorder;
 use crate::Failure;
@@ -206,7 +206,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use quorate_zk::command::Zxid;
+    use quorate_zookeeper::command::Zxid;
 
     use super::*;
     use crate::CHECKER_STEPS;

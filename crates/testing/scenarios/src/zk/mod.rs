@@ -27,8 +27,8 @@ mod workload;
 
 use quorate_contracts::{GroupId, NodeId, RequestId};
 use quorate_sim::{Groups, WorldOptions};
-use quorate_zk::server::{Server, ServerConfig};
-use quorate_zk::tree::Tree;
+use quorate_zookeeper::server::{Server, ServerConfig};
+use quorate_zookeeper::tree::Tree;
 
 use crate::faults::fault_profile::FaultProfile;
 use crate::script::{self, Keep, Script};

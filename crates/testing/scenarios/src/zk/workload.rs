@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
 use quorate_sim::{Cluster, Handle, HostEvent, Mailbox};
-use quorate_zk::server::Server;
-use quorate_zk::tree::Tree;
+use quorate_zookeeper::server::Server;
+use quorate_zookeeper::tree::Tree;
 
 use super::client::{COUNTER, Client, ClientAction, Operations};
 use super::connections::{Arrived, Connections};

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use quorate_contracts::{GroupId, NodeId, RaftService, Recovered, RequestId, Time};
 use quorate_node::{ClientAdapter, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
-use quorate_roster::{List, Registrar, Registry};
+use quorate_roster::{List, Registrar, SystemState};
 
 use crate::nodes::environment::SimEnvironment;
 use crate::nodes::invariants::Checks;
@@ -121,7 +121,7 @@ impl Groups {
         let base = founders.clone();
         let group = self.add(GroupId::SYSTEM, move |node, seed| {
             let first = RequestId::first(seed);
-            (Registry::default(), Registrar::new(node, base.clone(), first))
+            (SystemState::default(), Registrar::new(node, base.clone(), first))
         });
         self.listed = Some(Listed::new(group.clone(), founders));
         group

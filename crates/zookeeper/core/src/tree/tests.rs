@@ -11,14 +11,14 @@ use crate::command::{
 };
 
 /// A test fixture that applies one session's writes to a tree.
-struct Driver {
+struct TreeFixture {
     tree: Tree,
     index: u64,
     session: SessionId,
     sequence: u64,
 }
 
-impl Driver {
+impl TreeFixture {
     fn new() -> Self {
         let mut driver = Self { tree: Tree::new(), index: 0, session: SessionId(0), sequence: 0 };
         let body = Body::CreateSession {
@@ -138,7 +138,7 @@ impl Driver {
 fn a_snapshot_ignores_writes_made_after_it_began() {
     for seed in 0..200 {
         let mut random = Random::new(seed);
-        let mut driver = Driver::new();
+        let mut driver = TreeFixture::new();
         (0..random.below(400)).for_each(|_| driver.change(&mut random));
         let digest = driver.tree.digest();
         let znodes = driver.tree.znodes();
@@ -166,7 +166,7 @@ fn a_snapshot_ignores_writes_made_after_it_began() {
 #[test]
 fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
     const SLICE: usize = 1_000;
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     let mut sessions: Vec<_> = (0..2_000).map(|n| driver.another_session(n)).collect();
     let owned = |n: u64| {
         let identity = Identity { scheme: "digest".into(), id: format!("u{n}:hash") };
@@ -231,13 +231,13 @@ fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
 fn a_restored_tree_behaves_like_the_original() {
     for seed in 0..50 {
         let mut random = Random::new(seed);
-        let mut driver = Driver::new();
+        let mut driver = TreeFixture::new();
         (0..300).for_each(|_| driver.change(&mut random));
         driver.tree.begin_snapshot();
         let mut bytes = Vec::new();
         while driver.tree.snapshot_slice(1_000, &mut bytes) == Progress::More {}
         let tree = Tree::restore(&mut &bytes[..]).expect("it is whole");
-        let mut other = Driver {
+        let mut other = TreeFixture {
             tree,
             index: driver.index,
             session: driver.session,
@@ -255,7 +255,7 @@ fn a_restored_tree_behaves_like_the_original() {
 #[test]
 fn a_tree_is_restored_in_bounded_slices() {
     const SLICE: usize = 1_000;
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     driver.fill(5_000);
     driver.tree.begin_snapshot();
     let mut bytes = Vec::new();
@@ -276,7 +276,7 @@ fn a_tree_is_restored_in_bounded_slices() {
 #[test]
 fn a_damaged_snapshot_is_refused() {
     let mut random = Random::new(1);
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     (0..40).for_each(|_| driver.change(&mut random));
     driver.tree.begin_snapshot();
     let mut bytes = Vec::new();
@@ -294,7 +294,7 @@ fn a_damaged_snapshot_is_refused() {
 #[test]
 fn write_cost_is_independent_of_tree_size() {
     let work = |znodes| {
-        let mut driver = Driver::new();
+        let mut driver = TreeFixture::new();
         driver.fill(znodes);
         driver.most_work()
     };
@@ -308,7 +308,7 @@ fn write_cost_is_independent_of_tree_size() {
 /// overflows.
 #[test]
 fn sequence_numbers_do_not_overflow() {
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     driver.create("/p", CreateMode::Persistent);
     driver.tree.change("/p", |node| node.set_past(node.czxid, i32::MAX as u64));
     for number in ["2147483647", "2147483648"] {
@@ -321,7 +321,7 @@ fn sequence_numbers_do_not_overflow() {
 #[test]
 fn a_session_with_many_ephemeral_znodes_ends_in_slices() {
     let [mut whole, mut sliced] = [(); 2].map(|()| {
-        let mut driver = Driver::new();
+        let mut driver = TreeFixture::new();
         (0..5_000).for_each(|n| _ = driver.create(&format!("/e{n}"), CreateMode::Ephemeral));
         driver
     });
@@ -345,11 +345,11 @@ fn a_session_with_many_ephemeral_znodes_ends_in_slices() {
 #[test]
 fn free_slots_count_as_data_until_they_are_released_or_used_again() {
     const ZNODES: u64 = 30_000;
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     driver.fill(ZNODES);
     let idle_bytes = |tree: &Tree| tree.occupied_bytes() - tree.memory_bytes();
     let full_bytes = driver.tree.occupied_bytes();
-    let delete = |driver: &mut Driver, number: u64| {
+    let delete = |driver: &mut TreeFixture, number: u64| {
         driver.write(Op::Delete { path: &format!("/n{number}"), version: -1 });
     };
     (0..ZNODES).filter(|it| it % 10 > 0).for_each(|it| delete(&mut driver, it));
@@ -357,7 +357,7 @@ fn free_slots_count_as_data_until_they_are_released_or_used_again() {
     driver.fill(ZNODES);
     assert_eq!(driver.tree.occupied_bytes(), full_bytes);
 
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     driver.fill(ZNODES);
     (0..ZNODES).for_each(|it| delete(&mut driver, it));
     assert_eq!(idle_bytes(&driver.tree), 0);
@@ -371,7 +371,7 @@ fn free_slots_count_as_data_until_they_are_released_or_used_again() {
 
 #[test]
 fn the_entry_of_a_recovery_moves_zxids_to_its_time_and_keeps_sessions() {
-    let mut driver = Driver::new();
+    let mut driver = TreeFixture::new();
     driver.index += 1;
     let entry = [1, 0, 0, 0, 0, 0, 0, 0, 9, 8];
     driver.tree.apply(LogIndex(driver.index), &entry, &mut Vec::new());

@@ -1,9 +1,9 @@
 //! Tests that ACLs are enforced on every access path.
 
-use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
-use quorate_zk::server::{ClientRequest, Rights};
-use quorate_zk::tree::perms;
-use quorate_zk::wire::{ConnectResponse, JuteReader, JuteWriter, opcode};
+use quorate_zookeeper::command::{AclEntry, CreateMode, Identity, Op};
+use quorate_zookeeper::server::{ClientRequest, Rights};
+use quorate_zookeeper::tree::perms;
+use quorate_zookeeper::wire::{ConnectResponse, JuteReader, JuteWriter, opcode};
 
 use crate::bench::{Bench, Client, Received, attach_to, create, new_session, open_acl};
 

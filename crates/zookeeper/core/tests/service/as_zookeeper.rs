@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_zk::command::CreateMode;
-use quorate_zk::server::{ClientRequest, HostFacts};
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::command::CreateMode;
+use quorate_zookeeper::server::{ClientRequest, HostFacts};
+use quorate_zookeeper::wire::opcode;
 use serde_json::Value;
 
 use crate::bench::{Bench, create};
@@ -31,7 +31,7 @@ fn bench(role: &str) -> (Bench, usize) {
             |key: &str| if key.ends_with("Dir") { "/data/version-2".into() } else { "1".into() };
         config.conf = CONF.split(' ').map(|key| (key.to_string(), value(key))).collect();
         config.servers = SERVERS.to_string();
-        config.open_words = quorate_zk::server::OpenWords::named(["*"]).unwrap();
+        config.open_words = quorate_zookeeper::server::OpenWords::named(["*"]).unwrap();
     });
     let server = usize::from(role == "follower");
     for at in 0..size as usize {

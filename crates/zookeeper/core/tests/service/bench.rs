@@ -9,15 +9,15 @@ use quorate_contracts::{
     EntryId, LogIndex, NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
     StateMachine, Term, Time,
 };
-use quorate_zk::command::{AclEntry, Body, Command, CreateMode, ErrorCode, Op, Stat, Zxid};
-use quorate_zk::ensemble::Reconfiguration;
-use quorate_zk::limits::{Limit, LimitUse};
-use quorate_zk::server::{
+use quorate_zookeeper::command::{AclEntry, Body, Command, CreateMode, ErrorCode, Op, Stat, Zxid};
+use quorate_zookeeper::ensemble::Reconfiguration;
+use quorate_zookeeper::limits::{Limit, LimitUse};
+use quorate_zookeeper::server::{
     ClientReply, ClientRequest, ConnectionId, Server, ServerConfig, ServerMessage,
 };
-use quorate_zk::tree::{Tree, anyone, perms};
-use quorate_zk::wire::framing::{Frame, Framer};
-use quorate_zk::wire::{
+use quorate_zookeeper::tree::{Tree, anyone, perms};
+use quorate_zookeeper::wire::framing::{Frame, Framer};
+use quorate_zookeeper::wire::{
     ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode,
 };
 

@@ -1,9 +1,9 @@
 //! Tests that floods are refused, and that other clients are still served.
 
 use quorate_contracts::{NodeId, ServiceInput, StateMachine};
-use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
-use quorate_zk::limits::{Limit, Limits};
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::command::{AclEntry, CreateMode, Identity, Op};
+use quorate_zookeeper::limits::{Limit, Limits};
+use quorate_zookeeper::wire::opcode;
 
 use crate::bench::{Bench, Client, attach_to, create, new_session, open_acl};
 

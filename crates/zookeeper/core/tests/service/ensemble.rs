@@ -1,10 +1,10 @@
 //! Tests reconfig and the published server list.
 
-use quorate_zk::command::ErrorCode;
-use quorate_zk::ensemble::EnsembleEdit;
-use quorate_zk::server::ClientRequest;
-use quorate_zk::tree::CONFIG;
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::command::ErrorCode;
+use quorate_zookeeper::ensemble::EnsembleEdit;
+use quorate_zookeeper::server::ClientRequest;
+use quorate_zookeeper::tree::CONFIG;
+use quorate_zookeeper::wire::opcode;
 
 use crate::bench::{Bench, Client, data_of};
 

@@ -1,9 +1,9 @@
 //! Tests that a full disk on the leader makes writes fail explicitly while other requests continue.
 
 use quorate_contracts::{DiskSpace, RaftService, Refusal};
-use quorate_zk::command::{CreateMode, Op};
-use quorate_zk::server::{ClientRequest, HostFacts, Server};
-use quorate_zk::wire::{ConnectRequest, opcode};
+use quorate_zookeeper::command::{CreateMode, Op};
+use quorate_zookeeper::server::{ClientRequest, HostFacts, Server};
+use quorate_zookeeper::wire::{ConnectRequest, opcode};
 
 use crate::bench::{Bench, Client, create};
 

@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 use quorate_contracts::{Random, StateMachine, from_hex};
-use quorate_zk::wire::framing::Framer;
-use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteReader, ReplyHeader, Request, opcode};
+use quorate_zookeeper::wire::framing::Framer;
+use quorate_zookeeper::wire::{
+    ConnectRequest, ConnectResponse, JuteReader, ReplyHeader, Request, opcode,
+};
 
 use crate::bench::{Bench, Client};
 

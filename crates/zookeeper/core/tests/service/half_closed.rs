@@ -1,7 +1,7 @@
 //! Tests that every request is answered when a client half-closes its connection, as scripts using `nc` do.
 
-use quorate_zk::command::CreateMode;
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::command::CreateMode;
+use quorate_zookeeper::wire::opcode;
 
 use crate::bench::{Bench, create, new_session};
 

@@ -1,7 +1,7 @@
 //! Tests the limits that protect clients.
 
-use quorate_zk::command::CreateMode;
-use quorate_zk::wire::{JuteReader, opcode};
+use quorate_zookeeper::command::CreateMode;
+use quorate_zookeeper::wire::{JuteReader, opcode};
 
 use crate::bench::{Bench, Client, Received, create};
 

@@ -1,7 +1,7 @@
 //! Tests linearizable reads, which see all earlier acknowledged writes on any server (ZK-8).
 
-use quorate_zk::server::{ClientRequest, ConnectionId};
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::server::{ClientRequest, ConnectionId};
+use quorate_zookeeper::wire::opcode;
 
 use crate::bench::{Bench, Client, data_of};
 

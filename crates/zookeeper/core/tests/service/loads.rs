@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use quorate_contracts::Snapshottable;
 use quorate_contracts::load::{Import, Next, Page, Read, Rest, Subject, Verdict};
-use quorate_zk::command::{CreateMode, Op, Zxid};
-use quorate_zk::import::{ImportedTree, compare, read_snapshot, write_snapshot};
-use quorate_zk::server::{ClientRequest, ConnectionId};
-use quorate_zk::tree::Tree;
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::command::{CreateMode, Op, Zxid};
+use quorate_zookeeper::import::{ImportedTree, compare, read_snapshot, write_snapshot};
+use quorate_zookeeper::server::{ClientRequest, ConnectionId};
+use quorate_zookeeper::tree::Tree;
+use quorate_zookeeper::wire::opcode;
 
 use crate::bench::{Bench, create};
 

@@ -1,7 +1,7 @@
 //! Tests that requests are applied and answered in order, and that invalid ones affect no other client.
 
-use quorate_zk::command::{CreateMode, Op};
-use quorate_zk::wire::{ConnectRequest, JuteReader, opcode};
+use quorate_zookeeper::command::{CreateMode, Op};
+use quorate_zookeeper::wire::{ConnectRequest, JuteReader, opcode};
 
 use crate::bench::{Bench, Client, Received, create, data_of};
 

@@ -1,8 +1,8 @@
 //! Tests read-only mode while there is no quorum (ZK-18).
 
 use quorate_contracts::{ServiceInput, Term};
-use quorate_zk::server::ClientRequest;
-use quorate_zk::wire::{ConnectRequest, opcode};
+use quorate_zookeeper::server::ClientRequest;
+use quorate_zookeeper::wire::{ConnectRequest, opcode};
 
 use crate::bench::{Bench, new_session};
 

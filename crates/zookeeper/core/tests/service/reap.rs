@@ -1,7 +1,7 @@
 //! Tests the automatic deletion of containers and TTL znodes (ZK-2).
 
-use quorate_zk::command::{CreateMode, Op};
-use quorate_zk::wire::opcode;
+use quorate_zookeeper::command::{CreateMode, Op};
+use quorate_zookeeper::wire::opcode;
 
 use crate::bench::{Bench, Client, create};
 

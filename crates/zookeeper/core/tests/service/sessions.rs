@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_zk::command::CreateMode;
-use quorate_zk::wire::{ConnectRequest, ConnectResponse, opcode};
+use quorate_zookeeper::command::CreateMode;
+use quorate_zookeeper::wire::{ConnectRequest, ConnectResponse, opcode};
 
 use crate::bench::{Bench, attach_to, beyond, create, new_session};
 

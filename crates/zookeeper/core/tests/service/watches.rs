@@ -1,7 +1,7 @@
 //! Tests that watches fire once, promptly and in order, including after a reconnect (ZK-12).
 
-use quorate_zk::command::{CreateMode, Op};
-use quorate_zk::wire::{JuteWriter, opcode};
+use quorate_zookeeper::command::{CreateMode, Op};
+use quorate_zookeeper::wire::{JuteWriter, opcode};
 
 use crate::bench::{Bench, Client, create};
 

@@ -9,10 +9,10 @@ use quorate_runtime::catalog::edits::{
     Author, EditError, EditResult, PendingEdit, base64, in_time, read_edit,
 };
 use quorate_runtime::groups::GroupQueue;
-use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op};
-use quorate_zk::server::{ClientRequest, ConnectionId};
-use quorate_zk::tree::{acl_of_grants, anyone, perms};
-use quorate_zk::wire::{
+use quorate_zookeeper::command::{AclEntry, CreateMode, ErrorCode, Op};
+use quorate_zookeeper::server::{ClientRequest, ConnectionId};
+use quorate_zookeeper::tree::{acl_of_grants, anyone, perms};
+use quorate_zookeeper::wire::{
     ConnectRequest, ConnectResponse, JuteReader, JuteWriter, ReplyHeader, opcode,
 };
 use serde::Deserialize;

@@ -17,8 +17,8 @@ use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_runtime::catalog::query::{ListClients, ListSessions, PendingQuery, Query, Watched};
 use quorate_runtime::cluster::users::{ADMIN, Scope, is_below};
 use quorate_runtime::config::Caller;
-use quorate_zk::server::Server;
-use quorate_zk::tree::Tree;
+use quorate_zookeeper::server::Server;
+use quorate_zookeeper::tree::Tree;
 use serde_json::Value;
 
 pub(super) use edits::{ACTS, DashboardClient};

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use quorate_runtime::catalog::query::{Clients, LISTED_MAX, Sessions};
-use quorate_zk::command::{AclEntry, SessionId, Stat};
-use quorate_zk::server::{ClientView, Server, WatchView};
-use quorate_zk::tree::{Tree, Znode, anyone};
+use quorate_zookeeper::command::{AclEntry, SessionId, Stat};
+use quorate_zookeeper::server::{ClientView, Server, WatchView};
+use quorate_zookeeper::tree::{Tree, Znode, anyone};
 use serde_json::{Value, json};
 
 /// The maximum number of watches that each member lists for a znode.
@@ -136,9 +136,9 @@ fn hex(id: i64) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_contracts::{LogIndex, NodeId, RequestId, StateMachine, WireWriter};
-    use quorate_zk::command::{Attachment, Body, Command, CreateMode, Identity, Op};
-    use quorate_zk::server::ServerConfig;
-    use quorate_zk::tree::perms;
+    use quorate_zookeeper::command::{Attachment, Body, Command, CreateMode, Identity, Op};
+    use quorate_zookeeper::server::ServerConfig;
+    use quorate_zookeeper::tree::perms;
 
     use super::*;
 

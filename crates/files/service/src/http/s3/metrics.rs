@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use quorate_runtime::service::Figure;
+use quorate_runtime::service::ChartMetric;
 use quorate_runtime::status::Metrics;
 use quorate_s3::Served;
 
@@ -45,10 +45,10 @@ impl Requests {
         sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
     }
 
-    pub(crate) fn figures(&self) -> [Figure; 4] {
+    pub(crate) fn chart_metrics(&self) -> [ChartMetric; 4] {
         let total = |at: usize| self.0.values().map(|values| values[at]).sum::<f64>() as u64;
         [("s3.requests", 0), ("s3.errors", 2), ("s3.received", 3), ("s3.sent", 4)]
-            .map(|(name, at)| Figure::Counter(name, total(at)))
+            .map(|(name, at)| ChartMetric::Counter(name, total(at)))
     }
 
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {

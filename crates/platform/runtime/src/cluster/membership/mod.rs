@@ -156,7 +156,7 @@ impl MembershipHandle {
 }
 
 /// The adapter that connects the system group to the rest of the node.
-pub struct Registry {
+pub struct MembershipAdapter {
     queue: RequestQueue<MembershipRequest>,
     inbox: Inbox,
     known: KnownMembers,
@@ -165,7 +165,7 @@ pub struct Registry {
     stuck_at: watch::Sender<Option<EntryId>>,
 }
 
-impl Registry {
+impl MembershipAdapter {
     /// Serves the handle's requests, and passes the group's state to `known`.
     pub fn new(membership: &MembershipHandle, known: KnownMembers) -> Self {
         let queue = membership.queue.clone();
@@ -191,7 +191,7 @@ impl Registry {
     }
 }
 
-impl ClientAdapter<Registrar> for Registry {
+impl ClientAdapter<Registrar> for MembershipAdapter {
     fn requests(&mut self, requests: &mut Vec<RegistrarRequest>) {
         requests.extend(self.queue.take().into_iter().map(|arrival| self.arrived(arrival)));
     }
@@ -235,7 +235,7 @@ impl ClientAdapter<Registrar> for Registry {
     }
 }
 
-impl Inspect<Registrar> for Registry {
+impl Inspect<Registrar> for MembershipAdapter {
     fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
         status.groups.push(GroupStatus::new("system", &replica.status()));
     }

@@ -60,7 +60,7 @@ fn try_receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<O
 }
 
 /// One end of the socket. Sending never blocks, so a stopped process cannot stall the other.
-pub struct Link {
+pub struct ChildSocket {
     socket: UnixDatagram,
     queue: RefCell<VecDeque<Packet>>,
     queued: Notify,
@@ -72,7 +72,7 @@ struct Packet {
     fds: Vec<Rc<OwnedFd>>,
 }
 
-impl Link {
+impl ChildSocket {
     /// Takes one end of a socket pair.
     pub fn new(socket: OwnedFd) -> io::Result<Self> {
         let (queue, queued) = Default::default();
@@ -157,9 +157,9 @@ mod tests {
 
     use super::*;
 
-    fn pair() -> (Link, Link) {
+    fn pair() -> (ChildSocket, ChildSocket) {
         let (near, far) = socket_pair().unwrap();
-        (Link::new(near).unwrap(), Link::new(far).unwrap())
+        (ChildSocket::new(near).unwrap(), ChildSocket::new(far).unwrap())
     }
 
     #[tokio::test]

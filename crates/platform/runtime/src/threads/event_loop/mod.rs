@@ -1,4 +1,4 @@
-//! The event loop. Every thread that hosts replicas runs this loop around a [`Driver`]: the control
+//! The event loop. Every thread that hosts replicas runs this loop around a [`LoopDriver`]: the control
 //! thread, a Raft group's thread, a chain's thread, and a thread that moves bulk data.
 //!
 //! Socket tasks and other threads put input into queues and wake the loop. A *round* handles all
@@ -58,7 +58,7 @@ impl LoadEstimate {
 }
 
 /// Connects pure protocol code to the queues, sockets and disks of one thread.
-pub trait Driver {
+pub trait LoopDriver {
     /// The reason why the loop ends.
     type End;
 
@@ -108,7 +108,7 @@ impl EventLoop {
     }
 
     /// Runs rounds until one ends the loop. The caller may drop the future and call this again.
-    pub async fn run<D: Driver>(&mut self, driver: &mut D) -> D::End {
+    pub async fn run<D: LoopDriver>(&mut self, driver: &mut D) -> D::End {
         loop {
             if let Some(end) = self.run_once(driver).await {
                 return end;
@@ -117,7 +117,7 @@ impl EventLoop {
     }
 
     /// Waits until a round is due, and runs it.
-    pub async fn run_once<D: Driver>(&mut self, driver: &mut D) -> Option<D::End> {
+    pub async fn run_once<D: LoopDriver>(&mut self, driver: &mut D) -> Option<D::End> {
         let is_busy = driver.is_busy();
         self.wait(driver.deadline(), is_busy).await;
         if driver.has_background_work() && !is_busy {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::{ReadOptions, ServiceOutput, Time, WireFormat};
 
-use super::Relay;
+use super::RelayedClient;
 use super::backlog::Backlog;
 use crate::Store;
 use crate::frames::{Frames, NO_CLIENT, OutputWindow, ToGateway, ToReplica, push_frame};
@@ -26,7 +26,7 @@ const FIRST_ID: u64 = 1 << 40;
 
 #[derive(Default)]
 pub(in crate::server) struct Gateways {
-    links: BTreeMap<ConnectionId, Link>,
+    links: BTreeMap<ConnectionId, GatewayConnection>,
     /// The links that have output.
     unflushed: Vec<ConnectionId>,
     opened: u64,
@@ -38,7 +38,7 @@ pub(in crate::server) struct Gateways {
 }
 
 #[derive(Default)]
-struct Link {
+struct GatewayConnection {
     frames: Frames,
     output: Vec<u8>,
     /// The connections, by the gateway's numbers.
@@ -68,7 +68,7 @@ impl Gateways {
     }
 
     /// Queues a message, unless the link or the client has gone.
-    pub(in crate::server) fn send(&mut self, relay: &Relay, message: &ToGateway) {
+    pub(in crate::server) fn send(&mut self, relay: &RelayedClient, message: &ToGateway) {
         if self.links.get(&relay.link).is_some_and(|it| it.clients.contains_key(&relay.client)) {
             self.push(relay.link, relay.client, message);
         }
@@ -84,8 +84,14 @@ impl Gateways {
 
     /// Takes room at a client's gateway for a large reply. If there is none, returns false, and resumes
     /// the connection once there is.
-    pub(in crate::server) fn take_room(&mut self, relay: &Relay, reply: WaitingReply) -> bool {
-        let Some(Link { room: Some(room), waiting, .. }) = self.links.get_mut(&relay.link) else {
+    pub(in crate::server) fn take_room(
+        &mut self,
+        relay: &RelayedClient,
+        reply: WaitingReply,
+    ) -> bool {
+        let Some(GatewayConnection { room: Some(room), waiting, .. }) =
+            self.links.get_mut(&relay.link)
+        else {
             return true;
         };
         if reply.bytes.min(room.needed_max) <= room.bytes {
@@ -100,7 +106,7 @@ impl Gateways {
     }
 
     /// Forgets a client. Returns false if its link has closed.
-    pub(super) fn close_client(&mut self, relay: &Relay) -> bool {
+    pub(super) fn close_client(&mut self, relay: &RelayedClient) -> bool {
         self.links.get_mut(&relay.link).map(|link| link.clients.remove(&relay.client)).is_some()
     }
 
@@ -114,7 +120,7 @@ impl Gateways {
 
 impl Server {
     pub(in crate::server) fn accept_link(&mut self, id: ConnectionId, out: &mut Outputs) {
-        self.gateways.links.insert(id, Link::default());
+        self.gateways.links.insert(id, GatewayConnection::default());
         self.confirm_serving(out);
     }
 
@@ -242,7 +248,7 @@ impl Server {
         }
     }
 
-    fn select_links(&self, matches: impl Fn(&Link) -> bool) -> Vec<ConnectionId> {
+    fn select_links(&self, matches: impl Fn(&GatewayConnection) -> bool) -> Vec<ConnectionId> {
         self.gateways.links.iter().filter(|(_, it)| matches(it)).map(|(id, _)| *id).collect()
     }
 
@@ -260,7 +266,7 @@ impl Server {
     }
 
     /// A long script can delay barriers, and a gateway's client must be able to kill it.
-    fn send_heartbeats(&mut self, matches: impl Fn(&Link) -> bool) {
+    fn send_heartbeats(&mut self, matches: impl Fn(&GatewayConnection) -> bool) {
         let is_recent = |at| self.now.since(at) < CONFIRMED_FOR;
         let is_confirmed = self.gateways.confirmed_at.is_some_and(is_recent);
         if self.pipeline.session().is_none() || !(is_confirmed || self.scripts.is_any_long()) {

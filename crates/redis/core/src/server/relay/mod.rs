@@ -34,7 +34,7 @@ pub(super) use links::Gateways;
 const IDLE_REPLY_BYTES_MAX: usize = 256;
 
 /// What a connection has if its client is at a gateway.
-pub(super) struct Relay {
+pub(super) struct RelayedClient {
     link: ConnectionId,
     /// The gateway's number for the client.
     client: u64,
@@ -67,7 +67,7 @@ pub(super) struct Relay {
     pub(super) kept_bytes: usize,
 }
 
-impl Relay {
+impl RelayedClient {
     pub(super) fn claim(&self) -> Option<Claim> {
         let attempt = self.attempt;
         let answered = self.received.answered;

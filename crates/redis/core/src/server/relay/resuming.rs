@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_contracts::{LogIndex, NodeId};
 use quorate_keyspace::{DATABASES, Protocol, lookup};
 
-use super::Relay;
+use super::RelayedClient;
 use crate::Store;
 use crate::entry::SUBSCRIPTIONS;
 use crate::frames::{Guards, Open, Received, State};
@@ -37,7 +37,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Open { peer, guards, attempt, checkpoint, state, subscriptions, input } = open;
-        let relay = Relay {
+        let relay = RelayedClient {
             link,
             client,
             attempt,

@@ -15,7 +15,7 @@ const MEMBER_OVERHEAD: usize = 72;
 #[derive(Clone, Default)]
 pub(super) struct Indexed {
     members: Table<Member>,
-    order: RankTree<Link>,
+    order: RankTree<ScoredEntry>,
     name_bytes: usize,
     journal: Option<Box<Journal>>,
 }
@@ -37,7 +37,7 @@ struct Member {
 
 /// A link holds a copy of the score, so that a search reads the table only to break ties.
 #[derive(Clone, Copy)]
-pub(super) struct Link {
+pub(super) struct ScoredEntry {
     score: f64,
     pub(super) position: usize,
 }
@@ -76,7 +76,7 @@ impl Indexed {
         self.order.partition_point(|link| is_before(link.score))
     }
 
-    pub(super) fn links(&self, ranks: Range<usize>) -> Iter<'_, Link> {
+    pub(super) fn links(&self, ranks: Range<usize>) -> Iter<'_, ScoredEntry> {
         self.order.range(ranks)
     }
 
@@ -90,7 +90,7 @@ impl Indexed {
             self.name_bytes += name.len();
             self.members.push(Member { name: name.into(), score })
         };
-        self.order.insert(self.rank(name, score), Link { score, position });
+        self.order.insert(self.rank(name, score), ScoredEntry { score, position });
     }
 
     pub(super) fn remove(&mut self, rank: usize) {
@@ -100,7 +100,7 @@ impl Indexed {
         // link first.
         if position != last {
             let (name, score) = self.at(last);
-            self.order.replace(self.rank(name, score), Link { score, position });
+            self.order.replace(self.rank(name, score), ScoredEntry { score, position });
         }
         self.save(position);
         self.save(last);
@@ -153,7 +153,7 @@ impl Undoable for Indexed {
         self.members.undo(journal.members);
         for position in saved {
             let (name, score) = self.at(position);
-            self.order.insert(self.rank(name, score), Link { score, position });
+            self.order.insert(self.rank(name, score), ScoredEntry { score, position });
         }
         self.name_bytes = journal.name_bytes;
     }

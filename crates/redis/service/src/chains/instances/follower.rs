@@ -17,7 +17,7 @@ use super::{InstanceChains, InstanceState};
 use crate::chains::notices::{InstanceNotice, Notices};
 use crate::chains::protocol::Start;
 use crate::chains::proxy::pass_decisions;
-use crate::chains::supervisor::{Supervisor, Task};
+use crate::chains::supervisor::{ReplicaSupervisor, Task};
 use crate::chains::{ChainLimits, Directory};
 use crate::instances::Processes;
 use quorate_runtime::cluster::records::{Records, Section};
@@ -93,15 +93,15 @@ impl Follower {
         }
     }
 
-    fn own(&self) -> &Supervisor {
+    fn own(&self) -> &ReplicaSupervisor {
         &self.chains.chain.supervisor
     }
 
-    fn supervisors(&self) -> Vec<Rc<Supervisor>> {
+    fn supervisors(&self) -> Vec<Rc<ReplicaSupervisor>> {
         self.chains.chain.named.borrow().values().cloned().collect()
     }
 
-    fn notices<'a>(&'a self, supervisor: &'a Supervisor, shared: &'a Shared) -> Notices<'a> {
+    fn notices<'a>(&'a self, supervisor: &'a ReplicaSupervisor, shared: &'a Shared) -> Notices<'a> {
         Notices { supervisor, group: GROUP, link: &self.link, shared }
     }
 
@@ -218,7 +218,7 @@ impl Follower {
         }
     }
 
-    fn supervise(&self, name: &str, instance: &Instance, shard: usize) -> Rc<Supervisor> {
+    fn supervise(&self, name: &str, instance: &Instance, shard: usize) -> Rc<ReplicaSupervisor> {
         let chain = instance.chain(name, shard);
         let start = Start {
             instance: Some((chain.clone(), self.lane.0)),

@@ -1,9 +1,9 @@
-//! Keeps a replica's process running. The production `Supervisor` decides, and this file plays the
+//! Keeps a replica's process running. The production `Lifecycle` decides, and this file plays the
 //! operating system and checks the decisions.
 
 use std::time::Duration;
 
-use quorate_chain::{Deletion, Exit, Needs, Supervisor, SupervisorAction, Verdict};
+use quorate_chain::{Deletion, Exit, Lifecycle, LifecycleAction, Needs, Verdict};
 use quorate_contracts::{Random, Time};
 
 use super::Site;
@@ -34,7 +34,7 @@ const DELETED_PPM: u32 = 50_000;
 
 /// A running node's supervisor for one chain, and what really happens to its processes.
 pub(super) struct Supervised {
-    pub(super) supervisor: Supervisor,
+    pub(super) supervisor: Lifecycle,
     /// Whether the node's copy of the chain's row names the node.
     pub(super) is_placed: bool,
     /// The replicas that a write needs, if the row says so.
@@ -80,7 +80,7 @@ pub(super) enum Outcome {
 impl Supervised {
     pub(super) fn new(mut random: Random) -> Self {
         Self {
-            supervisor: Supervisor::new(random.chance_ppm(100_000)),
+            supervisor: Lifecycle::new(random.chance_ppm(100_000)),
             is_placed: false,
             writes_min: None,
             random,
@@ -104,10 +104,10 @@ impl Supervised {
         let has_files = site.volume().has_files;
         let is_needed = (self.is_placed || has_files) && !self.supervisor.is_stopping();
         match self.supervisor.next_action(site.cluster.now(), Needs { must_run, has_files }) {
-            SupervisorAction::Start => self.start_process(site, is_needed)?,
-            SupervisorAction::Delete(deletion) => self.delete_files(site, deletion)?,
-            SupervisorAction::Exit => return Ok(Outcome::Exit),
-            SupervisorAction::Idle | SupervisorAction::Watch | SupervisorAction::Pause { .. } => {
+            LifecycleAction::Start => self.start_process(site, is_needed)?,
+            LifecycleAction::Delete(deletion) => self.delete_files(site, deletion)?,
+            LifecycleAction::Exit => return Ok(Outcome::Exit),
+            LifecycleAction::Idle | LifecycleAction::Watch | LifecycleAction::Pause { .. } => {
                 let is_missing = is_needed && self.process.is_none();
                 self.missing = if is_missing { self.missing + site.tick } else { Duration::ZERO };
             }

@@ -21,11 +21,11 @@ pub(super) struct Gateways {
     /// Each gateway and its next input.
     all: BTreeMap<NodeId, (Gateway, Vec<Request>)>,
     /// The links by their ids at the replicas.
-    links: BTreeMap<ConnectionId, Link>,
+    links: BTreeMap<ConnectionId, SimulatedUplink>,
     dials: u64,
 }
 
-struct Link {
+struct SimulatedUplink {
     gateway: NodeId,
     /// The link's id at the gateway.
     id: ConnectionId,
@@ -171,8 +171,10 @@ impl Gateways {
                 self.dials += 1;
                 let at_replica = ConnectionId(FIRST_LINK + self.dials);
                 let (up, down) = Default::default();
-                self.links
-                    .insert(at_replica, Link { gateway, id, replica, up, down, is_dead: false });
+                self.links.insert(
+                    at_replica,
+                    SimulatedUplink { gateway, id, replica, up, down, is_dead: false },
+                );
                 return traffic.to_replicas.push((replica, Request::Gateway(at_replica)));
             }
             GatewayAction::Dial(id, _) => return self.submit(gateway, Request::Closed(id)),

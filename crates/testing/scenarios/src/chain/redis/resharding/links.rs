@@ -32,7 +32,7 @@ pub(super) enum Owner {
     Mover(NodeId),
 }
 
-struct Link {
+struct ShardConnection {
     /// Its owner, unless that has ended, and its id there.
     owner: Option<(Owner, ConnectionId)>,
     from: NodeId,
@@ -45,7 +45,7 @@ struct Link {
 pub(super) struct Links {
     random: Random,
     /// The links, by their ids at the replicas.
-    all: BTreeMap<ConnectionId, Link>,
+    all: BTreeMap<ConnectionId, ShardConnection>,
     dials: u64,
     /// The next input of each owner.
     pub(super) inputs: BTreeMap<Owner, Vec<Request>>,
@@ -71,7 +71,8 @@ impl Links {
                 self.dials += 1;
                 let at_replica = ConnectionId(self.dials);
                 let (up, down) = Default::default();
-                let mut link = Link { owner: Some((owner, id)), from, to, chain, up, down };
+                let mut link =
+                    ShardConnection { owner: Some((owner, id)), from, to, chain, up, down };
                 match shards[chain].running.contains(&to) {
                     true => shards[chain].submit(to, Request::Gateway(at_replica)),
                     false => link.break_at_replica(),
@@ -95,7 +96,7 @@ impl Links {
         self.all
             .values_mut()
             .filter(|link| link.owner.is_some_and(|it| it.0 == owner))
-            .for_each(Link::close);
+            .for_each(ShardConnection::close);
     }
 
     /// Resets all connections to a replica. Call this when its process starts or exits.
@@ -103,7 +104,7 @@ impl Links {
         self.all
             .values_mut()
             .filter(|it| (it.chain, it.to) == (chain, node))
-            .for_each(Link::break_at_replica);
+            .for_each(ShardConnection::break_at_replica);
     }
 
     pub(super) fn take_response(&mut self, response: Response) -> Option<()> {
@@ -135,7 +136,7 @@ impl Links {
     }
 }
 
-impl Link {
+impl ShardConnection {
     fn close(&mut self) {
         self.owner = None;
         self.up.is_closed = true;
