@@ -33,11 +33,11 @@ pub(super) async fn take_step(
     let is_clear = step.action == Action::Clear;
     let reply = admin.query(group, step).await?;
     let reply = reply.ok_or_else(|| ApiError::unavailable(format!("{name} has not answered")))?;
-    let top = &reply.state.top;
+    let root = &reply.state.root;
     let detail = match &reply.verdict {
-        Verdict::Applied if is_begin => format!("begin {top:?}"),
-        Verdict::Applied if is_clear && reply.state.fence().is_none() => format!("abort {top:?}"),
-        Verdict::Complete => format!("end {top:?}"),
+        Verdict::Applied if is_begin => format!("begin {root:?}"),
+        Verdict::Applied if is_clear && reply.state.fence().is_none() => format!("abort {root:?}"),
+        Verdict::Complete => format!("end {root:?}"),
         Verdict::Merged(merged) if merged.written > 0 => format!("restore {}", merged.written),
         _ => String::new(),
     };

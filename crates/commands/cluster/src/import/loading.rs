@@ -164,7 +164,7 @@ impl Service {
         subject: Subject,
     ) -> Result<Page, Failure> {
         let refused = |cause: &str, help| Err(Failure::new(Kind::Refused, what, cause, help));
-        let read = Read { top: top.into(), subject, cursor: Bytes::new() };
+        let read = Read { root: top.into(), subject, cursor: Bytes::new() };
         let mut cause = String::new();
         for _ in 0..READS_MAX {
             let call = api::PART.at(self.name).body(read.encoded());

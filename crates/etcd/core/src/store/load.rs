@@ -77,9 +77,10 @@ fn name(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into()
 }
 
-fn is_below(lease: &Lease, top: &str) -> bool {
-    let mut keys = lease.keys.range::<[u8], _>((Bound::Included(top.as_bytes()), Bound::Unbounded));
-    keys.next().is_some_and(|key| key.starts_with(top.as_bytes()))
+fn is_below(lease: &Lease, root: &str) -> bool {
+    let mut keys =
+        lease.keys.range::<[u8], _>((Bound::Included(root.as_bytes()), Bound::Unbounded));
+    keys.next().is_some_and(|key| key.starts_with(root.as_bytes()))
 }
 
 impl Store {
@@ -91,13 +92,13 @@ impl Store {
 
     #[inline]
     pub(crate) fn is_fenced(&self, keys: KeyRange<'_>) -> bool {
-        let meets = |top: &[u8]| keys.meets(&KeyRange::of(top, &prefix_end(top)));
+        let meets = |root: &[u8]| keys.meets(&KeyRange::of(root, &prefix_end(root)));
         self.fence().map(str::as_bytes).is_some_and(meets)
     }
 
     #[inline]
     pub(crate) fn is_lease_fenced(&self, id: LeaseId) -> bool {
-        self.fence().is_some_and(|top| self.lease(id).is_some_and(|lease| is_below(lease, top)))
+        self.fence().is_some_and(|root| self.lease(id).is_some_and(|lease| is_below(lease, root)))
     }
 
     /// The first keys with a prefix.
@@ -112,7 +113,7 @@ impl Store {
 
     fn all_keys(&self, prefix: &[u8]) -> Result<Vec<VersionId>, String> {
         match self.is_fenced(KeyRange::of(prefix, &prefix_end(prefix))) {
-            true => Err(format!("the import into {} is unfinished", self.load.top)),
+            true => Err(format!("the import into {} is unfinished", self.load.root)),
             false => Ok(self.first_keys(prefix, usize::MAX)),
         }
     }
@@ -173,16 +174,16 @@ impl Loader<'_> {
         self.events.push(Event::Compacted(self.store.compacted()));
     }
 
-    fn insert(&mut self, top: &str, item: &[u8], at: Position) -> Result<(), String> {
+    fn insert(&mut self, root: &str, item: &[u8], at: Position) -> Result<(), String> {
         let (version, ItemLease { ttl, may_share }) = read_item(item)?;
         let Version { key, lease, created, .. } = version;
         let Store { mvcc, leases, .. } = &mut *self.store;
-        if !key.starts_with(top.as_bytes()) || mvcc.newest(key).is_some() || created >= at.revision
+        if !key.starts_with(root.as_bytes()) || mvcc.newest(key).is_some() || created >= at.revision
         {
-            return Err(format!("{} is outside {top}, repeated, or too new", name(key)));
+            return Err(format!("{} is outside {root}, repeated, or too new", name(key)));
         }
         let is_shared = |it: &Lease| may_share && it.ttl == ttl && !it.keys.is_empty();
-        let exists = leases.get(lease).is_some_and(|it| is_below(it, top) || is_shared(it));
+        let exists = leases.get(lease).is_some_and(|it| is_below(it, root) || is_shared(it));
         if lease != LeaseId::NONE && !exists {
             leases.grant(lease, ttl).map_err(|refusal| format!("the lease {lease}: {refusal}"))?;
         }
@@ -194,33 +195,33 @@ impl Loader<'_> {
 }
 
 impl Destination for Loader<'_> {
-    fn is_occupied(&self, top: &str) -> bool {
-        !self.store.first_keys(top.as_bytes(), 1).is_empty()
+    fn is_occupied(&self, root: &str) -> bool {
+        !self.store.first_keys(root.as_bytes(), 1).is_empty()
     }
 
-    fn begin(&mut self, top: &str, above: u64) -> Result<bool, String> {
-        if top.is_empty() {
+    fn begin(&mut self, root: &str, above: u64) -> Result<bool, String> {
+        if root.is_empty() {
             return Err("the prefix is empty".into());
         }
         self.raise_revision(above).map(|()| false)
     }
 
-    fn add(&mut self, top: &str, items: &[Bytes]) -> Result<(), String> {
+    fn add(&mut self, root: &str, items: &[Bytes]) -> Result<(), String> {
         let revision = self.store.revision().next();
         let mut numbered = items.iter().zip(0..);
-        numbered.try_for_each(|(item, sub)| self.insert(top, item, Position { revision, sub }))
+        numbered.try_for_each(|(item, sub)| self.insert(root, item, Position { revision, sub }))
     }
 
-    fn end(&mut self, top: &str, _: Option<&Bytes>, above: u64) -> Result<(), String> {
+    fn end(&mut self, root: &str, _: Option<&Bytes>, above: u64) -> Result<(), String> {
         self.raise_revision(above)?;
         self.compact();
-        let leases = self.store.leases.iter().filter(|(_, lease)| is_below(lease, top));
+        let leases = self.store.leases.iter().filter(|(_, lease)| is_below(lease, root));
         self.events.extend(leases.map(|(id, _)| Event::LeaseGranted(id)));
         Ok(())
     }
 
     fn clear(&mut self, import: &State) -> Progress {
-        let keys = self.store.first_keys(import.top.as_bytes(), ITEMS_MAX).into_iter();
+        let keys = self.store.first_keys(import.root.as_bytes(), ITEMS_MAX).into_iter();
         let owned = |version: Version<'_>| (version.key.to_vec(), version.lease);
         let keys: Vec<_> = keys.map(|id| owned(self.store.mvcc.get(id))).collect();
         let Store { mvcc, leases, .. } = &mut *self.store;
@@ -234,7 +235,7 @@ impl Destination for Loader<'_> {
                     self.events.push(Event::LeaseEnded(*id));
                 }
                 // A shared lease may have passed its deadline behind the fence.
-                Some(lease) if !is_below(lease, &import.top) => {
+                Some(lease) if !is_below(lease, &import.root) => {
                     self.events.push(Event::LeaseGranted(*id));
                 }
                 _ => {}
@@ -261,8 +262,8 @@ impl Destination for Loader<'_> {
         for item in items {
             let (version, _) = read_item(item)?;
             let Version { key, value, .. } = version;
-            if let Some(top) = fence.filter(|top| key.starts_with(top.as_bytes())) {
-                return Err(format!("an import into {top} is unfinished"));
+            if let Some(root) = fence.filter(|root| key.starts_with(root.as_bytes())) {
+                return Err(format!("an import into {root} is unfinished"));
             }
             let at = Position { revision: mvcc.current.next(), sub: 0 };
             match mvcc.newest(key).map(|id| mvcc.get(id).value == value) {

@@ -34,20 +34,20 @@ wire_format!(struct Item { key_bytes, data, ttl });
 
 impl Store {
     /// The next page of a read.
-    pub fn page(&self, Read { top, subject, cursor }: &Read) -> Page {
+    pub fn page(&self, Read { root, subject, cursor }: &Read) -> Page {
         let compacts = match (subject, self.fence()) {
-            (Subject::Items, _) => return self.page_of_keys(top.as_bytes(), cursor),
-            (_, Some(fence)) => fence == top,
-            (Subject::LostByImport, None) => self.first_keys(top.as_bytes(), 1).is_empty(),
+            (Subject::Items, _) => return self.page_of_keys(root.as_bytes(), cursor),
+            (_, Some(fence)) => fence == root,
+            (Subject::LostByImport, None) => self.first_keys(root.as_bytes(), 1).is_empty(),
             (Subject::LostByEnd, None) => false,
         };
-        if compacts { self.page_of_history(top.as_bytes(), cursor) } else { Page::default() }
+        if compacts { self.page_of_history(root.as_bytes(), cursor) } else { Page::default() }
     }
 
     fn page_of_keys(&self, prefix: &[u8], cursor: &Bytes) -> Page {
         let end = prefix_end(prefix);
         if self.is_fenced(KeyRange::of(prefix, &end)) {
-            return Rest::Fenced(self.load.top.clone()).into();
+            return Rest::Fenced(self.load.root.clone()).into();
         }
         let first = |_| Cursor { revision: self.revision().0, next: prefix.to_vec().into() };
         let Cursor { revision, next } = WireReader::new(cursor).get().unwrap_or_else(first);

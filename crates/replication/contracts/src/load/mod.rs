@@ -1,6 +1,6 @@
 //! Loads items into a running group: an import behind a fence, or the merge of a partial restore.
 //!
-//! An import fences its part of the data, the *top*, adds the items in batches, and lifts the fence.
+//! An import fences its part of the data, the *root*, adds the items in batches, and lifts the fence.
 //! Meanwhile, requests for that part get a retryable error. A group has one import at a time.
 //!
 //! Each step names the number of steps before it, and has no effect if that is wrong. So a step can
@@ -33,12 +33,12 @@ pub struct Step {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum Action {
-    /// Fences `top`, which must be empty, and raises the zxid or revision beyond `above`. `id` is a
+    /// Fences `root`, which must be empty, and raises the zxid or revision beyond `above`. `id` is a
     /// hash of the items.
-    Begin { id: u64, top: String, above: u64 },
+    Begin { id: u64, root: String, above: u64 },
     /// Adds the next items.
     Add(Vec<Bytes>),
-    /// Adds the item for `top` itself, if the service has one, and lifts the fence.
+    /// Adds the item for `root` itself, if the service has one, and lifts the fence.
     End { last: Option<Bytes>, above: u64 },
     /// Deletes some items of the import. Lifts the fence once none is left.
     Clear,
@@ -72,11 +72,11 @@ pub struct State {
     /// The hash of its items.
     pub id: u64,
     /// Its destination.
-    pub top: String,
+    pub root: String,
     /// The number of items that it has added.
     pub count: u64,
-    /// Whether it has created `top`.
-    pub has_made_top: bool,
+    /// Whether it has created `root`.
+    pub created_root: bool,
 }
 
 /// The result of a step.
@@ -116,11 +116,11 @@ pub struct Reply {
 
 wire_format!(struct Step { after, action });
 wire_format!(enum Action {
-    1 => Begin { id, top, above }, 2 => Add(items), 3 => End { last, above }, 4 => Clear,
+    1 => Begin { id, root, above }, 2 => Add(items), 3 => End { last, above }, 4 => Clear,
     5 => Merge { items, overwrite }, 6 => NoRoom,
 });
 wire_format!(enum Phase { 0 => Idle, 1 => Adding, 2 => Clearing, 3 => Complete });
-wire_format!(struct State { steps, phase, id, top, count, has_made_top });
+wire_format!(struct State { steps, phase, id, root, count, created_root });
 wire_format!(enum Verdict {
     1 => Applied, 2 => Complete, 3 => Merged(merged), 4 => Stale, 5 => NoRoom, 6 => Refused(cause),
 });
@@ -129,14 +129,14 @@ wire_format!(struct Reply { state, verdict });
 
 /// The data of a service. Items come from outside, so a bad one must be an error.
 pub trait Destination {
-    /// Whether anything is stored at or below `top`.
-    fn is_occupied(&self, top: &str) -> bool;
-    /// Prepares an import. Returns whether it has created `top`.
-    fn begin(&mut self, top: &str, above: u64) -> Result<bool, String>;
-    /// Adds items below `top`. After an error, some may have been added.
-    fn add(&mut self, top: &str, items: &[Bytes]) -> Result<(), String>;
+    /// Whether anything is stored at or below `root`.
+    fn is_occupied(&self, root: &str) -> bool;
+    /// Prepares an import. Returns whether it has created `root`.
+    fn begin(&mut self, root: &str, above: u64) -> Result<bool, String>;
+    /// Adds items below `root`. After an error, some may have been added.
+    fn add(&mut self, root: &str, items: &[Bytes]) -> Result<(), String>;
     /// Completes an import.
-    fn end(&mut self, top: &str, last: Option<&Bytes>, above: u64) -> Result<(), String>;
+    fn end(&mut self, root: &str, last: Option<&Bytes>, above: u64) -> Result<(), String>;
     /// Deletes up to [`ITEMS_MAX`] items of an import.
     fn clear(&mut self, import: &State) -> Progress;
     /// Adds the items that are missing. It refuses those below `fence`.
@@ -175,7 +175,7 @@ impl State {
     /// The part of the data that clients cannot use.
     #[inline]
     pub fn fence(&self) -> Option<&str> {
-        matches!(self.phase, Phase::Adding | Phase::Clearing).then_some(&self.top)
+        matches!(self.phase, Phase::Adding | Phase::Clearing).then_some(&self.root)
     }
 
     /// Whether a step has ever been applied. Until then, snapshots and digests leave the state out.
@@ -205,16 +205,16 @@ impl State {
             (Action::Merge { items, overwrite }, _) => {
                 data.merge(items, *overwrite, self.fence()).map(Verdict::Merged)
             }
-            (Action::Begin { id, top, above }, Phase::Idle | Phase::Complete) => {
-                self.begin(*id, top, *above, data)
+            (Action::Begin { id, root, above }, Phase::Idle | Phase::Complete) => {
+                self.begin(*id, root, *above, data)
             }
             (Action::Add(items), Phase::Adding) => {
                 self.count += items.len() as u64;
-                data.add(&self.top, items).inspect_err(|_| self.phase = Phase::Clearing)?;
+                data.add(&self.root, items).inspect_err(|_| self.phase = Phase::Clearing)?;
                 Ok(Verdict::Applied)
             }
             (Action::End { last, above }, Phase::Adding) => {
-                let ended = data.end(&self.top, last.as_ref(), *above);
+                let ended = data.end(&self.root, last.as_ref(), *above);
                 self.phase = if ended.is_ok() { Phase::Complete } else { Phase::Clearing };
                 ended.map(|()| Verdict::Complete)
             }
@@ -231,17 +231,17 @@ impl State {
     fn begin(
         &mut self,
         id: u64,
-        top: &str,
+        root: &str,
         above: u64,
         data: &mut impl Destination,
     ) -> Result<Verdict, String> {
-        if data.is_occupied(top) {
-            let is_repeat = self.phase == Phase::Complete && self.id == id && self.top == top;
-            return is_repeat.then_some(Verdict::Complete).ok_or(format!("{top} is not empty"));
+        if data.is_occupied(root) {
+            let is_repeat = self.phase == Phase::Complete && self.id == id && self.root == root;
+            return is_repeat.then_some(Verdict::Complete).ok_or(format!("{root} is not empty"));
         }
-        let has_made_top = data.begin(top, above)?;
+        let created_root = data.begin(root, above)?;
         let phase = Phase::Adding;
-        *self = Self { steps: self.steps, phase, id, top: top.into(), count: 0, has_made_top };
+        *self = Self { steps: self.steps, phase, id, root: root.into(), count: 0, created_root };
         Ok(Verdict::Applied)
     }
 }

@@ -21,7 +21,7 @@ pub fn batch(items: &[Bytes]) -> &[Bytes] {
 #[derive(Clone, Debug)]
 pub struct Import {
     id: u64,
-    top: String,
+    root: String,
     above: u64,
     items: Vec<Bytes>,
     last: Option<Bytes>,
@@ -43,17 +43,17 @@ pub enum Next {
 
 impl Import {
     /// Prepares an import. See [`Action`] for the arguments.
-    pub fn new(top: &str, above: u64, items: Vec<Bytes>, last: Option<Bytes>) -> Self {
+    pub fn new(root: &str, above: u64, items: Vec<Bytes>, last: Option<Bytes>) -> Self {
         let id = items.iter().chain(&last).fold(0, |hash: u64, item| {
             let word = u64::from(crc32c::crc32c(item)) | (item.len() as u64) << 32;
             (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
         });
-        Self { id, top: top.into(), above, items, last, has_begun: false, failure: None }
+        Self { id, root: root.into(), above, items, last, has_begun: false, failure: None }
     }
 
-    /// Removes an unfinished import into `top`, and then fails with `cause`.
-    pub fn aborted(top: &str, cause: &str) -> Self {
-        let mut import = Self::new(top, 0, Vec::new(), None);
+    /// Removes an unfinished import into `root`, and then fails with `cause`.
+    pub fn aborted(root: &str, cause: &str) -> Self {
+        let mut import = Self::new(root, 0, Vec::new(), None);
         import.give_up(cause);
         import
     }
@@ -70,7 +70,7 @@ impl Import {
 
     /// Takes a reply.
     pub fn next(&mut self, Reply { state, verdict }: &Reply) -> Next {
-        let is_own = state.id == self.id && state.top == self.top;
+        let is_own = state.id == self.id && state.root == self.root;
         match verdict {
             Verdict::Complete => return Next::Complete,
             _ if is_own && self.has_begun && state.phase == Phase::Complete => {
@@ -80,8 +80,8 @@ impl Import {
             _ => {}
         }
         let action = match state.fence() {
-            Some(top) if top != self.top => {
-                return Next::Failed(format!("an import into {top} is unfinished"));
+            Some(root) if root != self.root => {
+                return Next::Failed(format!("an import into {root} is unfinished"));
             }
             Some(_) if self.has_begun && !is_own => {
                 return Next::Failed("another import has replaced it".into());
@@ -107,7 +107,7 @@ impl Import {
     }
 
     fn begin(&self) -> Action {
-        Action::Begin { id: self.id, top: self.top.clone(), above: self.above }
+        Action::Begin { id: self.id, root: self.root.clone(), above: self.above }
     }
 
     fn after(&self, state: &State) -> Action {

@@ -10,7 +10,7 @@ use crate::wire_format;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Read {
     /// The subtree or the prefix.
-    pub top: String,
+    pub root: String,
     /// What is read.
     pub subject: Subject,
     /// From the last [`Rest::More`], or empty for the first page. Only the node itself sets it.
@@ -53,10 +53,10 @@ pub enum Rest {
     Fenced(String),
 }
 
-wire_format!(struct Read { top, subject; cursor });
+wire_format!(struct Read { root, subject; cursor });
 wire_format!(enum Subject { 1 => Items, 2 => LostByImport, 3 => LostByEnd });
 wire_format!(struct Page { position, items, rest });
-wire_format!(enum Rest { 0 => Nothing, 1 => More(cursor), 2 => Changed(cause), 3 => Fenced(top) });
+wire_format!(enum Rest { 0 => Nothing, 1 => More(cursor), 2 => Changed(cause), 3 => Fenced(root) });
 
 impl Page {
     /// A page ends once it has cost this many bytes.

@@ -1,6 +1,6 @@
 //! Loads znodes into a running tree (`contracts::load`), and reads a subtree for that.
 //!
-//! The top of an import exists from its first step on, and gets its own data and Stat in the last.
+//! The root of an import exists from its first step on, and gets its own data and Stat in the last.
 //! So its parent cannot be deleted, and an import that is removed leaves a grant's znode as it was.
 
 use bytes::Bytes;
@@ -91,17 +91,17 @@ impl Tree {
 
     #[inline]
     pub(crate) fn is_fenced(&self, path: &str) -> bool {
-        self.fence().is_some_and(|top| is_below(path, top))
+        self.fence().is_some_and(|root| is_below(path, root))
     }
 
-    /// Copies the znode at `top` and all below it, apart from `/zookeeper`.
-    pub fn subtree(&self, top: &str) -> Result<ImportedTree, String> {
-        if let Some(fence) = self.fence().filter(|it| is_below(top, it) || is_below(it, top)) {
+    /// Copies the znode at `root` and all below it, apart from `/zookeeper`.
+    pub fn subtree(&self, root: &str) -> Result<ImportedTree, String> {
+        if let Some(fence) = self.fence().filter(|it| is_below(root, it) || is_below(it, root)) {
             return Err(format!("the import into {fence} is unfinished"));
         }
         let mut copy = ImportedTree::default();
         copy.last_zxid = self.last_zxid;
-        let mut open = Vec::from_iter(self.nodes.get(top));
+        let mut open = Vec::from_iter(self.nodes.get(root));
         while let Some(node) =
             open.pop().filter(|it| it.path() != "/zookeeper").or_else(|| open.pop())
         {
@@ -215,44 +215,46 @@ impl Loader<'_> {
 }
 
 impl Destination for Loader<'_> {
-    fn is_occupied(&self, top: &str) -> bool {
-        self.tree.nodes.get(top).is_some_and(|node| {
+    fn is_occupied(&self, root: &str) -> bool {
+        self.tree.nodes.get(root).is_some_and(|node| {
             node.children() > 0 || length(node.data()) > 0 || node.kind() != Kind::Persistent
         })
     }
 
-    fn begin(&mut self, top: &str, above: u64) -> Result<bool, String> {
-        check_path(top)?;
-        let is_missing = self.tree.nodes.find(top).is_none();
-        is_missing.then(|| self.check_new(top, None)).transpose()?;
+    fn begin(&mut self, root: &str, above: u64) -> Result<bool, String> {
+        check_path(root)?;
+        let is_missing = self.tree.nodes.find(root).is_none();
+        is_missing.then(|| self.check_new(root, None)).transpose()?;
         self.raise_zxid(above)?;
         if is_missing {
             let acl = AclList::from([AclEntry { perms: perms::ALL, identity: anyone() }]);
             let create =
-                Planned::Create { path: top.into(), data: None, acl, kind: Kind::Persistent };
+                Planned::Create { path: root.into(), data: None, acl, kind: Kind::Persistent };
             self.tree.perform(self.at, create, self.events);
         }
         Ok(is_missing)
     }
 
-    fn add(&mut self, top: &str, items: &[Bytes]) -> Result<(), String> {
+    fn add(&mut self, root: &str, items: &[Bytes]) -> Result<(), String> {
         items.iter().try_for_each(|item| {
             let (path, znode) = read_item(item)?;
-            is_below(path, top).then_some(()).ok_or_else(|| format!("{path} is outside {top}"))?;
+            is_below(path, root)
+                .then_some(())
+                .ok_or_else(|| format!("{path} is outside {root}"))?;
             self.check_zxids(path, &znode.stat)?;
             self.insert(path, &znode).map(drop)
         })
     }
 
-    fn end(&mut self, top: &str, last: Option<&Bytes>, above: u64) -> Result<(), String> {
-        let found = last.map(|item| read_item(item)).transpose()?.filter(|it| it.0 == top);
-        let (_, znode) = found.ok_or_else(|| format!("the import lacks {top}"))?;
+    fn end(&mut self, root: &str, last: Option<&Bytes>, above: u64) -> Result<(), String> {
+        let found = last.map(|item| read_item(item)).transpose()?.filter(|it| it.0 == root);
+        let (_, znode) = found.ok_or_else(|| format!("the import lacks {root}"))?;
         self.raise_zxid(above)?;
-        self.check_zxids(top, &znode.stat)?;
-        self.set_data(top, znode.data.as_deref())?;
+        self.check_zxids(root, &znode.stat)?;
+        self.set_data(root, znode.data.as_deref())?;
         let acl = self.tree.acls.intern(znode.acl.as_ref().expect("an item has an ACL"));
-        let old = self.tree.nodes.node(self.tree.slot(top)).acl;
-        self.tree.change(top, |node| {
+        let old = self.tree.nodes.node(self.tree.slot(root)).acl;
+        self.tree.change(root, |node| {
             let created = node.created().max(znode.created);
             node.acl = acl;
             node.set_history(Kind::of_owner(znode.owner), &znode.stat, created);
@@ -265,12 +267,12 @@ impl Destination for Loader<'_> {
         for _ in 0..ITEMS_MAX {
             let nodes = &self.tree.nodes;
             let newest_child = |path: &&str| Some(nodes.children(nodes.find(path)?).next()?.path());
-            let leaf = std::iter::successors(Some(&*import.top), newest_child).last();
+            let leaf = std::iter::successors(Some(&*import.root), newest_child).last();
             let leaf = leaf.unwrap_or_default().to_owned();
-            if leaf != import.top || import.has_made_top {
+            if leaf != import.root || import.created_root {
                 self.tree.perform_delete(self.at, &leaf, self.events);
             }
-            if leaf == import.top {
+            if leaf == import.root {
                 return Progress::Done;
             }
         }
@@ -286,8 +288,8 @@ impl Destination for Loader<'_> {
         let mut merged = Merged::default();
         for item in items {
             let (path, znode) = read_item(item)?;
-            if let Some(top) = fence.filter(|top| is_below(path, top)) {
-                return Err(format!("an import into {top} is unfinished"));
+            if let Some(root) = fence.filter(|root| is_below(path, root)) {
+                return Err(format!("an import into {root} is unfinished"));
             }
             let Some(node) = self.tree.nodes.get(path) else {
                 self.restore(path, znode)?;

@@ -30,15 +30,15 @@ wire_format!(struct Cursor { top, next, hash, expected });
 
 impl Tree {
     /// The next page of an export. It has no ephemeral znodes.
-    pub fn page(&self, Read { top, cursor, .. }: &Read) -> Page {
-        if let Some(fence) = self.fence().filter(|it| is_below(top, it) || is_below(it, top)) {
+    pub fn page(&self, Read { root, cursor, .. }: &Read) -> Page {
+        if let Some(fence) = self.fence().filter(|it| is_below(root, it) || is_below(it, root)) {
             return Rest::Fenced(fence.into()).into();
         }
         let changed = || Rest::Changed("its znodes keep changing".into()).into();
         let mut at: Cursor = WireReader::new(cursor).get().unwrap_or_default();
         let mut page = Page { position: self.last_zxid.0 as u64, ..Page::default() };
         let mut cost = 0;
-        for path in [top, &format!("{}{top}", quota::ROOT)].into_iter().skip(at.top.into()) {
+        for path in [root, &format!("{}{root}", quota::ROOT)].into_iter().skip(at.top.into()) {
             let top = self.nodes.find(path).filter(|_| path != "/zookeeper");
             let mut next = match at.next.take().map(|it| self.nodes.find(&it)) {
                 Some(None) => return changed(),

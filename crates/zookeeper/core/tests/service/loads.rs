@@ -137,7 +137,7 @@ fn the_pages_of_an_export_show_one_state_or_report_a_change() {
     ] {
         let mut bench = Bench::new(1);
         let (client, _) = bench.client(0);
-        let mut read = Read { top: "/app".into(), subject: Subject::Items, cursor: Bytes::new() };
+        let mut read = Read { root: "/app".into(), subject: Subject::Items, cursor: Bytes::new() };
         run(&mut bench, import_of(&source), 2);
         assert_eq!(bench.tree(0).page(&read).rest, Rest::Fenced("/app".into()));
         assert_eq!(run(&mut bench, import_of(&source), 9), Next::Complete);

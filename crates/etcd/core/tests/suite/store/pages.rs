@@ -16,7 +16,7 @@ fn write(key: &str) -> Body {
 
 /// Joins the pages of `own/`, and counts them. `between` runs after the first, if more follow.
 fn read(player: &mut Player, subject: Subject, between: impl FnOnce(&mut Player)) -> (Page, usize) {
-    let mut read = Read { top: "own/".into(), subject, cursor: Bytes::new() };
+    let mut read = Read { root: "own/".into(), subject, cursor: Bytes::new() };
     let (mut items, mut between, mut count) = (Vec::new(), Some(between), 0);
     loop {
         let mut page = player.store.page(&read);
