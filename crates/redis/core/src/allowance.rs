@@ -1,5 +1,6 @@
-//! How much input one relayed client may send without a turn. It shrinks as clients connect, so that
-//! busy clients are slowed down long before all of them together reach a limit.
+//! The allowance: how much input one relayed client may send without waiting for admission (its *turn*; see
+//! `server/backpressure.rs`). It shrinks as clients connect, so that busy clients are slowed down long before
+//! their total input reaches a limit.
 
 use crate::frames::WINDOW_BYTES;
 
@@ -7,7 +8,8 @@ use crate::frames::WINDOW_BYTES;
 pub(crate) const ALLOWANCE_MIN: usize = 512;
 pub(crate) const ALLOWANCE_MAX: usize = WINDOW_BYTES as usize;
 
-/// A client can hold its allowance several times: unparsed, promised and on its way.
+/// Each client's allowance. It is at most an eighth of an even share of `limit_bytes`, because a client can
+/// hold it several times over: as unparsed input, as granted window, and in transit.
 pub(crate) fn allowance(limit_bytes: usize, clients: usize) -> usize {
     (limit_bytes / 8 / clients.next_power_of_two()).clamp(ALLOWANCE_MIN, ALLOWANCE_MAX)
 }

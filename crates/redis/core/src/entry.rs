@@ -116,13 +116,14 @@ pub(crate) enum Operation {
     Effects,
     /// The text of a read-only script that ran on one node, for the script cache.
     CacheScript,
-    /// A step in the life of a connection at a gateway: its claim and the step, in one string. Only
-    /// clusters with a placement table have gateways, and so this operation.
+    /// A step in the life of a connection at a gateway: a `Claim` and a `RelayStep`, encoded in one string.
+    /// Only clusters with a placement table have gateways, so only their logs contain this operation.
     Relay,
     /// A piece of a large request: its offset, the size of all pieces, and its bytes. Without
     /// arguments, it drops the node's pieces. Only logs in the dialect of Redis 7.4 have it.
     Stage,
-    /// A command whose long arguments are in the pieces: their places, then the other arguments.
+    /// A command whose long arguments were sent as `Stage` pieces. Its strings are the locations of those
+    /// arguments, and then the other arguments.
     Staged,
     /// Keys for a new shard: a `Fill`, in one string.
     Fill,

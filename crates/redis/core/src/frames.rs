@@ -19,7 +19,7 @@ use quorate_contracts::{
 use crate::{Peer, Port};
 
 const HEADER_BYTES: usize = 12;
-/// The number in the frames that concern the whole link.
+/// The client number of frames that concern the whole link.
 pub(crate) const NO_CLIENT: u64 = 0;
 /// How much input a gateway may send beyond what the replica has room for.
 pub(crate) const WINDOW_BYTES: u64 = 64 << 10;
@@ -53,7 +53,7 @@ pub(crate) struct OutputWindow {
 
 /// A message from a replica.
 pub(crate) enum ToGateway {
-    /// The replica is serving, together with these.
+    /// The replica is serving. The list names the chain's serving replicas.
     Heartbeat(Vec<NodeId>),
     Output(Box<Output>),
     AwaitWritable,
@@ -74,7 +74,7 @@ pub(crate) struct Received {
 pub(crate) struct Open {
     pub(crate) peer: Peer,
     pub(crate) guards: Guards,
-    /// Is higher in each attempt to resume.
+    /// The number of the attempt to resume. Each attempt has a higher one.
     pub(crate) attempt: u64,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) state: State,
@@ -84,7 +84,7 @@ pub(crate) struct Open {
     pub(crate) input: Bytes,
 }
 
-/// What a gateway's configuration demands of clients.
+/// The security requirements that a gateway's configuration puts on clients.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Guards {
     /// The ports use TLS.
@@ -203,7 +203,7 @@ pub(crate) fn push_frame(client: u64, message: &impl WireFormat, out: &mut Vec<u
 #[derive(Default)]
 pub(crate) struct Frames {
     buffer: BytesMut,
-    /// How much of a frame that is too large has yet to be dropped.
+    /// The bytes of an oversized frame that have yet to be dropped.
     skipped_bytes: usize,
     /// The total size of the frames that have been returned.
     pub(crate) taken_bytes: u64,
@@ -230,7 +230,7 @@ impl Frames {
         self.taken_bytes += (HEADER_BYTES + length) as u64;
         let message = self.buffer.split_to(HEADER_BYTES + length - missing).freeze();
         if length > WINDOW_BYTES as usize * 16 {
-            // The rest would keep the large buffer alive.
+            // Copy the remaining bytes, which would otherwise keep the large allocation alive.
             self.buffer = self.buffer[..].into();
         }
         Some((client, (length <= bytes_max).then(|| message.slice(HEADER_BYTES..))))

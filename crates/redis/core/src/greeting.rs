@@ -1,11 +1,11 @@
-//! Finds the login with which a connection begins, because that chooses the instance.
+//! Parses the login with which a connection begins, because the login selects the instance.
 
 use crate::request::{Limits, Requests};
 
 /// Only small requests are read before a login.
 const LIMITS: Limits =
     Limits { bulk_bytes: 16 << 10, request_bytes: usize::MAX, is_anonymous: true };
-/// A client that sends more than this without completing a request sends no login.
+/// If a client sends more than this without completing a request, that request is not a login.
 const INPUT_BYTES_MAX: usize = 256 << 10;
 
 /// The input of a connection that has no instance yet.
@@ -31,7 +31,7 @@ pub enum FirstRequest {
     Quit,
     /// Any other request.
     Other,
-    /// Input that is no request of a client before its login.
+    /// Input that is malformed, or too large for a client that has not logged in.
     Unreadable,
 }
 
@@ -79,7 +79,7 @@ impl Greeting {
         self.skipped = self.requests.consumed();
     }
 
-    /// The input that the instance must get.
+    /// Returns the buffered input, which must be passed on to the instance.
     pub fn into_input(self) -> Vec<u8> {
         self.input
     }

@@ -1,7 +1,8 @@
-//! The reply of a retired shard: "this has not run". It holds the request, so that a router need not keep each
-//! request until its reply. For a blocked `XREAD`, that is the request with `$` resolved.
+//! The reply with which a retired shard says that a request has not run. The reply contains the request, so
+//! that a router need not keep each request until it is answered. For a blocked `XREAD`, it contains the
+//! request with `$` resolved.
 //!
-//! The reply is an error of one line, so it makes sense to any client that should ever see it.
+//! The reply is a one-line error, so a client can parse it if it ever reaches one.
 
 use quorate_contracts::{WireReader, WireWriter};
 use quorate_keyspace::Args;

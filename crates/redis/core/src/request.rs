@@ -41,7 +41,7 @@ pub(crate) struct Requests {
     args: Vec<Range<usize>>,
     /// The number of arguments, once it is known.
     expected: Option<usize>,
-    /// Where the argument ends that has not fully arrived, or 0.
+    /// The end offset of the argument that is still arriving, or 0 if there is none.
     awaited_end: usize,
     /// The total size of all earlier requests on the connection.
     consumed: u64,
@@ -70,7 +70,7 @@ impl Requests {
         self.consumed
     }
 
-    /// Drops the requests before `offset`, which another server has accepted, and shows each to `visit`.
+    /// Drops the requests before `offset`, which another server has accepted, and passes each to `visit`.
     pub(crate) fn skip_until(&mut self, offset: u64, mut visit: impl FnMut(&[&[u8]])) {
         let limits =
             Limits { bulk_bytes: usize::MAX, request_bytes: usize::MAX, is_anonymous: false };

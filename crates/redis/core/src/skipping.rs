@@ -1,5 +1,5 @@
-//! Shows the commands of a log entry to an operator, and removes commands from it. This repairs a
-//! log whose replay ends or hangs every replica.
+//! Shows the commands of a log entry to an operator, and removes commands from it. This repairs a log whose
+//! replay crashes or hangs every replica.
 //!
 //! A removed operation is replaced by a `WATCH` of no keys, which does nothing. The batch keeps its
 //! number, so the session's later batches still run, and the other operations keep their numbers.

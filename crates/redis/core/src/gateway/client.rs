@@ -1,4 +1,4 @@
-//! One client of a gateway: its unanswered input, and all that a replica needs to resume it.
+//! One client of a gateway: its unanswered input, and the state that a replica needs to resume it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,15 +12,15 @@ use crate::allowance::ALLOWANCE_MIN;
 use crate::frames::{Checkpoint, Guards, Open, Output, Received, State, ToReplica};
 use crate::{ConnectionId, Peer, Response};
 
-/// The input that a client may have waiting for room at the replica, before it is throttled,
-/// unless its allowance is smaller.
+/// A client is throttled once this much of its input waits for room at the replica, or at its allowance if
+/// that is smaller.
 const UNSENT_BYTES_MAX: usize = 16 << 10;
 /// The buffer that an idle client keeps.
 const KEPT_BYTES: usize = 4 << 10;
 /// The memory for a subscription, apart from its name.
 const SUBSCRIPTION_BYTES: usize = 100;
-/// A request may itself be what ends or stalls a replica. It is therefore sent to only this many
-/// replicas in a row that fail within `SUSPECT_WITHIN` of getting it.
+/// A request may itself crash or stall a replica (a poison request). So it is retried on at most this many
+/// consecutive replicas that fail within `SUSPECT_WITHIN` of receiving it.
 const LOSSES_MAX: u32 = 2;
 const SUSPECT_WITHIN: Duration = Duration::from_secs(30);
 
@@ -29,7 +29,7 @@ pub(super) struct Client {
     peer: Peer,
     /// The input from `checkpoint.needed_from` on.
     input: VecDeque<u8>,
-    /// The offset up to which a replica has been sent the input, and may be.
+    /// The offsets up to which input has been sent to a replica, and up to which it may be sent.
     sent_until: u64,
     room_until: u64,
     checkpoint: Checkpoint,
@@ -38,12 +38,13 @@ pub(super) struct Client {
     subscribed_bytes: usize,
     /// The link on which the connection was last opened, and when.
     opened: Option<(ConnectionId, Time)>,
-    /// What that link has delivered, and what it is owed.
+    /// The number of `Output` messages that this link has delivered. The next three fields are also about
+    /// this link.
     outputs: u64,
     owes_receipt: bool,
     awaits_writable: bool,
     has_sent_end: bool,
-    /// When the last reply arrived, or the request after it.
+    /// When the last reply arrived, or when the first request after that reply did.
     asked_at: Time,
     /// The replicas that have failed since the last reply.
     losses: u32,
@@ -134,7 +135,8 @@ impl Client {
 
     /// Since when the client has needed a replica, if it does.
     pub(super) fn waits_since(&self) -> Option<Time> {
-        // A connection that cannot be resumed may cache keys, and must learn of the silence.
+        // A connection that cannot be resumed may use client-side caching, so like a subscriber it must be
+        // closed if no replica serves.
         let listens = !self.subscriptions.is_empty() || self.state.is_provisional;
         let waits = self.has_unanswered() || self.has_ended || listens;
         waits.then_some(self.asked_at)
@@ -171,7 +173,8 @@ impl Client {
         if !self.is_in_doubt() && self.subscriptions.is_empty() {
             self.state.ticket = None;
         }
-        // The replica has promised nothing yet, and has less memory than the gateway.
+        // The new replica has granted no window yet, and has less memory than the gateway, so the first
+        // window is small.
         let room = (allowance / 4).clamp(ALLOWANCE_MIN, UNSENT_BYTES_MAX);
         self.outputs = 0;
         self.room_until = self.sent_until + room as u64;
@@ -241,7 +244,7 @@ impl Client {
     }
 
     fn subscribe(&mut self, (kind, name): (u8, Bytes), is_added: bool) {
-        // The copy frees the frame that the name came in.
+        // Copy the name, so that it does not keep its whole frame in memory.
         let bytes = SUBSCRIPTION_BYTES + name.len();
         let key = (kind, Bytes::copy_from_slice(&name));
         if !is_added {

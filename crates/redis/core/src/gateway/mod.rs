@@ -25,7 +25,7 @@ use uplinks::Uplinks;
 
 /// How long a request or a subscriber waits while no replica serves.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
-/// A client that must leave has this long to reach the end of its requests.
+/// When the gateway closes its clients, each has this long to finish its current requests.
 pub const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
 
@@ -35,19 +35,19 @@ const NO_REPLICA: &str =
 /// The settings of a gateway.
 #[derive(Clone, Copy, Debug)]
 pub struct GatewayConfig {
-    /// What this node demands of clients.
+    /// This node's security requirements for clients.
     pub guards: Guards,
     /// The unanswered input and the subscriptions of all clients together.
     pub input_bytes: usize,
-    /// A client is disconnected if it is sent more at once.
+    /// The largest output that a client may be sent at once. A client that exceeds it is disconnected.
     pub reply_bytes: usize,
 }
 
 /// An action that a gateway's driver must perform.
 #[derive(PartialEq, Eq, Debug)]
 pub enum GatewayAction {
-    /// Open a connection to a replica, and report on it as on a client's, but without
-    /// [`Request::Connected`]. Nothing is sent on it before something has been received.
+    /// Open a connection to a replica. The driver reports its events like those of a client's connection, but
+    /// without [`Request::Connected`]. The gateway sends nothing on it until it has received something.
     Dial(ConnectionId, NodeId),
     /// Act on the connection of a client or to a replica.
     Respond(Response),
@@ -64,17 +64,17 @@ pub struct Gateway {
     is_wanted: bool,
     /// The sum of the clients' `counted_bytes`.
     input_bytes: usize,
-    /// What the driver has last reported in [`Request::OutputWindow`].
+    /// The room for output that the driver last reported in [`Request::OutputWindow`].
     room: Option<usize>,
     tick_at: Time,
     resumed: u64,
     /// The state of connections that are about to open.
     inherited: BTreeMap<ConnectionId, Inheritance>,
-    /// Since when the clients must leave.
+    /// When the gateway began to close its clients.
     closing_since: Option<Time>,
 }
 
-/// What a subscriber's connection to a new shard takes over from that to an old one.
+/// The state that a subscriber's connection to a new shard takes over from its connection to an old shard.
 pub(crate) struct Inheritance {
     pub(crate) state: State,
     pub(crate) subscriptions: Vec<(u8, Bytes)>,
@@ -128,7 +128,8 @@ impl Gateway {
         self.clients.get(&id).map(|client| client.state().clone())
     }
 
-    /// Gives the next connection with this id a state. It gets all messages since its shard opened.
+    /// Sets the initial state of the next connection with this id. That connection receives all messages that
+    /// were published since its shard opened.
     pub(crate) fn bequeath(&mut self, id: ConnectionId, inheritance: Inheritance) {
         self.inherited.insert(id, inheritance);
     }

@@ -1,8 +1,8 @@
 //! Chooses the replica that serves a gateway's clients.
 //!
-//! A replica becomes the current one with its first heartbeat. When its heartbeats cease, the gateway
-//! dials a candidate, whose heartbeats say whether the chain has removed the current replica. So a
-//! replica that is only busy keeps its clients, up to a limit.
+//! A replica becomes the current one with its first heartbeat. When its heartbeats stop, the gateway dials a
+//! candidate, whose heartbeats say whether the chain has removed the current replica. So a replica that is
+//! only busy keeps its clients, for up to `SILENT_TICKS_MAX` ticks.
 //!
 //! The node's own replica is dialled first. Once that serves again after a failure, the gateway
 //! returns to it at a moment when no client would notice.
@@ -21,10 +21,10 @@ const FIRST_ID: u64 = 1 << 62;
 /// The links to each shard have this many ids.
 const IDS_PER_SHARD: u64 = 1 << 48;
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
-/// After this many ticks without a heartbeat, another replica is dialled. Ticks are counted, since
-/// this process may have been the one that was stalled.
+/// After this many ticks without a heartbeat, another replica is dialled. The timeout counts ticks instead of
+/// time, so that a stall of this process does not make the replica look dead.
 const DOUBT_TICKS: u32 = 4;
-/// After this many ticks without any input, a replica is left even if it is still in the chain.
+/// After this many ticks without any input, the gateway leaves a replica even if it is still in the chain.
 const SILENT_TICKS_MAX: u32 = 40;
 const TICKS_PER_HEARTBEAT: u32 = 4;
 /// How many ticks a link stays open without a client.
@@ -44,16 +44,18 @@ pub(super) struct Uplinks {
     pub(super) replicas: Vec<NodeId>,
     /// This node, if it has a replica.
     pub(super) local: Option<NodeId>,
-    /// Whether that replica was the last one to be dialled. If another is needed, it has failed.
+    /// Whether the local replica was the last one to be dialled. If so, the need for another dial means that
+    /// it has failed.
     has_dialled_local: bool,
     return_at: Time,
     current: Option<UplinkConnection>,
     candidate: Option<UplinkConnection>,
-    /// Counts the dials, from a random number on.
+    /// The round-robin position among the replicas. It starts at a random number, and advances with the
+    /// dials.
     turn: usize,
     dials: u64,
     redial_at: Time,
-    /// When the last current link was closed.
+    /// When the link to the last current replica was closed.
     served_at: Time,
     ticks: u32,
     idle_ticks: u32,
@@ -100,7 +102,7 @@ impl Uplinks {
         self.current.iter_mut().chain(&mut self.candidate).find(|link| link.id == id)
     }
 
-    /// When the last replica was lost, if there is none.
+    /// Since when the gateway has had no replica, or `None` if it has one.
     pub(super) fn unserved_since(&self) -> Option<Time> {
         self.current.is_none().then_some(self.served_at)
     }
@@ -110,7 +112,7 @@ impl Uplinks {
         self.current.iter_mut().for_each(|link| push_frame(client, message, &mut link.output));
     }
 
-    /// Tells the current replica how much output fits after that of the earlier rounds.
+    /// Tells the current replica how much more output the gateway can take, beyond that of earlier rounds.
     pub(super) fn send_room(&mut self, bytes: usize, needed_max: usize) {
         let Some(link) = &self.current else { return };
         let until = link.delivered_bytes + bytes as u64;
@@ -120,7 +122,7 @@ impl Uplinks {
         );
     }
 
-    /// Ends a round.
+    /// Sends the queued frames, at the end of a round.
     pub(super) fn flush(&mut self, out: &mut Actions) {
         self.current.iter_mut().for_each(|link| link.delivered_bytes = link.frames.taken_bytes);
         if let Some(link) = self.current.as_mut().filter(|link| !link.output.is_empty()) {

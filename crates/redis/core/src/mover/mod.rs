@@ -35,7 +35,7 @@ use crate::{GatewayAction, Guards, Request};
 use peer::ShardConnection;
 pub(crate) use protocol::{Answer, MoverOrder, Pulled, Purpose};
 
-/// No feed is pulled while a target has more bytes on their way.
+/// No feed is pulled while more than this many bytes to a target are unacknowledged.
 const UNANSWERED_BYTES_MAX: usize = 1 << 20;
 /// A drained feed is pulled this often, and a target is asked this often whether it has opened.
 const FOLLOW_EVERY: Duration = Duration::from_millis(5);
@@ -48,19 +48,20 @@ const FROZEN_MAX: Duration = Duration::from_secs(2);
 pub struct MoverConfig {
     /// The attempt's number in the instance's record.
     pub attempt: u32,
-    /// A random number that tells this mover from an earlier one of the same attempt.
+    /// A random number that distinguishes this mover from an earlier one of the same attempt.
     pub id: u64,
-    /// What this node demands of clients.
+    /// This node's security requirements for clients.
     pub guards: Guards,
-    /// The number of old shards. Their links have the [`ConnectionId::shard`](crate::ConnectionId::shard) from 0 on.
+    /// The number of old shards. Their links are numbered from 0, by
+    /// [`ConnectionId::shard`](crate::ConnectionId::shard).
     pub sources: usize,
     /// The number of new shards. Their links have the numbers after those.
     pub targets: usize,
-    /// No source is frozen earlier.
+    /// The earliest time at which a source may be frozen.
     pub freeze_from: Time,
 }
 
-/// How far a mover has come.
+/// The step that a mover has reached.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum MoveStep {
     /// The feeds have not all been drained yet.
@@ -73,14 +74,14 @@ pub enum MoveStep {
     Freezing,
     /// The targets sync their logs.
     Opening,
-    /// The record may be switched.
+    /// The instance's record may be switched to the targets.
     Ready,
 }
 
 struct Source {
     connection: ShardConnection,
     pull_at: Time,
-    /// What the unanswered or last pull was for.
+    /// The purpose of the pull in flight, or else of the last one.
     purpose: Purpose,
     /// Whether the last pull has drained the feed, and whether it has ended the present step.
     is_drained: bool,
@@ -140,7 +141,8 @@ impl Mover {
         }
     }
 
-    /// Names the replicas of a source or a target, by the number of its links. Only a feed at the head slows writers.
+    /// Names the replicas of a source or a target, by the number of its links. `head` matters because only a
+    /// feed at the head can apply backpressure to writers.
     pub fn set_replicas(&mut self, number: usize, head: NodeId, all: &[NodeId]) {
         self.connection(number).set_replicas(head, all);
     }

@@ -1,5 +1,5 @@
-//! What a mover asks of the replicas, on connections of [`Port::Mover`](crate::Port). An order is a request with one
-//! argument, and an answer is a bulk string.
+//! The orders that a mover sends to replicas, on connections of [`Port::Mover`](crate::Port). An order is a
+//! request with one argument, and an answer is a bulk string.
 
 use bytes::Bytes;
 use quorate_contracts::wire_format;
@@ -22,7 +22,7 @@ pub(crate) enum MoverOrder {
     Open(FillPosition),
 }
 
-/// What a pull does besides.
+/// What a pull does in addition to returning records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
     /// It continues the digest, if one has begun.

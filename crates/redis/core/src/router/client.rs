@@ -1,4 +1,4 @@
-//! One client of a router: its sessions, and the replies that it is owed, in order.
+//! One client of a router: its sessions, and the replies that it awaits, in order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +19,8 @@ use crate::{ConnectionId, GatewayAction, Peer, Request, Response};
 
 /// The most requests of one client that wait for their replies.
 const PENDING_MAX: usize = 1_024;
-/// After this many bytes of the router's own replies, the client must read them.
+/// After this many bytes of replies that the router generated itself, the router waits for the client to read
+/// them.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Client {
@@ -28,7 +29,7 @@ pub(super) struct Client {
     pub(super) requests: Requests,
     pub(super) sessions: BTreeMap<usize, Session>,
     pub(super) pending: VecDeque<Pending>,
-    /// Whether the next request must wait until all are answered.
+    /// Whether the next request must wait until all earlier ones are answered.
     pub(super) is_fenced: bool,
     /// Whether a change of subscriptions is unanswered. Only further changes are sent meanwhile.
     pub(super) is_subscribing: bool,
@@ -40,19 +41,22 @@ pub(super) struct Client {
     pub(super) has_lost_watch: bool,
     /// When its last blocking command was sent.
     pub(super) blocked_at: Time,
-    /// The [`SlotMap::switches`](super::SlotMap::switches) of its sessions' shards, and whether it is leaving those.
+    /// The [`SlotMap::switches`](super::SlotMap::switches) of the shards that the client has sessions with,
+    /// and whether the client is migrating away from those shards.
     pub(super) switches: u32,
     pub(super) is_leaving: bool,
-    /// What those shards have handed back, and since when that has waited for the new map.
+    /// The requests that those shards have handed back, and since when they have waited for the new map.
     pub(super) returned: VecDeque<Redo>,
     pub(super) returned_at: Option<Time>,
-    /// What must run at the present shards before the next request, and the transaction that was begun after it.
+    /// The requests that must run again at the current shards before the client's next request.
+    /// `later_transaction` is a transaction that the client began after them.
     pub(super) redo: VecDeque<Redo>,
     pub(super) is_redoing: bool,
     pub(super) later_transaction: Option<Transaction>,
     /// The shards for which the client has sent keys while this node was their primary.
     pub(super) mapped: ShardSet,
-    /// Whether the client sends keys that no map has placed here. It is then never redirected.
+    /// Whether the client sends keys that no slot map has assigned to this node. Such a client is never
+    /// redirected.
     pub(super) ignores_map: bool,
     pub(super) evidence: Evidence,
     pub(super) output: Vec<u8>,
@@ -75,7 +79,7 @@ pub(super) struct Session {
     /// Whole replies and pushed messages.
     replies: VecDeque<Bytes>,
     pub(super) setup: SetupVersion,
-    /// Whether it may get messages that look like replies.
+    /// Whether the session may receive Pub/Sub messages, which in RESP2 look like replies.
     pub(super) is_subscribed: bool,
     is_throttled: bool,
     awaits_writable: bool,
@@ -83,7 +87,7 @@ pub(super) struct Session {
     is_closed: bool,
 }
 
-/// A reply that the client is owed. Each of the shards gives one part of it.
+/// A reply that the client awaits. Each of the request's shards contributes one part.
 pub(super) struct Pending {
     pub(super) shards: ShardSet,
     pub(super) merge: Merge,
@@ -149,7 +153,7 @@ impl Client {
         self.sessions.keys().copied().collect()
     }
 
-    /// Takes what a gateway has for a session.
+    /// Handles a gateway's response for the session with `shard`.
     pub(super) fn receive(&mut self, shard: usize, response: Response) {
         let Some(session) = self.sessions.get_mut(&shard) else { return };
         match response {
@@ -174,7 +178,8 @@ impl Client {
         }
     }
 
-    /// Answers and sends what it can. Returns whether the client waits for a link.
+    /// Passes on the replies that are ready, and sends the requests that can go. Returns whether the client
+    /// waits for a link.
     pub(super) fn run(
         &mut self,
         shards: &mut Shards,
@@ -189,7 +194,7 @@ impl Client {
         lacks_shard || stop == Some(Stop::Link)
     }
 
-    /// Returns why the next request must wait, or `None` if no whole one is left.
+    /// Returns why the next request must wait, or `None` if no complete request is left.
     fn read_requests(&mut self, shards: &mut Shards, request_bytes: usize) -> Option<Stop> {
         let mut requests = std::mem::take(&mut self.requests);
         let stop = loop {
@@ -225,7 +230,7 @@ impl Client {
             || self.sessions.values().any(|it| it.is_throttled || it.is_closed)
     }
 
-    /// Owes the client a reply that the router makes itself.
+    /// Queues a reply that the router generates itself.
     pub(super) fn reply(&mut self, write: impl FnOnce(&mut Reply)) {
         let mut reply = Reply::new(self.setup.protocol());
         write(&mut reply);
@@ -242,7 +247,7 @@ impl Client {
         self.pending.push_back(Pending { shards, merge });
     }
 
-    /// Sends a request to some shards, and owes the client their replies.
+    /// Sends a request to some shards, and queues a pending reply for their answers.
     pub(super) fn send(&mut self, to: ShardSet, args: &[&[u8]], merge: Merge, shards: &mut Shards) {
         to.iter().for_each(|shard| self.prepare_session(shard, shards));
         to.iter().for_each(|shard| self.write(shard, args));
@@ -345,7 +350,7 @@ impl Client {
                 || self.sessions.len() == 1;
             self.close_sessions(ShardSet::of(shard), shards);
         }
-        // A replica sends an error without a request before it closes a connection.
+        // Before a replica closes a connection, it may send an error that answers no request.
         let unasked = self.sessions.values().find(|it| it.is_closed && self.pending.is_empty());
         if let Some(session) = unasked {
             session.replies.iter().for_each(|error| self.output.extend_from_slice(error));
@@ -355,7 +360,8 @@ impl Client {
 
     fn flush(&mut self, shards: &mut Shards, has_read_all: bool, out: &mut Actions) {
         let mut respond = |response| out.push(GatewayAction::Respond(response));
-        // A blocked command must learn that its client has gone, or it would take an element.
+        // The replica must learn that a blocked client has gone, or the blocked command would consume an
+        // element.
         let ends = self.has_ended && (has_read_all || self.is_blocked());
         for (shard, session) in &mut self.sessions {
             if !session.input.bytes.is_empty() {

@@ -21,7 +21,7 @@ const NOT_IN_TRANSACTION: &str = "ERR Command not allowed inside a transaction";
 pub(super) enum Stop {
     /// The replies to earlier requests.
     Replies,
-    /// A link to a shard, or news from the other nodes.
+    /// A link to a shard, or an update from the other nodes.
     Link,
 }
 
@@ -158,7 +158,7 @@ impl Client {
             Target::Own => shards.require_all(self.own_shards(shards)?),
             Target::All => shards.require_all(all),
             Target::Running => shards.require_running(all),
-            // A subscriber's `PING` has another reply.
+            // `PING` has a different reply in subscribed mode, so it goes to a shard with a subscription.
             Target::Any => match self.subscriptions.shards() {
                 subscribed if subscribed.is_empty() => {
                     shards.require_any(self.first_choice(shards), all)
@@ -169,7 +169,8 @@ impl Client {
         resolved.map_err(Unlinked::reason)
     }
 
-    /// The shard that answers commands without a key, so that they describe the same one each time.
+    /// The shard that answers commands without a key, so that their replies describe the same shard each
+    /// time.
     fn first_choice(&self, shards: &Shards) -> ShardSet {
         self.setup.home().map_or(shards.own(), ShardSet::of)
     }
@@ -201,8 +202,9 @@ impl Client {
         Ok(())
     }
 
-    /// Any node serves any slot. But a client with an old map would miss a shard in commands on all
-    /// keys, so it is told of the new primary. Such a client has sent only keys that belonged here.
+    /// Redirects a client whose slot map is stale. Any node can serve any slot, but such a client would miss
+    /// a shard in commands on all keys, so it is told of the new primary. The router recognizes it by its
+    /// having sent only keys that once belonged to this node.
     fn redirect(&mut self, slot: u16, shards: &Shards) -> Sent {
         let shard = Slots::shard_of(slot, shards.count());
         let Some((host, port)) = shards.map.other_primary(shard) else {
@@ -270,7 +272,8 @@ impl Client {
         Ok(())
     }
 
-    /// The replica refuses the keys of another shard than the watched one.
+    /// Routes `WATCH` and `UNWATCH`. Once a shard is watched, its replica refuses the keys of any other
+    /// shard.
     fn route_watch(&mut self, command: &Command, args: Args<'_>, shards: &mut Shards) -> Sent {
         let (target, merge) = targets::of(command, args);
         let to = match self.watched {

@@ -35,7 +35,7 @@ fn names_any(args: Args<'_>, sections: &[&str]) -> bool {
     args[1..].iter().any(|arg| sections.iter().any(|section| is(arg, section)))
 }
 
-/// Whether the reply to this `INFO` has sums.
+/// Whether the reply to this `INFO` has fields that are summed over shards.
 pub(super) fn has_sums(args: Args<'_>) -> bool {
     args.len() == 1
         || names_any(args, &["all", "everything", "default"])

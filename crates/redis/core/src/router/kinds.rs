@@ -1,9 +1,10 @@
-//! Tells cluster clients from plain ones. A cluster client sends a command on all keys to each primary,
-//! so it must get only that node's shards. A plain client asks one node, and must get all.
+//! Distinguishes cluster clients from plain ones. A cluster client sends a command on all keys to each
+//! primary, so it must get only that node's shards. A plain client asks one node, and must get all.
 //!
-//! A new connection shows nothing: cluster clients fetch the map on one connection and open others. So
-//! the instance records the [`ClientKind`] of each [`Program`] that asks for the map. If a connection
-//! contradicts that record, or the record cannot decide, its commands on all keys are refused.
+//! A new connection does not reveal its kind, because cluster clients fetch the map on one connection and
+//! send commands on others. So the instance records the [`ClientKind`] of each [`Program`] that asks for the
+//! map. If a connection contradicts that record, or the record cannot decide, its commands on all keys are
+//! refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,15 +20,17 @@ use super::shards::{ShardSet, Shards};
 
 /// The most programs that an instance remembers.
 const PROGRAMS_MAX: usize = 256;
-/// A new program gets the map after this long at the latest. ioredis waits for one second.
+/// A new program gets the map after this long at the latest, because ioredis gives up after one second.
 const ANSWER_WITHIN: Duration = Duration::from_millis(700);
 const DECLARE_WITHIN: Duration = Duration::from_secs(5);
-/// The time in which the other nodes learn what this one has.
+/// The time allowed for a record to propagate from this node to the others.
 const SPREAD_WITHIN: Duration = Duration::from_millis(250);
 const RECORD_EVERY: Duration = Duration::from_secs(2);
-/// A connection looks plain if at least this many of its keys, and a quarter, belong to other nodes.
+/// A connection looks plain if at least this many of its keys, and at least a quarter of them, belong to
+/// other nodes.
 const STRAY_KEYS_MIN: u64 = 8;
-/// After a failure, ioredis sends keys to any node until it has the new map.
+/// How long clients get to learn a new map. After a failure, ioredis sends keys to any node until it has that
+/// map.
 const MAP_KNOWN_AFTER: Duration = Duration::from_secs(10);
 
 const UNDECIDED: &str = "ERR cannot tell whether you mean all shards or this node's: send \
@@ -37,7 +40,8 @@ const CONTRADICTED: &str = "ERR this connection sends keys like a plain client, 
     the same login and library: give it another user or lib-name, or send QUORATE CLIENT PLAIN for all \
     shards, or QUORATE CLIENT CLUSTER for this node's";
 
-/// The CRC-32C of a login's name, a space, and the name of the client's library. Instances store it.
+/// Identifies a client application: the CRC-32C of its login name, a space, and the name of its client
+/// library. Instances store it.
 pub type Program = u32;
 
 /// Which shards a client means by a command on all keys. Instances store its name.
@@ -59,7 +63,7 @@ pub struct ProgramRecord {
     pub program: Program,
     /// Its kind.
     pub kind: ClientKind,
-    /// Whether a client has said so. Only then does the record replace an earlier one.
+    /// Whether a client has declared the kind explicitly. Only then does the record replace an earlier one.
     pub is_declared: bool,
 }
 
@@ -80,14 +84,14 @@ fn has_room<T>(programs: &BTreeMap<Program, T>, program: Program) -> bool {
     programs.len() < PROGRAMS_MAX || programs.contains_key(&program)
 }
 
-/// The records that this node has asked for.
+/// The programs whose records this node has requested.
 #[derive(Default)]
 pub(super) struct NewPrograms(BTreeMap<Program, NewProgram>);
 
 struct NewProgram {
     record: ProgramRecord,
     answer_at: Time,
-    /// When to ask that it be recorded, until it is.
+    /// When to request the record next, until the program is recorded.
     record_at: Option<Time>,
 }
 
@@ -118,12 +122,12 @@ impl NewPrograms {
     }
 }
 
-/// What one connection has shown of its kind.
+/// The evidence about one connection's kind.
 #[derive(Default)]
 pub(super) struct Evidence {
     declared: Option<ClientKind>,
     has_map: bool,
-    /// The keys since a primary has last changed, and how many of them belong to other nodes.
+    /// The number of keys sent since a primary last changed, and how many of them belong to other nodes.
     keys: u64,
     stray_keys: u64,
     since: Time,
@@ -151,7 +155,7 @@ impl Client {
         crc32c::crc32c(&[self.setup.login_name(), library].join(&b' '))
     }
 
-    /// `redis-cli` sends `COMMAND DOCS` before it shows its prompt.
+    /// Notes an interactive `redis-cli`, which sends `COMMAND DOCS` before it shows its prompt.
     pub(super) fn notice_prompt(&mut self) {
         if self.setup.library().is_empty() {
             self.evidence.declared.get_or_insert(ClientKind::Plain);
@@ -230,7 +234,7 @@ fn kind_of(program: Program, shards: &Shards) -> ClientKind {
     recorded.get(&program).copied().or(new).unwrap_or(other)
 }
 
-/// Succeeds once all nodes have a declared kind.
+/// Succeeds once a declared kind has reached all nodes.
 fn require_recorded(record: ProgramRecord, shards: &mut Shards) -> Sent {
     let recorded = shards.map.client_kinds.as_ref().ok_or(
         "ERR QUORATE LIBRARY needs cluster level 15, which starts when all nodes are upgraded",

@@ -28,7 +28,7 @@ pub struct SlotMap {
     pub epoch: u64,
     /// How often new shards have replaced the instance's old ones.
     pub switches: u32,
-    /// A number that changes whenever the cursors of `SCAN` get another meaning. It is 0 only at first.
+    /// A number that changes whenever the meaning of `SCAN` cursors changes. It is 0 only at first.
     pub cursor_version: u8,
     /// The shards, in the order of their slots. There are 1 to 64.
     pub shards: Vec<ShardNodes>,
@@ -64,8 +64,8 @@ impl SlotMap {
         (0..self.shards.len()).filter(move |shard| self.shards[*shard].primary == primary)
     }
 
-    /// The shards that this node answers for. No cluster client asks a node that is not in the map,
-    /// so that one answers for all.
+    /// The shards that this node answers for. A node that is not in the map answers for all shards, because
+    /// no cluster client asks it.
     pub(super) fn own_shards(&self) -> ShardSet {
         match self.primary_of(self.node) {
             Some(primary) => self.shards_of(primary).collect(),
@@ -207,7 +207,8 @@ impl SlotMap {
         )
     }
 
-    /// The state is always `ok`, because a shard that is down affects only its own keys.
+    /// The reply to `CLUSTER INFO`. The state is always `ok`, because a shard that is down affects only its
+    /// own keys.
     fn info(&self) -> String {
         let fields = [
             ("slots_assigned", SLOTS),

@@ -1,4 +1,4 @@
-//! Takes a client from an instance's old shards to its new ones.
+//! Migrates a client from an instance's old shards to its new ones.
 //!
 //! The client sends nothing more to the old shards, and waits for all their replies. Some of those hand a request back
 //! (see [`crate::moved`]). These requests then run at the new shards, in their order, before any later one.
@@ -17,7 +17,7 @@ use crate::moved::{self, Words};
 /// A client is disconnected if its node has not heard of the new shards after this long.
 const MAP_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a client is still owed from its time at the old shards.
+/// One item of a client's unfinished work at the old shards.
 pub(super) enum Redo {
     /// A reply that had to wait for an earlier request.
     Reply(Vec<u8>),
@@ -32,8 +32,8 @@ pub(super) enum Redo {
 }
 
 impl Client {
-    /// Takes the replies of some shards if any hands its request back, or if an earlier one has. Otherwise it returns
-    /// `merge`, and the caller answers the client.
+    /// Holds back the shards' replies to a request if any shard has handed that request back, or an earlier
+    /// one. Otherwise returns `merge`, and the caller answers the client.
     pub(super) fn hold_back(
         &mut self,
         merge: Merge,
@@ -53,7 +53,8 @@ impl Client {
             (merge, Some(mut commands)) => {
                 let mut last = commands.pop()?;
                 if matches!(merge, Merge::Scan { .. }) && last.len() > 1 {
-                    // The shard had its own cursor. This one belongs to no map, so the scan starts again.
+                    // The returned request has the shard's own cursor. The cursor 1 belongs to no map
+                    // version, so the scan starts again.
                     last[1] = b"1".to_vec();
                 }
                 self.returned.extend(commands.into_iter().map(Redo::Replay));
@@ -70,7 +71,8 @@ impl Client {
         None
     }
 
-    /// Asks the old shards for what the client has left there. Returns whether they have answered everything.
+    /// Asks the old shards to hand back the client's unfinished work. Returns whether they have answered
+    /// everything.
     pub(super) fn leave(&mut self, old: &mut Shards) -> bool {
         if !std::mem::replace(&mut self.is_leaving, true) {
             // The shard is frozen for good, so it hands the transaction back instead of running it.
@@ -122,7 +124,8 @@ impl Client {
         self.redo = std::mem::take(&mut self.returned);
     }
 
-    /// Sends what the old shards have handed back. Returns why the client's next request must wait, if it must.
+    /// Resends the requests that the old shards have handed back. Returns why the client's next request must
+    /// wait, if it must.
     pub(super) fn send_again(&mut self, shards: &mut Shards) -> Option<Stop> {
         if self.is_leaving {
             return Some(Stop::Replies);
@@ -181,7 +184,7 @@ impl Client {
     }
 }
 
-/// Leaves a blocking command the rest of its time.
+/// Reduces a blocking command's timeout by the time that it has already waited.
 fn shorten_timeout(words: &mut Words, waited: Duration) -> Option<()> {
     let args = Vec::from_iter(words.iter().map(Vec::as_slice));
     let command = lookup(&args).ok().filter(|command| command.is_blocking())?;

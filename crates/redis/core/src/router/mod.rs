@@ -57,7 +57,7 @@ pub(crate) use replies::{bulk_string, split as split_replies};
 use shards::Shards;
 use turns::Turns;
 
-/// How often clients that wait for a shard or a turn look again.
+/// How often clients that wait for a shard or a turn try again.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 type Actions = Vec<GatewayAction>;
@@ -66,7 +66,7 @@ type Actions = Vec<GatewayAction>;
 pub struct Router {
     config: GatewayConfig,
     shards: Shards,
-    /// The shards that those have replaced, until their last client and their last link are gone.
+    /// The previous shards. They are kept until their last client and their last link are gone.
     old: Option<Shards>,
     /// Whether the clients must leave, because the instance needs no router any more.
     is_closing: bool,
@@ -160,7 +160,8 @@ impl Router {
         allowance(self.config.input_bytes, self.clients.len())
     }
 
-    /// How many sessions have been moved to another replica of the present shards. Only a new map lowers that.
+    /// How many sessions have been moved to another replica of the present shards. The count falls only when
+    /// a new map replaces the shards.
     pub fn resumed(&self) -> u64 {
         self.shards.gateways().map(Gateway::resumed).sum()
     }

@@ -1,4 +1,4 @@
-//! Splits a session's output into replies, and makes one reply of those of several shards.
+//! Splits a session's output into replies, and merges the replies of several shards into one.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,8 @@ use super::shards::{ShardSet, Shards};
 use super::subscriptions::Change;
 use crate::request::integer;
 
-/// From its highest bits, a cursor of `SCAN` has the map's version, a flag, a position and the shard.
+/// From its highest bits down, a `SCAN` cursor holds the map's version, the flag `CURSOR_COVERS_ALL`, the
+/// position within a shard, and the shard's number.
 const CURSOR_SHARDS: u64 = 64;
 const CURSOR_COVERS_ALL: u64 = 1 << 43;
 const CURSOR_VERSIONS_FROM: u32 = 44;
@@ -26,7 +27,7 @@ pub(super) enum Merge {
     /// Arrays of the same names, each followed by a count.
     SumPairs,
     Concatenate,
-    /// Arrays of 0 and 1, of which each element is the least.
+    /// Arrays of 0 and 1, merged by the element-wise minimum.
     Least,
     /// The first reply that is neither an error nor null.
     AnyValue,
@@ -43,9 +44,10 @@ pub(super) enum Merge {
     /// This command changes the connection's state, if it succeeds.
     Setup(Vec<Vec<u8>>),
     Subscription(Change),
-    /// The client has had its reply. An error ends the connection, since the session's state is wrong.
+    /// The client has already received its reply. An error closes the connection, since the session's state
+    /// is then wrong.
     Replayed,
-    /// The client has had its reply, and the replica remembers an error.
+    /// The reply is dropped. The client has already received one, and the replica remembers any error.
     Drop,
     /// The router has ended an open transaction at an old shard, to get its commands back.
     Reopen,
@@ -55,7 +57,7 @@ pub(super) enum Merge {
     Close,
 }
 
-/// The place of a `SCAN` in an instance.
+/// The position of a `SCAN` within a sharded instance.
 pub(super) struct ScanCursor {
     pub(super) shard: usize,
     pub(super) position: u64,
@@ -66,8 +68,9 @@ pub(super) struct ScanCursor {
 }
 
 impl ScanCursor {
-    /// A scan begins with the first of `own`. Later shards have a number above 0. With a cursor from before a change
-    /// of the shards, it starts again and covers them all, because a key may be repeated, but none may be left out.
+    /// Decodes a client's cursor. The cursor 0 begins at the first shard of `own`; later shards have a number
+    /// above 0, so their cursors are never 0. A cursor from before a change of the shards restarts the scan
+    /// over all shards, because `SCAN` may repeat a key but must not miss one.
     pub(super) fn parse(text: &[u8], own: ShardSet, shards: &Shards) -> Result<Self, &'static str> {
         const INVALID: &str = "ERR invalid cursor";
         let cursor = integer(text).and_then(|number| u64::try_from(number).ok()).ok_or(INVALID)?;
@@ -100,7 +103,7 @@ fn header(bytes: &[u8]) -> Option<(u8, Option<i64>, &[u8])> {
     Some((*kind, integer(text), &bytes[end + 1..]))
 }
 
-/// Returns what follows the first value.
+/// Returns the bytes that follow the first value.
 fn skip_value(mut rest: &[u8]) -> Option<&[u8]> {
     let mut values = 1;
     while values > 0 {

@@ -1,5 +1,5 @@
-//! The state of a connection that all its sessions must have, as the commands that create it. One
-//! shard checks such a command. The others get it before their next request.
+//! The connection state that all of a client's sessions must share, stored as the commands that create it.
+//! One shard validates such a command. The other shards receive it before their next request.
 
 use std::collections::BTreeMap;
 

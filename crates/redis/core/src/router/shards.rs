@@ -1,7 +1,8 @@
 //! The gateways of an instance's shards, and which of them have a link.
 //!
 //! A request waits in the router until its shard has a link. If the shard stays down, the request can
-//! therefore be refused for certain, and the connection goes on with the other shards.
+//! therefore be refused with the certainty that it has not run, and the connection goes on with the other
+//! shards.
 
 use std::ops::{BitAnd, BitOr, Sub};
 use std::time::Duration;
@@ -195,7 +196,8 @@ impl Shards {
         self.shards[shard].settled_at <= self.now
     }
 
-    /// When clients know the latest change of a primary, if they need this long to learn of one.
+    /// The time by which clients know of the latest change of a primary, if they need `delay` to learn of
+    /// one.
     pub(super) fn known_at(&self, delay: Duration) -> Time {
         self.changed_at.map_or(Time::ZERO, |at| at + delay)
     }
@@ -241,7 +243,7 @@ impl Shards {
         }
     }
 
-    /// Waits until each of these shards has a link or is down, and returns the former.
+    /// Waits until each of these shards has a link or is down, and returns those with a link.
     pub(super) fn require_running(&mut self, set: ShardSet) -> Result<ShardSet, Unlinked> {
         match self.want(set) {
             Some(waited) if waited < DOWN_AFTER => Err(Unlinked::Connecting),
@@ -289,7 +291,7 @@ impl Shards {
         self.push(shard, Request::Closed(id));
     }
 
-    /// Runs the gateways that have input or are due. Returns what they have for the sessions.
+    /// Runs the gateways that have input or are due. Returns their responses for the sessions.
     pub(super) fn step(&mut self, out: &mut Actions) -> Vec<(SessionOf, Response)> {
         let now = self.now;
         let mut for_sessions = Vec::new();

@@ -79,7 +79,7 @@ impl Subscriptions {
 
 impl Client {
     /// Sends a change, if possible before the earlier ones are confirmed. Clients rely on that: they
-    /// subscribe, and at once read on another connection what they might have missed.
+    /// subscribe, and then immediately read, on another connection, any data that they might have missed.
     pub(super) fn route_subscription(
         &mut self,
         command: &Command,
@@ -185,7 +185,8 @@ impl Client {
                 to.iter().for_each(|shard| by_shard.entry(shard).or_default().push(name.clone()));
             }
         }
-        // A subscriber can send any command only in RESP3. In RESP2, the state must be enough.
+        // In RESP3 a subscriber can still send any command. In RESP2 it cannot, so `state` alone must be
+        // enough to restore the connection.
         let state = state.filter(|it| it.is_resp3 || !it.is_provisional);
         for (shard, subscriptions) in by_shard {
             let Some(state) = state.clone() else { return self.is_closing = true };

@@ -1,5 +1,6 @@
-//! The router must hold a whole request before it knows the shard. So requests beyond a client's
-//! allowance take turns to arrive, as far as they fit.
+//! Admission control for large requests. The router must hold a whole request before it knows the shard. So a
+//! request that exceeds its client's allowance is read only during a *turn*, and only as many clients have a
+//! turn at once as fit in memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,7 +16,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Turns {
     senders: BTreeMap<ConnectionId, Sender>,
-    /// The clients that are not read until they become senders, in order and as a set.
+    /// The clients that wait for a turn and are not read meanwhile, in order and as a set.
     queue: VecDeque<(ConnectionId, Sender)>,
     queued: BTreeSet<ConnectionId>,
 }
@@ -69,8 +70,8 @@ impl Turns {
         !self.queue.is_empty()
     }
 
-    /// Returns the clients whose turn begins. One that does not fit in `room_bytes` gets its turn
-    /// alone, unless `frees_memory` says that waiting will make room.
+    /// Returns the clients whose turn begins. A request that does not fit in `room_bytes` gets a turn on its
+    /// own, unless `frees_memory` says that waiting will make room.
     pub(super) fn admit(
         &mut self,
         now: Time,

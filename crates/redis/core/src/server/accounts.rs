@@ -15,17 +15,18 @@ use crate::Store;
 pub struct Accounts {
     /// Maps a password's SHA-256, in hexadecimal, to the text from [`Granted::describe`].
     by_password: BTreeMap<String, String>,
-    /// The texts of `by_password`.
+    /// The values of `by_password`.
     users: BTreeSet<String>,
     /// The names of the users who may not use Redis, by the SHA-256 of their passwords.
     outsiders: BTreeMap<String, String>,
-    /// The SHA-256 of the passwords that lead here only if the login names this instance.
+    /// The SHA-256 of the passwords that are accepted only if the login names this instance.
     named_only: BTreeSet<String>,
-    /// Checks the passwords that no table has.
+    /// Checks session passwords, which are in none of the tables above.
     pub sessions: Option<std::sync::Arc<dyn Sessions>>,
 }
 
-/// Checks sessions, which needs their key and the cluster's time. The driver sends the accounts again when one expires.
+/// Checks session passwords. The driver implements this, because it needs the sessions' key and the cluster's
+/// time. It sends the accounts again when a session expires.
 pub trait Sessions: std::fmt::Debug + Send + Sync {
     /// Returns `None` unless the password has the form of a session's.
     fn log_in(&self, password: &[u8], names_instance: bool) -> Option<Verdict>;
@@ -33,14 +34,14 @@ pub trait Sessions: std::fmt::Debug + Send + Sync {
     fn knows(&self, user: &str) -> bool;
 }
 
-/// What a password has proved.
+/// The result of checking a password.
 #[derive(Clone, Debug)]
 pub struct Verdict {
     /// The text from [`Granted::describe`], or why the password is refused.
     pub user: Result<String, &'static str>,
     /// The name of its user, if that is known.
     pub name: String,
-    /// Who has asked for the session.
+    /// The identity that requested the session.
     pub subject: String,
 }
 

@@ -1,5 +1,6 @@
-//! Makes large requests and large replies take turns when memory is scarce, so that many slow clients
-//! do not push each other over the limits of `buffers`. Small ones never wait.
+//! Backpressure for large requests and large replies. When memory is scarce they take turns, so that many
+//! slow clients do not push each other over the limits of `buffers`. Small ones never wait. A *sender* is a
+//! connection that has a turn to send a large request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::request::Requests;
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a client may send nothing while others wait for their turn.
 const STALL_MAX: Duration = Duration::from_secs(5);
-/// The time that a client earns with each byte. This is twice what a byte takes at 1 kB/s.
+/// Each received byte postpones a sender's stall deadline by this much. This is twice what a byte takes at 1
+/// kB/s.
 const TIME_PER_BYTE: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
@@ -26,7 +28,7 @@ pub(super) struct Backpressure {
     senders: BTreeMap<ConnectionId, Sender>,
     /// The connections that are not read until they become senders.
     queue: VecDeque<ConnectionId>,
-    /// How much more output the driver can take, if it has said so.
+    /// How much more output the driver can take, if it has reported that.
     reply_room: Option<usize>,
     /// The replies that wait for room, oldest first.
     replies: Vec<WaitingReply>,
@@ -43,7 +45,7 @@ struct Sender {
     begin: u64,
     received_until: u64,
     expected_bytes: usize,
-    /// `None` while the request waits for the server.
+    /// When the sender counts as stalled, or `None` while its request waits for the server.
     stalls_at: Option<Time>,
 }
 
@@ -75,7 +77,7 @@ impl Turn<'_> {
             connection.requests.compact();
         }
         let requests = &connection.requests;
-        // A client can make these waits last for ever, so it has no turn during them.
+        // A client can prolong these waits indefinitely, so it must not hold a turn during them.
         let needs_turn = requests.known_bytes() > SMALL_BYTES.min(allowance)
             && !matches!(connection.wait, Wait::Blocked | Wait::Writable | Wait::OutputWindow);
         let is_arriving = connection.wait == Wait::Nothing;
@@ -92,11 +94,12 @@ impl Turn<'_> {
             Some(_) => _ = senders.remove(&connection.id),
             None => {}
         }
-        // A request that has arrived without a turn is ahead of those that ask for one later.
+        // A request that has fully arrived without a turn becomes a sender, ahead of any that ask for a turn
+        // later.
         if needs_turn && !is_arriving && queue.is_empty() {
             senders.insert(connection.id, Sender::new(requests, None));
         }
-        // With a turn, the rest arrives at once, and not in steps of a small allowance.
+        // A turn lets the rest of the request arrive at once, instead of in steps of a small allowance.
         let needs_room = allowance < ALLOWANCE_MAX && requests.expected_bytes() > allowance;
         let must_wait =
             needs_turn && is_arriving && (is_scarce || needs_room || connection.awaits_turn);
@@ -107,7 +110,7 @@ impl Turn<'_> {
         }
     }
 
-    /// How much more a relayed client may be promised.
+    /// The largest input window that this relayed client may be granted.
     pub(super) fn promisable_bytes(&self) -> usize {
         let sender = self.server.backpressure.senders.get(&self.connection.id);
         let expected_bytes = sender.map_or(0, |it| it.expected_bytes.min(ALLOWANCE_MAX));
@@ -142,7 +145,7 @@ impl Turn<'_> {
 }
 
 impl Server {
-    /// Lets clients send, as far as their requests fit. One may always have a turn.
+    /// Gives turns to waiting clients, as long as their requests fit. One client may always have a turn.
     pub(super) fn admit_senders(&mut self) {
         let is_scarce = self.is_input_scarce();
         let Self { backpressure: Backpressure { senders, queue, .. }, connections, .. } = self;
@@ -185,8 +188,8 @@ impl Server {
         Some(bytes)
     }
 
-    /// Disconnects the clients that keep others waiting, and send nothing. `delay` is how late this
-    /// check runs. The server has read nothing in that time, so it does not count.
+    /// Disconnects the senders that have stalled while others wait for a turn. `delay` is how late this check
+    /// runs. The server has read nothing in that time, so it does not count as a stall.
     pub(super) fn close_stalled_senders(&mut self, delay: Duration) {
         let Backpressure { senders, queue, .. } = &mut self.backpressure;
         senders.retain(|id, _| self.connections.contains_key(id));

@@ -97,8 +97,8 @@ impl Waiters {
         groups.map(|group| RetryRound { key: key.clone(), group: group.clone(), from: 0 }).collect()
     }
 
-    /// Starts the wave that has waited for the result of an attempt, unless that attempt has found
-    /// that its consumer group has no entry left.
+    /// Starts the wave that has waited for the result of an attempt. The wave is dropped if the attempt found
+    /// no entry left for its consumer group.
     pub(super) fn continue_wave(&mut self, wave: Option<Box<RetryRound>>, is_blocked: bool) {
         self.waves
             .extend(wave.filter(|wave| !is_blocked || wave.group.is_none()).map(|wave| *wave));
@@ -270,8 +270,8 @@ impl Server {
 }
 
 impl Turn<'_> {
-    /// Must be called before a command is proposed. If it could take or see what the connection's
-    /// unanswered commands add, the clients that are blocked on those keys go first.
+    /// Must be called before a command is proposed. If it could take or see the elements that the
+    /// connection's unanswered commands add, the clients that are blocked on those keys go first.
     pub(super) fn yield_to_waiters(
         &mut self,
         command: &Command,
@@ -284,8 +284,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A script that follows a script never waits for blocked clients, or a queue's producers would
-    /// send one per round trip.
+    /// A script that follows a script never waits for blocked clients, because a queue's producers could
+    /// otherwise send only one script per round trip.
     pub(super) fn follows_script(&self, command: &Command) -> bool {
         command.runs_script() && self.connection.has_proposed_script
     }

@@ -15,7 +15,7 @@ use crate::allowance::{ALLOWANCE_MAX, allowance};
 
 /// The server stops reading from a waiting connection once its buffered input exceeds this size.
 const INPUT_BYTES_MAX: usize = 1 << 20;
-/// The same, while half of the limit for all clients is in use.
+/// Replaces `INPUT_BYTES_MAX` while half of the limit for all clients is in use.
 const SCARCE_INPUT_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(super) struct Buffers {
     unpaced_bytes: usize,
     /// The memory for the subscriptions of all connections.
     pub(super) subscribed_bytes: usize,
-    /// The output since the driver's round began, and when it did.
+    /// The output since the driver's round began, and the time at which it began.
     pub(super) output_bytes: usize,
     round: Time,
     /// The allowance of each relayed client, once a turn has run.
@@ -76,8 +76,8 @@ impl Server {
         self.buffers.allowance.filter(|_| connection.relay.is_some()).unwrap_or(ALLOWANCE_MAX)
     }
 
-    /// Follows the number of clients. A lower allowance takes back the room that idle clients were
-    /// promised, so it rises only when that is worth another fall.
+    /// Adapts the allowance to the number of clients. Lowering it is costly, because every relayed client's
+    /// window must be reduced. So it rises only once it would be four times as large.
     pub(super) fn adjust_allowance(&mut self) {
         let new = allowance(self.config.limits.buffer_bytes, self.connections.len());
         let old = *self.buffers.allowance.get_or_insert(new);
@@ -89,7 +89,7 @@ impl Server {
         }
     }
 
-    /// What an operator changes to raise the limits of the buffers.
+    /// The hint that tells an operator which setting raises the limits of the buffers.
     pub(super) fn limit_hint(&self) -> &'static str {
         match self.config.instance.name == DEFAULT_INSTANCE {
             true => " (memory_bytes in [budget.redis])",

@@ -67,8 +67,8 @@ impl Server {
         self.is_serving() && has_replicas && self.pipeline.has_room() && !self.is_upgrading()
     }
 
-    /// Whether the dialect, the policy or the phase is about to change. Writes wait for that, so that the first
-    /// clients of a new chain get the newest.
+    /// Whether the dialect, the policy or the phase is about to change. Writes wait for that, so that the
+    /// first clients of a new chain get the newest dialect and policy.
     fn is_upgrading(&self) -> bool {
         self.chain.upgrade_at.is_some()
     }

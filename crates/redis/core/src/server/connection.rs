@@ -99,8 +99,8 @@ pub(super) struct Connection {
     pub(super) clean_at: Option<u64>,
     /// No output is sent until this many executed entries have committed. See `uncommitted`.
     pub(super) held_until: Option<u64>,
-    /// The connection was admitted while a script kept the passwords from being updated. It may
-    /// only kill the script, and is closed if a password turns out to have changed.
+    /// The connection was admitted while a script blocked the read barrier, so the passwords may have been
+    /// stale. It may only kill the script, and is closed if a password turns out to have changed.
     pub(super) is_provisional: bool,
     /// The connection's part of the input of all clients. See `buffers`.
     pub(super) counted_bytes: usize,
@@ -120,7 +120,7 @@ pub(super) struct Connection {
     pub(super) access: Access,
     pub(super) user: String,
     pub(super) has_tried_login: bool,
-    /// The user's row in the table of `usage`, and the offset of the input that it has counted.
+    /// The user's row in the table of `usage`, and the offset of the input that has been counted there.
     pub(super) usage_row: usize,
     pub(super) metered_until: u64,
     pub(super) db: usize,
@@ -141,8 +141,8 @@ pub(super) struct Connection {
     pub(super) is_delayed: bool,
     /// Whether `CLIENT NO-TOUCH` is on.
     pub(super) leaves_keys_untouched: bool,
-    /// Whether a login has failed that may have meant another instance. The client must then log in,
-    /// although this instance is open.
+    /// Whether a login has failed that may have been meant for another instance. The client must then log in,
+    /// although this instance needs no password.
     pub(super) is_locked_out: bool,
     /// Whether the client has said that it wants only an RDB file from `SYNC`.
     pub(super) wants_only_rdb: bool,
@@ -249,7 +249,7 @@ impl Connection {
         self.is_subscribed() || self.wait == Wait::Blocked || self.tracking.is_some()
     }
 
-    /// Whether the connection has no state beyond what a gateway's checkpoint holds.
+    /// Whether the connection has only state that a gateway's checkpoint can hold.
     pub(super) fn can_move(&self) -> bool {
         let has_mode =
             self.replies != Replies::On || self.leaves_keys_untouched || self.is_locked_out;
@@ -277,7 +277,7 @@ impl Connection {
         self.is_closing = true;
     }
 
-    /// Closes the connection. The error is sent only if it cannot be taken for another reply.
+    /// Closes the connection. The error is sent only if it cannot be mistaken for the reply to a request.
     pub(super) fn fail_or_close(&mut self, error: &str) {
         if self.in_flight == 0 { self.fail(error) } else { self.close() }
     }

@@ -1,4 +1,4 @@
-//! `ACL LOG`, which lists what this node has refused its clients, and `ACL GENPASS`.
+//! `ACL LOG`, which lists the logins and commands that this node has denied, and `ACL GENPASS`.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use super::local::{Handled, is, number};
 
 const ENTRIES_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 256;
-/// A denial is added to an equal one that is younger than this.
+/// A denial is merged into an equal entry that is younger than this.
 const GROUP_WITHIN_MS: i64 = 60_000;
 /// The reasons, in the order of [`Denials::counts`].
 pub(super) const REASONS: [&str; 4] = ["auth", "command", "key", "channel"];

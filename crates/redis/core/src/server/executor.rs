@@ -14,7 +14,7 @@ use crate::request::{Limits, Requests};
 /// still reading.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const PREFETCHED_KEYS: usize = 64;
-/// The room that is made for the reply to each prefetched key.
+/// The buffer space that is reserved for the reply to each prefetched key.
 const USUAL_REPLY_BYTES: usize = 128;
 
 /// A placeholder object for reads of the ACL users. No key hashes to it, so it becomes dirty only
@@ -22,7 +22,8 @@ const USUAL_REPLY_BYTES: usize = 128;
 pub(super) const USERS: Object = Object(u64::MAX);
 
 pub(super) const NOT_SERVING: &str = "MASTERDOWN this node is not serving: it is joining the chain, or cannot reach a majority of the cluster";
-/// Cluster clients retry after this error, but not after that one.
+/// A shard sends this instead of `NOT_SERVING`, because cluster clients retry after `CLUSTERDOWN` but not
+/// after `MASTERDOWN`.
 const SHARD_NOT_SERVING: &str = "CLUSTERDOWN this shard cannot confirm that it is up to date";
 const PROTECTED: &str = "DENIED the default user has no password, so only clients on this host may connect. \
     Set `password_file` or `allow_anonymous` in the [redis] table of the configuration";
@@ -53,8 +54,8 @@ pub(super) struct Turn<'a> {
     input_end: u64,
     /// The last command that was looked up, and its number of arguments. Pipelines often repeat it.
     pub(super) last_lookup: Option<(&'static Command, usize)>,
-    /// The stopwatch at the end of the previous request and of the current one, if they were local
-    /// reads. A read starts its time where the one before it has ended.
+    /// The stopwatch at the end of the previous request and of the current one, if they were local reads. A
+    /// read is timed from the end of the previous one, which saves a reading of the clock.
     pub(super) read_ends_us: (Option<u64>, Option<u64>),
 }
 
@@ -237,7 +238,8 @@ impl Turn<'_> {
         self.pass_barrier_for_users(end)
     }
 
-    /// A barrier might wait for the end of a read-only script, which the client may want to kill.
+    /// Passes a read barrier for the users, or admits the connection provisionally during a long read-only
+    /// script. The barrier would wait for that script, which the client may want to kill.
     fn pass_barrier_for_users(&mut self, until: u64) -> Result<(), Stop> {
         if self.server.is_stuck_reading() {
             self.connection.is_provisional = true;

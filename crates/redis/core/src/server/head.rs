@@ -1,8 +1,8 @@
 //! Executes a proposal on the head, and turns it into a log entry.
 //!
-//! Plain commands stay in the entry, because they are deterministic and the head has survived them.
-//! A script is replaced by its reply and its effects, so no other replica runs it. So is a command that
-//! the head has undone, because it exceeded a limit.
+//! Plain commands stay in the entry, because they are deterministic and have not crashed the head. A script
+//! is replaced by its reply and its effects, so no other replica runs it. So is a command that the head has
+//! undone because it exceeded a limit.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,7 +24,7 @@ use crate::{Applied, Store};
 const OPERATIONS_BYTES_MAX: usize = 60 << 20;
 /// How many fatal operations are remembered. Their nodes propose them again within seconds.
 const FATAL_MAX: usize = 64;
-/// How long a batch waits before it looks again whether the feed has caught up.
+/// How long a batch waits before it checks again whether the feed has caught up.
 const FEED_PAUSE: Duration = Duration::from_millis(1);
 
 const FATAL: &str = "ERR the Redis process of the chain's head ended while it ran this command; \
@@ -51,8 +51,8 @@ struct Work {
 }
 
 impl Head {
-    /// Whether the store holds a part of a batch, which nobody may read. It does not while a script
-    /// at the start of its batch has only read.
+    /// Whether the store holds the changes of a partly executed batch, which must not be read. This is false
+    /// while a script at the start of its batch has only read.
     pub(super) fn has_partial_batch(&self) -> bool {
         self.paused.as_ref().is_some_and(|work| {
             let has_written = work.script.as_ref().is_none_or(|(script, _)| script.has_written());
@@ -70,7 +70,7 @@ impl Head {
     }
 }
 
-/// Publishes the position of each operation, and refuses those that are known to do harm.
+/// Publishes the position of each operation, and refuses those that are known to be harmful.
 struct HeadHooks<'a> {
     config: &'a Config,
     fatal: &'a VecDeque<Position>,

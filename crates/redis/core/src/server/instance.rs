@@ -1,4 +1,4 @@
-//! What differs in the server of a named instance: its logins, its policy and its slots.
+//! The parts of the server that are specific to a named instance: its logins, its policy and its slots.
 
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Command, SLOTS, Slots, lookup};
@@ -29,7 +29,7 @@ pub struct InstanceConfig {
     pub other_masters: Vec<Master>,
     /// Whether the cluster has, or has had, named instances. Only the default instance is told.
     pub has_neighbours: bool,
-    /// The attempts to replace this shard are cancelled up to this number.
+    /// All resharding attempts up to this number are cancelled.
     pub cancelled_attempts: u32,
     /// Whether new shards have replaced this one.
     pub is_retired: bool,
@@ -100,8 +100,8 @@ impl Server {
         }
     }
 
-    /// The head's limits travel in its entries. This one lets `CONFIG GET` show a new `maxmemory` before
-    /// the next write.
+    /// Proposes an entry after `maxmemory` has changed. The head's limits are replicated in its entries, so
+    /// this lets `CONFIG GET` show the new value before the next write.
     pub(super) fn spread_maxmemory(&mut self, old_bytes: usize, out: &mut super::Outputs) {
         let is_named = self.config.instance.name != DEFAULT_INSTANCE;
         let is_head = self.chain.head == Some(self.config.node);
@@ -128,8 +128,8 @@ impl Server {
 }
 
 impl Turn<'_> {
-    /// Whether this instance needs no login while others do. A password that is not one of its own was
-    /// then meant for another instance, and the client must not go on here.
+    /// Whether this instance needs no login while other instances do. An unknown password was then meant for
+    /// another instance, so the client must not continue in this one.
     pub(super) fn is_open_beside_others(&self) -> bool {
         self.server.config.instance.has_neighbours
             && self.connection.peer.port == Port::Data
@@ -144,7 +144,7 @@ impl Turn<'_> {
         args: Args<'_>,
     ) -> Result<(), Stop> {
         let Some(slots) = self.server.config.instance.slots else {
-            // A command needs three words for two keys.
+            // A command with fewer than three words cannot have two keys.
             if args.len() > 2 {
                 self.server.note_crossing(command.name, [(command, args)]);
             }

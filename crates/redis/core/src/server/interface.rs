@@ -48,12 +48,12 @@ pub struct Config {
     pub process_usage: fn() -> Option<ProcessUsage>,
     /// Returns secret random bytes, for `ACL GENPASS`.
     pub secret_bytes: fn(usize) -> Option<Vec<u8>>,
-    /// What Sentinel clients are told, and how they log in.
+    /// The Sentinel port's master name and access rules.
     pub sentinel: SentinelConfig,
-    /// How much this node's clients may take.
+    /// The limits on this node's clients.
     pub limits: Limits,
-    /// Is told which operation the head is executing. If the process dies meanwhile, its node
-    /// passes the position to all servers as [`Request::Fatal`].
+    /// A callback that receives the position of the operation that the head is executing. If the process dies
+    /// meanwhile, its node passes the position to all servers as [`Request::Fatal`].
     pub executing: Arc<dyn Fn(Option<Position>) + Send + Sync>,
     /// A script pauses after this many commands or thousands of instructions, even if its slice of
     /// time has not ended.
@@ -92,7 +92,7 @@ pub enum SentinelAccess {
     Password(Vec<u8>),
 }
 
-/// What the operating system reports about the server's process.
+/// The resource usage of the server's process, as the operating system reports it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessUsage {
     /// The memory that is resident now.
@@ -234,7 +234,7 @@ pub enum Request {
     },
     /// The process's resident memory has changed.
     MemoryUsed {
-        /// The part of the process's share.
+        /// The resident memory, as a percentage of the process's share.
         percent: u64,
     },
     /// The instance's policy or the other masters have changed.

@@ -29,7 +29,7 @@ impl Histogram {
         self.0[bucket] += 1;
     }
 
-    /// The longest duration of each bucket that is in use, and the count up to there.
+    /// The upper bound of each bucket that is in use, with the cumulative count up to that bucket.
     fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
         self.0.iter().enumerate().filter(|(_, count)| **count > 0).scan(
             0,

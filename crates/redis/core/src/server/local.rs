@@ -50,7 +50,8 @@ impl Turn<'_> {
             "exec" | "watch" if self.connection.peer.port == Port::Data => {
                 self.require_writable()?
             }
-            // A gateway can repeat these, so they need not wait until it knows the registration.
+            // A gateway can safely repeat these commands, so they need not wait until it has confirmed the
+            // connection's registration.
             "subscribe" | "psubscribe" | "ssubscribe"
                 if self.connection.peer.port == Port::Data =>
             {
@@ -172,7 +173,8 @@ impl Turn<'_> {
 
     /// Resets the connection to its initial state, and releases its resources in the server.
     pub(super) fn reset(&mut self) {
-        // The logged end of a watch also tells the other nodes that the client is not blocked.
+        // Log an unwatch for a blocked client too, because that tells the other nodes that it has stopped
+        // waiting.
         self.connection.is_watching |= self.connection.wait == Wait::Blocked;
         self.end_transaction();
         self.drop_subscriptions();

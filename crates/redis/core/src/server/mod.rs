@@ -146,7 +146,7 @@ pub struct Server {
     statistics: statistics::Statistics,
     settings: settings::Settings,
     sweep_at: Time,
-    /// When a replica was last known to be busy. No write's timeout starts earlier.
+    /// When a replica was last known to be busy. Write timeouts count from this time at the earliest.
     waits_since: Time,
     is_draining: bool,
 }
@@ -160,7 +160,7 @@ enum Reader {
     /// All subscribers and blocked clients. Without a barrier, they would not notice that their
     /// node is cut off from the chain.
     Listeners,
-    /// The heartbeats for gateways, which must cease on such a node.
+    /// The heartbeats for gateways, which must stop if the node is cut off from the chain.
     Gateways,
 }
 

@@ -13,7 +13,7 @@ use super::executor::{Stop, Turn};
 use super::interface::Port;
 use super::local::{Handled, SYNTAX, is, number};
 
-/// A longer pause is shortened, so that a clock can hold its end.
+/// A longer pause is clamped to this, so that its end time cannot overflow.
 const PAUSE_MAX_MS: u64 = 1 << 40;
 
 /// Which commands are answered. The mode changes only while no reply is outstanding.
@@ -23,7 +23,7 @@ pub(super) enum Replies {
     Off,
     /// The next command gets no reply.
     SkipNext,
-    /// That command has begun.
+    /// The command whose reply is skipped has begun.
     Skipping,
 }
 
@@ -65,7 +65,7 @@ impl Server {
 }
 
 impl Turn<'_> {
-    /// Dispatches a command of a connection whose earlier commands can affect it.
+    /// Dispatches a command, and applies the connection's `CLIENT REPLY` mode to its reply.
     pub(super) fn dispatch_in_mode(&mut self, args: Args<'_>) -> Result<(), Wait> {
         if self.connection.replies == Replies::Skipping {
             if self.connection.in_flight > 0 {

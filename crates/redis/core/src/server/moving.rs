@@ -15,11 +15,12 @@ use crate::mover::{Answer, MoverOrder, Pulled, Purpose};
 use crate::store::Transition;
 use crate::{Phase, Store};
 
-/// One order encodes or hashes about this much, so that clients wait only a moment.
+/// One order encodes or hashes about this many bytes, so that it delays clients only briefly.
 const STEP_BYTES: usize = 128 << 10;
 /// A transition that has not been applied is proposed again after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
-/// Writers wait for a feed only while it is pulled. After this silence, the feed is dropped instead.
+/// Writers wait for a feed only while the mover keeps pulling it. If no pull arrives for this long, the feed
+/// is dropped.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -43,8 +44,8 @@ impl Server {
         store.keyspace().is_feed_behind()
     }
 
-    /// The transition that the instance's record has decided, while the store lacks it. A node's copy of the record
-    /// may be old, but what it says about an attempt's end never changes.
+    /// The transition that the instance's record requires and the store has not applied yet. A node's copy of
+    /// the record may be stale, but the outcome of an attempt never changes once it is recorded.
     pub(super) fn missing_transition(&self, store: &Store) -> Option<Transition> {
         let instance = &self.config.instance;
         if instance.is_retired {
@@ -90,7 +91,7 @@ impl Turn<'_> {
         if self.server.head.is_paused() {
             return Err(self.wait_for_script());
         }
-        // At the head, this also holds the answer until all that it shows has committed.
+        // At the head, this also holds the answer until all changes that it reflects have committed.
         self.require_fresh(|| None)?;
         let answer = self.answer_order(order).unwrap_or_else(Answer::Failed);
         self.connection.reply.bulk(&answer.to_bytes());

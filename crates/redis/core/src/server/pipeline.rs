@@ -25,11 +25,11 @@ const IN_FLIGHT_BATCHES: usize = 2;
 /// retry.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(2);
-/// A retry also waits for the batches to pass the whole chain at this speed. On slow links, copies
-/// of a large batch would otherwise queue up behind it.
+/// The retry timeout also includes the time that the batches need to pass the whole chain at this speed. On
+/// slow links, copies of a large batch would otherwise queue up behind it.
 const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
-/// How long a retry waits at most while the chain is slow but makes progress. The batch may have
-/// been lost, and the progress be that of others.
+/// The longest that progress in a slow chain can postpone a retry. The batch may have been lost, while only
+/// other batches make progress.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The retry delay after a proposal is refused or the chain is reconfigured.
 const REPEAT_SOON: Duration = Duration::from_millis(50);
@@ -278,7 +278,7 @@ impl Pipeline {
             self.seal();
         }
         let mut bytes = 0;
-        // The quick retries after a change of the chain wait for nothing, unless they are large.
+        // Progress does not postpone the quick retries after a reconfiguration, unless the batches are large.
         let may_wait = self.sealed.timer.delay >= REPEAT_AFTER || self.sealed_bytes >= BATCH_BYTES;
         for (position, batch) in self.sealed.take_due(now) {
             if position == 0 && may_wait {

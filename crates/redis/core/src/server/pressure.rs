@@ -1,9 +1,9 @@
-//! Lowers `maxmemory` while the head's process really uses nearly all of its memory. The lower limit
-//! travels in the entries, so all replicas evict or refuse alike.
+//! Lowers `maxmemory` while the resident memory of the head's process is close to its limit. The lower limit
+//! is replicated in the entries, so all replicas evict or refuse alike.
 
-/// The data stops growing at this part of the process's memory.
+/// The data stops growing when the process uses this percentage of its memory.
 const HIGH_PERCENT: u64 = 90;
-/// The data may grow again at this part of the process's memory.
+/// The data may grow again when the usage has fallen to this percentage.
 pub const LOW_PERCENT: u64 = 85;
 
 #[derive(Default)]
@@ -23,8 +23,9 @@ impl Pressure {
         };
     }
 
-    /// An eviction frees pages only after a defragmentation, so at most a quarter of the data is
-    /// given up. Little data is not the cause, and may still grow.
+    /// The effective `maxmemory`. An eviction frees pages only after a defragmentation, so at most a quarter
+    /// of the data is given up. The result is at least an eighth of `configured`, because so little data
+    /// cannot be the cause of the pressure.
     pub(super) fn ceiling(&self, configured: usize) -> usize {
         let Some(anchor) = self.anchor else { return configured };
         let over = self.percent.saturating_sub(HIGH_PERCENT);

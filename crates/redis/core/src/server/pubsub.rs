@@ -15,7 +15,8 @@ use super::{ConnectionId, Port, Server};
 use crate::Store;
 use crate::entry::{Operation, SUBSCRIPTIONS};
 
-/// Output waits for all confirmations. With this much, further changes wait too, so that it is sent.
+/// A connection's output is held until all its changes of subscriptions are confirmed. Once this much is
+/// held, further changes wait, so that the output can be sent.
 const HELD_BYTES_MAX: usize = 16 << 10;
 
 /// Adds the prefix that a word has for this kind of subscription, as in `psubscribe`.
@@ -110,9 +111,9 @@ pub(super) fn write_if_subscribed(
 }
 
 impl Turn<'_> {
-    /// Whether subscriptions and watches may change before the earlier changes are confirmed. Clients
-    /// rely on that: they subscribe, and at once read on another connection what they might have
-    /// missed. It also lets a pipeline of them share one sync.
+    /// Whether subscriptions and watches may change before the earlier changes are confirmed. Clients rely on
+    /// that: they subscribe, and then immediately read, on another connection, any data that they might have
+    /// missed. It also lets a pipeline of such changes share one sync.
     pub(super) fn may_register_early(&self) -> bool {
         let Connection { in_flight, unconfirmed, held_until, reply, .. } = &*self.connection;
         in_flight == unconfirmed && held_until.is_none() && reply.bytes.len() < HELD_BYTES_MAX

@@ -52,8 +52,8 @@ struct RemoteWaiter {
 struct Queue {
     /// The clients, in the order of their last attempts.
     clients: BTreeSet<(BatchCount, ClientId)>,
-    /// The last batch that added to the key. It is 0 once a consumer group has taken all of that,
-    /// because its other consumers then do not try.
+    /// The last batch that added elements to the key. It is reset to 0 once a consumer group has taken all of
+    /// them, because the group's other consumers then do not retry.
     fed_in: BatchCount,
 }
 
@@ -125,7 +125,8 @@ impl RemoteWaiters {
         }
     }
 
-    /// The clients of a key that have not tried to take what was added up to the batch `until`.
+    /// The clients of a key that have not yet retried for the elements that were added up to the batch
+    /// `until`.
     fn due(&self, key: &Key, until: BatchCount) -> impl Iterator<Item = ClientId> {
         self.by_key.get(key).into_iter().flat_map(BTreeMap::values).flat_map(move |queue| {
             let fed_in = queue.fed_in.min(until);

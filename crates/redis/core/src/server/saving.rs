@@ -1,4 +1,4 @@
-//! `SYNC`, which sends the data as an RDB file for `redis-cli --rdb`, and `SAVE` with its relatives.
+//! `SYNC`, which sends the data as an RDB file for `redis-cli --rdb`, and `SAVE` and the related commands.
 
 use std::time::Duration;
 
@@ -92,7 +92,8 @@ impl Turn<'_> {
         true
     }
 
-    /// There is nothing to write, because every acknowledged write is in the log on disk.
+    /// Answers `SAVE` and the related commands. There is nothing to write, because every acknowledged write
+    /// is in the log on disk.
     pub(super) fn save(&mut self, name: &str, args: Args<'_>) -> Handled {
         if args.len() > 1 || args.iter().any(|arg| !is(arg, "schedule")) {
             return Err(SYNTAX.into());

@@ -1,4 +1,4 @@
-//! Scripts that outlast a slice of time: `BUSY`, `SCRIPT KILL` and the time limit. Also runs
+//! Scripts that run for longer than one time slice: `BUSY`, `SCRIPT KILL` and the time limit. Also runs
 //! read-only scripts, which never leave the node that received them.
 //!
 //! A node announces a long script to the others. They then hold new writes back if the script
@@ -73,7 +73,7 @@ pub(super) struct Scripts {
     waiting: BTreeSet<ConnectionId>,
     /// When this node's last paused script ended, until the next round.
     ended_at: Option<Time>,
-    /// Whether that script was read-only. Entries are applied before the next one begins.
+    /// Whether that script was read-only. If so, pending entries are applied before the next script begins.
     has_just_read: bool,
 }
 

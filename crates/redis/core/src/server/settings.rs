@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_keyspace::Keyspace;
 
-/// A time that no script reaches, and that a clock can still hold.
+/// A timeout that no script reaches, but that cannot overflow a clock.
 const NEVER_MS: u64 = 1 << 40;
 
 #[derive(Default)]

@@ -1,8 +1,8 @@
 //! Sends a request that does not fit into one log entry. Its long arguments go ahead in pieces, one
 //! per round trip, and its commands refer to them. See `store/stages.rs`.
 //!
-//! One connection at a time has the node's stage. Its request stays in its input buffer, or in its
-//! queued transaction, until the last piece has been applied.
+//! Only one connection at a time can use the node's *stage*, the replicated buffer for these pieces. Its
+//! request stays in its input buffer, or in its queued transaction, until the last piece has been applied.
 
 use quorate_keyspace::{Args, Command, Route};
 
@@ -102,7 +102,7 @@ impl Server {
         }
     }
 
-    /// The size of one request or transaction. It leaves the other clients some room for theirs.
+    /// The maximum size of one request or transaction. It leaves some buffer space for the other clients.
     pub(super) fn request_bytes_max(&self) -> usize {
         REQUEST_BYTES_MAX.min(self.config.limits.buffer_bytes / 8 * 7)
     }

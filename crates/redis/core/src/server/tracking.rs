@@ -17,12 +17,12 @@ use super::{ConnectionId, Port, Server};
 
 /// The channel on which a RESP2 client gets the messages that are redirected to it.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
-/// As in Redis by default.
+/// The most keys that are tracked. This is Redis' default.
 const KEYS_MAX: usize = 1_000_000;
 /// The memory for a tracked key or prefix, apart from its name, and for each of its clients.
 const KEY_BYTES: usize = 120;
 const READER_BYTES: usize = 16;
-/// Each change is compared with every prefix.
+/// The number of prefixes is limited because each change is compared with every prefix.
 const PREFIXES_MAX: usize = 1_024;
 const PREFIX_BYTES_MAX: usize = 1_024;
 
@@ -49,11 +49,11 @@ pub(super) struct Tracking {
     in_flight: VecDeque<(u64, Vec<u8>)>,
 }
 
-/// What this node's clients cache. Keys are tracked by name, whatever their database.
+/// The keys that this node's clients cache. Keys are tracked by name, whatever their database.
 #[derive(Default)]
 pub(super) struct Trackers {
     clients: BTreeSet<ConnectionId>,
-    /// The sorted readers of each key. A client that has gone is removed with the key.
+    /// The sorted readers of each key. A client that has disconnected stays listed until the key is removed.
     readers: BTreeMap<Vec<u8>, Vec<ConnectionId>>,
     bytes: usize,
     /// Keys are evicted in rotation, beginning after this one.
@@ -195,7 +195,7 @@ impl Server {
         }
     }
 
-    /// Makes clients drop keys, while too many are tracked.
+    /// Sends invalidations, and so stops tracking keys, while too many are tracked.
     pub(super) fn limit_tracked_keys(&mut self) {
         let bytes_max = self.config.limits.buffer_bytes / 2;
         while self.trackers.bytes > bytes_max || self.trackers.readers.len() > KEYS_MAX {
@@ -268,7 +268,8 @@ impl Turn<'_> {
 
     pub(super) fn set_tracking(&mut self, switch: &[u8], options: Args<'_>) -> Handled {
         let mut new = Tracking::parse(options)?;
-        // Some clients track on every connection. The Sentinel port has no keys, and must show none.
+        // Some clients enable tracking on every connection. The Sentinel port has no keys, and must not
+        // reveal any.
         if is(switch, "off") || self.connection.peer.port == Port::Sentinel {
             self.stop_tracking();
             return self.ok();

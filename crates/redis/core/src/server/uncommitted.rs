@@ -14,7 +14,7 @@ use super::{ConnectionId, Outputs, Response, Server};
 pub(super) struct Uncommitted {
     pub(super) executed: u64,
     committed: u64,
-    /// The waiters, each with the number of entries that it waits for.
+    /// The held replies, each with the number of entries that must commit first.
     waiting: VecDeque<(u64, Holder)>,
     /// The barrier that is about to pass although its object has uncommitted changes.
     pub(super) dirty_barrier: Option<RequestId>,
@@ -66,8 +66,8 @@ impl Server {
 }
 
 impl Turn<'_> {
-    /// Holds the connection's output if the store, which it is about to read, may show it an
-    /// uncommitted change. It cannot if its barrier found none, and nothing has been executed since.
+    /// Holds the connection's output if the store, which it is about to read, may show it an uncommitted
+    /// change. That is impossible if its barrier found no such change, and nothing has been executed since.
     pub(super) fn hold_if_uncommitted(&mut self) {
         let Uncommitted { executed, committed, waiting, .. } = &mut self.server.uncommitted;
         if *executed > *committed

@@ -1,4 +1,4 @@
-//! What the node's access log and meters learn from this server: its logins, and the load by user.
+//! Collects this server's logins and its load by user, for the node's access log and meters.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -12,7 +12,8 @@ use super::executor::Turn;
 
 /// Further users count as anonymous.
 const USERS_MAX: usize = 1_000;
-/// The driver reads the logins several times a second. If it misses some, it can count them.
+/// The most login attempts that are kept. The driver reads them several times a second, and can tell from
+/// their numbers how many it has missed.
 const LOGINS_MAX: usize = 8_192;
 const NAME_BYTES_MAX: usize = 64;
 
@@ -21,11 +22,11 @@ const NAME_BYTES_MAX: usize = 64;
 pub struct LoginAttempt {
     /// The client's address.
     pub from: IpAddr,
-    /// The user. If the attempt has failed, this is only a claim, and may be a mistyped password.
+    /// The user. If the attempt has failed, the name is unverified, and may be a mistyped password.
     pub user: String,
     /// The id of the credential, if the user is one of the cluster.
     pub credential: String,
-    /// Who has asked for the session, if the credential is one.
+    /// The identity that requested the session, if the credential is a session.
     pub subject: String,
     /// Why it has failed, if it has.
     pub failure: Option<&'static str>,
@@ -102,7 +103,7 @@ impl Turn<'_> {
         table.logins.push_back(LoginAttempt {
             from: self.connection.peer.remote.ip(),
             user: user.unwrap_or_default().into(),
-            // A session's word goes on with what its check needs.
+            // For a session, the id is followed by `/` and the data that is needed to check it again.
             credential: words.next().and_then(|it| it.split('/').next()).unwrap_or_default().into(),
             failure: verdict.user.as_ref().err().copied(),
             subject: verdict.subject,

@@ -100,7 +100,7 @@ impl ExecutionHooks for () {}
 
 /// A permitted command that the execution leaves to the head: a script, or one that it refuses.
 pub(crate) struct Intercepted<'a> {
-    /// The place of its operation in the batch.
+    /// The byte range of its operation in the batch.
     pub(crate) span: Range<usize>,
     pub(crate) command: &'static Command,
     pub(crate) args: Vec<&'a [u8]>,
@@ -114,11 +114,11 @@ struct Call<'a> {
     offset: usize,
     command: &'static Command,
     args: Args<'a>,
-    /// The places of its long arguments, if they are on the stage instead of in `args`.
+    /// The locations of its long arguments, if they are on the stage instead of in `args`.
     staged_at: Option<&'a [u8]>,
 }
 
-/// What follows a command.
+/// What the execution does after a command.
 enum Step {
     /// The command has ended.
     End(Ending),
@@ -205,7 +205,8 @@ impl Execution {
         let offset = |input: &WireReader<'_>| operations.len() - input.clone().rest().len();
         let mut ahead = input.clone();
         while !input.is_empty() {
-            // A script is followed by a new call, which would look at the same keys again.
+            // `run` is called again after each script. Only the first call prefetches, because later ones
+            // would look at the same keys.
             if offset(&ahead) <= offset(&input) && self.next == 0 {
                 self.prefetch(store, &mut ahead)?;
             }

@@ -19,18 +19,18 @@ use crate::tags::Tags;
 /// What a shard does with its clients' commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Phase {
-    /// It runs them.
+    /// The shard runs the commands.
     #[default]
     Serving,
-    /// It has no clients yet, and nothing expires or is evicted.
+    /// The shard has no clients yet, and nothing expires or is evicted.
     Filling,
-    /// They wait.
+    /// The commands wait.
     Frozen,
-    /// It hands them back, and its keys never change again.
+    /// The shard hands the commands back, and its keys never change again.
     Retired,
 }
 
-/// An entry that changes the phase. The numbers are those of attempts, which rise.
+/// An entry that changes the phase. The numbers are attempt numbers, which only increase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Transition {
     /// Ends the filling, if the shard has taken exactly these batches.
@@ -56,7 +56,7 @@ pub(super) struct Handover {
     /// The last attempt that has frozen the shard.
     attempt: u32,
     filled: FillPosition,
-    /// The start of each source's current record.
+    /// For each source, the part of its current record that has arrived.
     partial: BTreeMap<u32, Partial>,
     has_ended_feed: bool,
 }
@@ -99,7 +99,7 @@ impl Store {
         self.handover = Handover::default();
     }
 
-    /// Whether newer shards may have taken writes, so that this one must answer nothing from its keys.
+    /// Whether newer shards may have taken writes, so that this one must not serve its keys.
     pub(crate) fn is_fenced(&self) -> bool {
         matches!(self.phase(), Phase::Frozen | Phase::Retired)
     }

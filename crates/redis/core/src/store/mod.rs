@@ -269,7 +269,8 @@ impl StateMachine for Store {
 }
 
 impl Snapshottable for Store {
-    /// After a snapshot, no later build has to replay scripts of the old kind.
+    /// Asks for a snapshot once the log has switched to entries of version 2, so that no later build has to
+    /// replay the scripts in entries of version 1.
     fn wants_snapshot(&self) -> bool {
         self.has_old_batches && self.has_switched
     }

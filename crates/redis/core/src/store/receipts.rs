@@ -1,11 +1,11 @@
 //! The replies to the logged requests of gateways' clients, until the gateway has them (CR-11).
 //!
-//! A connection has one owner, the replica of its newest attempt. Taking it over fences the earlier
-//! owners, whose requests are skipped from then on. The replies that the table holds at that moment
-//! are therefore those of all unanswered requests that will ever have run elsewhere.
+//! A connection has one owner, the replica of its newest attempt. Taking it over fences the earlier owners,
+//! whose requests are skipped from then on. No further request can run for an earlier owner, so at that
+//! moment the table holds the replies to all unanswered requests that ran elsewhere.
 //!
-//! A request without a record is skipped too, so a record can be dropped at any time. A gateway that
-//! misses it closes the connection.
+//! A request without a record is skipped too, so a record can be dropped at any time. A gateway whose record
+//! is missing closes the connection.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,7 +21,7 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// The memory for a reply, apart from its bytes.
 const OVERHEAD_BYTES: usize = 64;
 
-/// A connection, as one of its owners knows it.
+/// A replica's claim to own a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Claim {
     pub(crate) ticket: Ticket,
@@ -38,7 +38,7 @@ pub(crate) enum RelayStep {
     Register,
     /// Takes the connection over. The result has the unanswered requests' replies.
     Resume,
-    /// Drops the replies that the gateway has.
+    /// Drops the replies that the gateway has received.
     Release,
     /// The link has closed, and the gateway may resume the connection.
     Leave,

@@ -62,8 +62,8 @@ impl Stages {
         self.0.remove(&node);
     }
 
-    /// Adds a piece. One that does not fit or does not follow the last is ignored, and its command
-    /// then fails.
+    /// Adds a piece. A piece that does not fit, or does not directly follow the previous one, is ignored, and
+    /// its command then fails.
     pub(super) fn add(&mut self, node: NodeId, offset: u64, size: u64, piece: &[u8]) {
         if offset == 0 {
             self.clear(node);

@@ -1,4 +1,4 @@
-//! The head executes a write before it commits, and shows it to nobody until then.
+//! The head executes a write before it commits, but no client sees it until then.
 
 use crate::script::run;
 

@@ -1,4 +1,4 @@
-//! The limits on what all clients of a node hold together.
+//! The limits on the memory that all clients of a node hold together.
 
 use crate::script::{run, run_with};
 

@@ -1,4 +1,5 @@
-//! The upgrade of the dialect, the modes of connections, and what nodes say about themselves.
+//! The upgrade of the dialect, the modes of connections, and the information that nodes report about
+//! themselves.
 
 use quorate_redis::SentinelAccess;
 

@@ -1,4 +1,4 @@
-//! Scripts that run for long, and how they are stopped.
+//! Long-running scripts, and how they are stopped.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,6 +1,5 @@
-//! The newest published messages. A subscriber that resumes here is sent those that it has missed,
-//! or is disconnected if some of them are gone. Nothing is kept while no gateway's client has used
-//! the log.
+//! The newest published messages. A subscriber that resumes here receives those that it has missed, or is
+//! disconnected if some of them are gone. Nothing is kept while no gateway's client has used the log.
 
 use std::collections::VecDeque;
 
@@ -24,11 +23,12 @@ pub(in crate::server) struct Backlog {
     pub(in crate::server) applied: LogIndex,
     /// The messages of all entries after this one are kept.
     complete_after: Option<LogIndex>,
-    /// Whether these are all messages since the shard opened. The subscribers of the old shards need those.
+    /// Whether the backlog holds all messages since the shard opened. Subscribers that migrate from the old
+    /// shards need all of them.
     is_whole: bool,
     messages: VecDeque<Published>,
     bytes: usize,
-    /// The entry at which an eighth of the backlog had last been replaced, and what has been added since.
+    /// The entry at the last turnover (see `take_turnover`), and the bytes that have been added since.
     turned_at: LogIndex,
     added_bytes: usize,
 }
@@ -40,7 +40,7 @@ impl Published {
 }
 
 impl Backlog {
-    /// Keeps the messages of an entry if anybody may need them.
+    /// Keeps the messages of an entry if a subscriber may need them.
     pub(in crate::server) fn record(&mut self, at: LogIndex, events: &[Event], is_needed: bool) {
         self.applied = at;
         if !is_needed && !self.is_whole {

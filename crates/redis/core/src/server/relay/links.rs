@@ -16,10 +16,10 @@ use crate::server::executor::{Turn, USERS};
 use crate::server::{ConnectionId, Outputs, Reader, Request, Response, Server};
 
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);
-/// Heartbeats cease when no read barrier has passed for this long.
+/// Heartbeats stop when no read barrier has passed for this long.
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
-/// A link is closed after this many heartbeats without input. They are counted, since this process
-/// may have been the one that was stalled.
+/// A link is closed after this many heartbeats without input. The timeout counts heartbeats instead of time,
+/// so that a stall of this process does not make the gateway look dead.
 const SILENT_BEATS_MAX: u32 = 60;
 /// The ids of relayed connections begin here, far above those of the driver.
 const FIRST_ID: u64 = 1 << 40;
@@ -204,7 +204,8 @@ impl Server {
         self.handle(request, store, out);
     }
 
-    /// Closes a link. The gateway learns nothing more about its clients here, and resumes them.
+    /// Closes a link. The gateway receives no more output for its clients, and resumes them at another
+    /// replica.
     pub(in crate::server) fn close_link(&mut self, id: ConnectionId, out: &mut Outputs) {
         self.gateways.flush(out);
         if let Some(link) = self.gateways.links.remove(&id) {
@@ -239,7 +240,8 @@ impl Server {
         }
     }
 
-    /// Gives quiet subscribers a new checkpoint before the backlog drops the messages after their last.
+    /// Gives quiet subscribers a new checkpoint before the backlog drops the messages after their last
+    /// checkpoint.
     pub(in crate::server) fn refresh_checkpoints(&mut self) {
         if self.gateways.backlog.take_turnover() {
             for id in self.select(|it| it.relay.is_some() && it.is_subscribed()) {
@@ -265,7 +267,8 @@ impl Server {
         self.send_heartbeats(|link| !link.is_greeted);
     }
 
-    /// A long script can delay barriers, and a gateway's client must be able to kill it.
+    /// Sends heartbeats on the matching links. They continue during a long script, although it can delay
+    /// barriers, because a gateway's client must be able to kill the script.
     fn send_heartbeats(&mut self, matches: impl Fn(&GatewayConnection) -> bool) {
         let is_recent = |at| self.now.since(at) < CONFIRMED_FOR;
         let is_confirmed = self.gateways.confirmed_at.is_some_and(is_recent);

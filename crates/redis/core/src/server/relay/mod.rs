@@ -33,7 +33,7 @@ pub(super) use links::Gateways;
 /// The replies of an idle connection are dropped from the store if they are larger.
 const IDLE_REPLY_BYTES_MAX: usize = 256;
 
-/// What a connection has if its client is at a gateway.
+/// The extra state of a connection whose client is at a gateway.
 pub(super) struct RelayedClient {
     link: ConnectionId,
     /// The gateway's number for the client.
@@ -43,7 +43,7 @@ pub(super) struct RelayedClient {
     ticket: Option<Ticket>,
     /// Where the current request ends.
     pub(super) request_end: u64,
-    /// Where the unanswered requests begin that have left the input buffer.
+    /// The start offsets of the unanswered requests that have left the input buffer.
     unanswered: VecDeque<u64>,
     /// Where the queued transaction begins.
     transaction_from: u64,
@@ -57,8 +57,8 @@ pub(super) struct RelayedClient {
     state: State,
     pub(super) subscriptions: Vec<((u8, Bytes), bool)>,
     room_until: u64,
-    /// The number of outputs that have been sent, that the next write needs a receipt for, and that
-    /// one has been asked for.
+    /// Counts of outputs: how many have been sent, how many the gateway must confirm before the next write,
+    /// and for how many a receipt has been requested.
     sent: u64,
     needed: u64,
     asked: u64,
@@ -84,14 +84,14 @@ impl RelayedClient {
         self.unanswered.pop_front();
     }
 
-    /// Whether the store holds large replies that the gateway has.
+    /// Whether the store holds large replies that the gateway has already received.
     fn should_release(&self) -> bool {
         self.kept_bytes > IDLE_REPLY_BYTES_MAX && self.received.outputs == self.sent
     }
 }
 
 impl Connection {
-    /// Whether a request has begun that only its connection can answer, and not the log.
+    /// Whether a request has begun whose reply will come from the connection itself, and not from the log.
     fn awaits_own_reply(&self) -> bool {
         matches!(self.wait, Wait::Blocked | Wait::OwnScript)
     }
@@ -163,7 +163,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Does what must precede the commands of a turn.
+    /// Does the work that must precede the commands of a relayed connection's turn.
     pub(super) fn begin_relayed_turn(&mut self) {
         self.continue_resuming();
         self.finish_exclusive();
@@ -251,7 +251,7 @@ impl Turn<'_> {
         self.propose_step(step, Pending::Nothing);
     }
 
-    /// Frees the large replies that the gateway has.
+    /// Frees the large replies that the gateway has already received.
     fn release_receipts(&mut self) {
         if let Some(relay) = self.connection.relay.as_mut().filter(|it| it.should_release()) {
             relay.kept_bytes = 0;

@@ -1,5 +1,6 @@
 //! Opens a relayed connection from a checkpoint. If an earlier replica may have proposed some of its
-//! requests, the connection first takes its record over, and sends the replies that it finds there.
+//! requests, the connection first takes over its record in the store (see `store/receipts.rs`), and sends the
+//! replies that it finds there.
 
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ impl Server {
         self.connections.insert(id, Box::new(connection));
         self.statistics.counters.connections_received += 1;
         Turn::with(self, id, store, out, |turn| match refusal {
-            // A resumed client could take the error for a reply.
+            // A resumed client could mistake the error for a reply.
             Some(_) if checkpoint.answered > 0 || !input.is_empty() => turn.connection.close(),
             Some(error) => {
                 turn.connection.relay.iter_mut().for_each(|relay| relay.resuming = None);
@@ -78,7 +79,8 @@ impl Server {
         self.update(id, |_| {});
     }
 
-    /// A client must meet the demands of both nodes. The gateway has checked its TLS settings.
+    /// Returns why a client is refused, if it is. It must meet the requirements of both the gateway's node
+    /// and this one. The gateway has already checked its own TLS settings.
     fn refusal(&mut self, peer: Peer, gateway: Guards) -> Option<&'static str> {
         if self.connections.len() >= self.clients_max() {
             self.statistics.counters.connections_rejected += 1;

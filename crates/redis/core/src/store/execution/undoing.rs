@@ -1,11 +1,11 @@
-//! Takes back a write or a transaction that has exceeded the limit on replies or on memory. Otherwise a
-//! client could lose the data that it has deleted, without having seen it.
+//! Undoes a write or a transaction that has exceeded the limit on replies or on memory. Otherwise a command
+//! that removes data and returns it could lose that data, because its reply is never sent.
 //!
 //! Only the head keeps a journal. After an undo, it logs an error in place of each command, as it logs
 //! the reply of a script. So the other replicas never run these commands, whatever their build.
 //!
-//! A script, and a change of settings, users or libraries, cannot be taken back once it has ended. A
-//! transaction is undone as far as the last of these.
+//! A script, and a change of settings, users or libraries, cannot be undone once it has ended. A transaction
+//! is undone back to the last of these.
 
 use quorate_keyspace::Event;
 
@@ -17,9 +17,9 @@ const CHECK_EVERY: usize = 64;
 /// Later commands get a bare error, so that the entry stays about as large as the proposal.
 const EXPLAINED_COMMANDS: usize = 100;
 
-/// What an undo restores besides the keyspace.
+/// The state that an undo restores besides the keyspace.
 pub(super) struct Savepoint {
-    /// The offset of the first operation that it takes back.
+    /// The offset of the first operation that it reverts.
     offset: usize,
     db: usize,
     reply_bytes: usize,
@@ -105,8 +105,8 @@ impl Execution {
         Some(Step::Rewind(savepoint.offset))
     }
 
-    /// The most that the next reply may take if it is part of a transaction. A client with more unread
-    /// output is disconnected, and would lose what the earlier commands have deleted.
+    /// The most that the next reply may take if it is part of a transaction. A client with more unread output
+    /// is disconnected, and would lose the data that the earlier commands have removed and returned.
     pub(crate) fn room_in_transaction(&self) -> usize {
         let room = self.reply.limit.saturating_sub(self.reply.bytes.len());
         self.transaction.as_ref().map_or(usize::MAX, |_| room.max(SMALL_REPLY_BYTES))
