@@ -1,6 +1,6 @@
-//! Accepts the clients that no replica's process does: all of them while the cluster has named
+//! Accepts the clients that a replica's process cannot accept itself: all clients while the cluster has named
 //! instances, and otherwise those of a node without a replica. It reads a client's login, and hands the
-//! connection to the gateway of that instance. It also opens the instances' own ports, and gives
+//! connection to the gateway of that instance. It also opens the instances' own ports, and passes
 //! [direct](crate::direct) clients to their replicas.
 //!
 //! The acceptor has a thread, which starts with the first such client, and restarts after a failure.
@@ -36,10 +36,11 @@ const OTHER_INSTANCE: &[u8] =
     b"-WRONGPASS this address belongs to another instance than the login\r\n";
 /// In a cluster with users, a client that has not logged in after this long is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// What is read beyond the login counts against the gateway's limit, and has had no turn.
+/// The size of one read. It is small because bytes after the login bypass flow control, but still count
+/// against the gateway's limit.
 const READ_BYTES: usize = 512;
 
-/// What the service gives its acceptor.
+/// The acceptor's configuration and handles, which the service provides.
 pub(super) struct AcceptorSetup {
     pub(super) ports: Vec<Port>,
     /// The address of the first of them.
@@ -114,7 +115,7 @@ impl AcceptorSetup {
         })
     }
 
-    /// The clients that are connected stay with their gateways when the node ceases to accept.
+    /// Connected clients stay with their gateways when the node stops accepting.
     async fn run(mut self) {
         let most = self.node.limits.borrow().clients;
         let clients =
@@ -141,7 +142,7 @@ impl AcceptorSetup {
             let wanted = self.instance_ports();
             for (_, task) in instance_tasks.extract_if(.., |key, _| !wanted.contains(key)) {
                 task.abort();
-                // Another instance may get the port.
+                // Wait until the port is closed, because another instance may be given it.
                 _ = task.await;
             }
             for (name, port) in wanted {
@@ -237,7 +238,7 @@ impl Acceptor {
         let start = || GatewayThread::start(self.node.clone(), served.clone());
         let gateway =
             self.gateways.borrow_mut().entry(served.clone()).or_insert_with(start).clone();
-        // No instance gets more clients than the others can still have.
+        // For fairness, an instance is refused new clients once it has more than the node has free slots.
         if has_instances
             && gateway.clients() as u64 > self.clients.limit().saturating_sub(self.clients.used())
         {

@@ -1,4 +1,4 @@
-//! Carries the logins and the load of a replica's process to the node's access log and meters.
+//! Reports the logins and the load of a replica's process to the node's access log and meters.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 const LOGINS_MAX: usize = 128;
 const USERS_MAX: usize = 32;
 
-/// What has happened since the last report.
+/// The logins and the load since the last report.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Activity {
     logins: Vec<Logins>,
@@ -23,7 +23,7 @@ pub(super) struct Activity {
     usage: Vec<(String, Usage, u64)>,
 }
 
-/// Equal attempts to log in.
+/// A group of identical login attempts.
 #[derive(Serialize, Deserialize)]
 struct Logins {
     from: IpAddr,
@@ -34,12 +34,12 @@ struct Logins {
     count: u64,
 }
 
-/// What the process has reported so far.
+/// The state of the process's reporting so far.
 #[derive(Default)]
 pub(super) struct Reported {
     next_login: u64,
     usage: Vec<(Usage, u64)>,
-    /// The user with whom the next report begins, so that busy users crowd out no others.
+    /// The user with which the next report begins, so that busy users cannot starve the others.
     next_user: usize,
 }
 
@@ -123,7 +123,7 @@ impl Recorder {
         }
     }
 
-    /// The process has ended, and its connections with it.
+    /// Clears the counts of connections, because the process has ended.
     pub(super) fn reset(&self) {
         self.clients.take();
     }

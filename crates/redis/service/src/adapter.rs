@@ -32,7 +32,7 @@ pub(super) struct RedisAdapter {
     denials: Reported,
     reported: std::cell::RefCell<super::access::Reported>,
     pass: Defragmentation,
-    /// What the server has last been told about its memory.
+    /// The memory usage that was last reported to the server.
     memory_percent: u64,
 }
 
@@ -118,7 +118,7 @@ impl RedisAdapter {
         self.connections.sockets.push(Request::Fatal(to_position(operation)));
     }
 
-    /// Begins or ceases to accept clients on the ports. A new adapter does not accept.
+    /// Starts or stops accepting clients on the ports. A new adapter does not accept.
     pub(super) fn set_accepting(&mut self, accepts: bool) {
         self.connections.set_accepting(accepts);
     }

@@ -1,4 +1,4 @@
-//! Carries out what a server or a gateway asks of its sockets.
+//! Performs the socket actions that a server or a gateway requests.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Connections {
         Self { sockets, output, ports, acceptors: Vec::new(), unflushed: Vec::new() }
     }
 
-    /// Begins or ceases to accept clients. The ports stay open for another process.
+    /// Starts or stops accepting clients. The ports stay open for another process.
     pub(super) fn set_accepting(&mut self, accepts: bool) {
         if !accepts {
             self.acceptors.drain(..).for_each(|acceptor| acceptor.abort());

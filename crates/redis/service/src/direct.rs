@@ -27,7 +27,7 @@ pub(crate) fn instance_of_host(host: &str) -> Option<&str> {
     (labels.next()? == "direct").then_some(instance)
 }
 
-/// The instances that have ports of their own, with those.
+/// Each instance that has a port of its own, with that port.
 pub(crate) fn ports(instances: &Instances) -> BTreeSet<(String, u16)> {
     let port = |(name, instance): (&String, _)| {
         Some((name.clone(), Stored::of(name, instance).ok()?.port?))
@@ -35,8 +35,8 @@ pub(crate) fn ports(instances: &Instances) -> BTreeSet<(String, u16)> {
     instances.current().filter_map(port).collect()
 }
 
-/// Whether an instance's replica can serve a client without the node. Shards need its router, and only
-/// the node keeps clients away from a load.
+/// Whether an instance's replica can serve a client without the node. A sharded instance needs the node's
+/// router, and only the node can keep clients out during an import or a restore.
 pub(crate) fn is_possible(name: &str, instances: &Instances) -> bool {
     match instances.get(name) {
         Ok(Some(instance)) => {
@@ -53,8 +53,8 @@ pub(crate) fn chain_of(name: &str, instances: &Instances) -> Option<String> {
     Some(instance.chain(name, 0))
 }
 
-/// Where a node with this Redis address serves an instance's port. Nodes that share a host have shifted
-/// their Redis ports, so each shifts this one by as much.
+/// Where a node with this Redis address serves an instance's port. Nodes that share a host have shifted their
+/// Redis ports, so each shifts the instance's port by the same offset.
 fn address(listen: SocketAddr, port: u16) -> Option<SocketAddr> {
     let shifted = u32::from(port) + u32::from(listen.port());
     let number = u16::try_from(shifted.checked_sub(USUAL_PORT.into())?).ok()?;

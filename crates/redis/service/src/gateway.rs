@@ -31,13 +31,15 @@ use super::relay::Relay;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// A gateway also keeps the writes that are on their way through the chain, whatever the instance's size.
+/// The lower bound of a gateway's input limit. A gateway keeps the writes that are in flight through the
+/// chain, however small the instance is.
 const INPUT_BYTES_MIN: usize = 8 << 20;
 
-/// What the acceptor and the gateways know of their node.
+/// The node's state and settings, as the acceptor and the gateways see them.
 #[derive(Clone)]
 pub(super) struct NodeFacts {
-    /// What the node demands of the default instance's clients, and that instance's limits and route.
+    /// The node's security requirements for the default instance's clients, and that instance's limits and
+    /// route.
     pub(super) guards: Guards,
     pub(super) limits: watch::Receiver<ProcessLimits>,
     pub(super) route: watch::Receiver<ChainRoute>,
@@ -55,7 +57,7 @@ pub(super) struct Arrival {
     pub(super) channel: Detached,
     pub(super) peer: Peer,
     pub(super) slot: Slot,
-    /// What has been read from it.
+    /// The input that the acceptor has already read from the client.
     pub(super) input: Vec<u8>,
 }
 
@@ -154,7 +156,7 @@ impl GatewayThread {
     }
 }
 
-/// What a gateway must know of its instance.
+/// The settings that a gateway derives from its instance.
 struct Settings {
     config: GatewayConfig,
     map: Option<SlotMap>,
@@ -167,7 +169,8 @@ struct Settings {
 impl NodeFacts {
     /// Returns `None` once the instance has been deleted, or if its record is malformed.
     fn settings(&self, served: Option<&Served>) -> Option<Settings> {
-        // A transaction stays here until it has run, besides the requests that follow it.
+        // The input limit is doubled, because a transaction stays in the gateway until it has run, in
+        // addition to the requests that follow it.
         let config = |guards, limits: ProcessLimits| GatewayConfig {
             guards,
             input_bytes: (2 * limits.input_bytes as usize).max(INPUT_BYTES_MIN),
@@ -223,7 +226,8 @@ impl NodeFacts {
             serving: shard.serving.iter().copied().filter(|node| !is_lost(node)).collect(),
         });
         let switches = instance.resharding.switches;
-        // An instance without shards has other cursors than the router that it gets for a change.
+        // An instance without shards gets a router during a resharding, and that changes the meaning of its
+        // `SCAN` cursors too.
         let cursor_changes = 2 * switches + u32::from(!stored.is_cluster);
         SlotMap {
             node: self.dialler.node(),
@@ -373,7 +377,8 @@ impl GatewayDriver {
     }
 }
 
-/// Says whether any of the node's facts has changed. A task watches them, so a round need not.
+/// Says whether any of the node's facts has changed. A task watches them and sets this flag, so that a round
+/// need not poll each one.
 struct Changes(Rc<Cell<bool>>);
 
 impl Changes {

@@ -15,7 +15,7 @@ const RESERVED_DESCRIPTORS: u64 = 96;
 /// The bounds of the share that a named instance's buffers and requests follow. Beyond the upper one,
 /// that share is half of the data.
 const INSTANCE_SHARE_BYTES: (u64, u64) = (40_000_000, 320_000_000);
-/// What a process without data needs.
+/// The memory that a process needs without any data.
 const PROCESS_BYTES: u64 = 8 << 20;
 /// The clients of one replica of a named instance. Only the direct ones take a descriptor.
 const INSTANCE_CLIENTS: u64 = 10_000;
@@ -81,7 +81,7 @@ impl ProcessLimits {
         self.clients + RESERVED_DESCRIPTORS
     }
 
-    /// The most sockets of clients, in a process that may open so many files. Those beyond `clients` are
+    /// The most client sockets in a process that may open `open_files_max` files. Those beyond `clients` are
     /// open only to be sent a refusal.
     pub(super) fn sockets(&self, open_files_max: u64) -> u64 {
         self.clients.min(open_files_max.saturating_sub(RESERVED_DESCRIPTORS))

@@ -18,13 +18,13 @@ use crate::instances::{Stored, grant_name};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
-/// What becomes of a connection.
+/// What happens to a connection after its first request.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Choice {
     Instance(String),
     /// The request gets this error. With users, a later one may still log in.
     Refuse(String),
-    /// The same, because this user lacks this grant.
+    /// Like `Refuse`, where the cause is that this user lacks this grant.
     Forbid {
         user: String,
         grant: String,
@@ -49,7 +49,7 @@ impl Choice {
 /// Finds the user of a password.
 type LogIn<'a> = &'a dyn Fn(&str) -> Option<Login>;
 
-/// `users` is there if the cluster has any.
+/// Chooses the instance for a request. `users` is `Some` if the cluster has users.
 pub(super) fn choose(
     request: &FirstRequest,
     port: Port,
@@ -77,7 +77,7 @@ pub(super) fn choose(
         Ok(None) if !is_default => {
             Choice::Refuse(format!("ERR there is no Redis instance '{chosen}'"))
         }
-        // Its Sentinel clients also ask for the other instances.
+        // Sentinel clients of `default` also ask for the other instances.
         Ok(_) if is_default && port == Port::Sentinel => choice,
         Ok(Some(stored)) if stored.is_loading && !is_loader => {
             Choice::Refuse(format!("LOADING the instance '{chosen}' is being imported or restored"))

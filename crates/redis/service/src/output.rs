@@ -25,7 +25,7 @@ const MEASURE_EVERY: usize = 16;
 /// While replies wait, the room is reported this often, and the clients' progress is sampled.
 const REPORT_EVERY: Duration = Duration::from_millis(10);
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
-/// A client with less unread output than this keeps nobody waiting.
+/// A client with less unread output than this is not considered to hold up others.
 const HARMLESS_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
@@ -111,7 +111,7 @@ impl OutputBudget {
         ));
     }
 
-    /// Reports the room if the server has used much of what it knows of.
+    /// Reports the room again if the server has used up much of the last reported room.
     pub(super) fn report_new_room(&self, sockets: &Sockets) {
         if self.unreported.get() > self.limit.get() / MEASURE_EVERY {
             self.report_room(sockets);

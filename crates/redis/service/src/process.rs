@@ -1,4 +1,4 @@
-//! What the server asks of the operating system.
+//! The server's calls to the operating system.
 
 use std::fs::{File, read_to_string};
 use std::io::Read;

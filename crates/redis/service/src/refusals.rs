@@ -1,4 +1,4 @@
-//! Carries the denials of the replica's process to the node's list of refusals.
+//! Reports the denials of the replica's process to the node's list of refusals.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Reported {
     pub(super) fn unreported(&self, server: &Server) -> Vec<Denied> {
         let old = self.0.take();
         let mut unreported = Vec::new();
-        // A wrong password proves no user.
+        // Skip failed logins, because their user names are unverified.
         for (id, count, what) in server.denials().filter(|(.., what)| what[0] != b"auth") {
             let mut reported = old.get(&id).copied().unwrap_or(0);
             if count > reported && unreported.len() < REPORTED_MAX {

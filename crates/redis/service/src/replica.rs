@@ -27,7 +27,7 @@ use super::sockets::{KEEPALIVE, TOO_MANY_CLIENTS};
 pub(super) const PORTS: [(PortKind, &str); 2] =
     [(PortKind::Data, "Redis clients"), (PortKind::Sentinel, "Sentinel clients")];
 
-/// What the node has read from its configuration.
+/// The settings that the node has read from its configuration.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) node: NodeId,
@@ -48,7 +48,7 @@ pub(super) struct Settings {
     pub(super) limits: ProcessLimits,
 }
 
-/// An [`InstanceConfig`] on its way to the process.
+/// An [`InstanceConfig`], in the form in which it is sent to the process.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct InstanceSettings {
     pub(super) name: String,
@@ -60,7 +60,7 @@ pub(super) struct InstanceSettings {
     pub(super) is_retired: bool,
 }
 
-/// A [`Master`] on its way to the process.
+/// A [`Master`], in the form in which it is sent to the process.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KnownMaster {
     pub(super) name: String,

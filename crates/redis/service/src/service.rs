@@ -54,7 +54,7 @@ const INSTANCE_LANE: Lane = Lane(10);
 /// How long a node that stops waits for the replies to its clients.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The fixed facts about the service.
+/// The service's static description.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
     sizing: Some(SIZING),
@@ -80,7 +80,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
     }))
 }
 
-/// What the service adds to the admin port.
+/// The service's additions to the admin port.
 pub const WEB: Web = Web {
     modules: &[("redis-instances.js", include_str!("dashboard/redis-instances.js"))],
     admin_routes: instances::routes,
@@ -250,9 +250,9 @@ fn host_instances(
     (chains, manager)
 }
 
-/// Until its first client connects, and after `default` has left it, the chain has no head that could give up its
-/// memory. Any voter makes its first claim. Only one changes that, since voters with different settings would
-/// overwrite each other forever.
+/// Reports the chain's memory demand while the chain has no head to do so: until its first client connects,
+/// and after `default` has left it. Any voter may make the first claim. Only one voter updates it, since
+/// voters with different settings would overwrite each other forever.
 async fn report_while_unused(own: NodeId, mut placement: PlacementWatch, demand: DemandGauge) {
     let mut was_used = false;
     loop {

@@ -1,7 +1,7 @@
 //! Checks sessions in a replica's process, which has only their public key.
 //!
-//! The text that stands for a session's user has a word with all that a later check needs. So another replica can
-//! take a connection over without its password.
+//! The text that represents a session's user includes all data that a later check needs. So another replica
+//! can take a connection over without its password.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

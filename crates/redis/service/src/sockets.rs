@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 
 /// The minimum free buffer space for each read.
 const READ_BYTES: usize = 16 << 10;
-/// Once this much input waits for the next round, each client is read only once more before it.
+/// Once this much input is queued for the next round, each client is read only once more before that round.
 const ROUND_BYTES: usize = 256 << 10;
 /// A subscriber or monitor that falls this far behind is disconnected.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
@@ -54,7 +54,8 @@ pub(super) struct Sockets {
 }
 
 impl Socket {
-    /// A link does not wait for its output to be read, since the other node may have failed.
+    /// Closes the socket. A link does not wait for its output to be read, since the other node may have
+    /// failed.
     pub(super) fn close(&self) {
         if self.is_link {
             self.outbox.flush();
@@ -123,7 +124,8 @@ impl Sockets {
         self.run(id, Rc::new(channel), false).await;
     }
 
-    /// Serves a client that another thread has accepted. `input` is what that has read.
+    /// Serves a client that another thread has accepted. `input` holds the bytes that that thread has already
+    /// read.
     pub(super) async fn adopt(self: Rc<Self>, channel: Channel, peer: Peer, input: Vec<u8>) {
         let id = self.next_id();
         self.push(Request::Connected(id, Box::new(peer)));

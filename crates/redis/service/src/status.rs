@@ -165,7 +165,7 @@ pub(super) struct Details {
     calls: Vec<(String, u64, u64)>,
 }
 
-/// What the replica's process tells its node.
+/// The report from the replica's process to its node.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Report(
     Status,
@@ -395,7 +395,8 @@ impl ServiceStatus for Status {
             .or(named)
     }
 
-    /// Every replica joins after it starts, so that is no error.
+    /// Why writes fail. Every replica is `Joining` after it starts, so that state is not reported as an
+    /// error.
     fn writes_refused(&self) -> Option<&str> {
         self.writes_refused.as_deref().filter(|_| self.state != State::Joining)
     }

@@ -1,5 +1,5 @@
-//! Gets a chain's snapshot for a backup. A node without a replica fetches it from one that has one.
-//! A snapshot may take minutes, but only while its replica serves and its node is heard from.
+//! Gets a chain's snapshot for a backup. A node without a replica fetches it from one that has one. A
+//! snapshot may take minutes, but only while its replica serves and its node sends heartbeats.
 //!
 //! ```text
 //! answer   heartbeats, each the byte 2 | is a snapshot 1 | bytes 8 | the snapshot's file, or the text of an error
@@ -33,7 +33,7 @@ const ERROR_BYTES_MAX: u64 = 4 << 10;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a replica is checked, and a heartbeat is sent, while a snapshot is taken.
 const TICK: Duration = Duration::from_secs(1);
-/// For how many ticks a replica may not serve, or its node be silent.
+/// A snapshot fails if its replica does not serve, or its node is silent, for this many ticks in a row.
 const TICKS_MAX: u32 = 15;
 const HEARTBEAT: u8 = 2;
 
@@ -178,7 +178,7 @@ async fn with_heartbeats<T>(
     }
 }
 
-/// Returns whether a snapshot follows, and the length of what follows.
+/// Returns whether a snapshot follows, and the length of that snapshot or of the error.
 async fn read_header(channel: &Channel, silence_max: Duration) -> io::Result<(bool, u64)> {
     let mut first = [HEARTBEAT];
     while first == [HEARTBEAT] {

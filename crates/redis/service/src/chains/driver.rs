@@ -50,7 +50,7 @@ const SILENCE: Duration = Duration::from_secs(4);
 /// When memory runs out, the kernel kills jobs' tasks first, then this process, and the node last.
 const OOM_SCORE_ADJUSTMENT: &str = "800";
 
-/// What a service gets in the process of its replica.
+/// The resources and settings that a service receives in its replica's process.
 pub(crate) struct ReplicaContext {
     /// The service's settings, as the node has passed them.
     pub(crate) settings: Vec<u8>,
@@ -164,7 +164,7 @@ async fn run(
             End::Stopped => break process.driver.env().node.send(&Report::PlacedAgain, Vec::new()),
         }
     }
-    // The kernel frees the state much faster.
+    // Skip the destructors: the kernel frees the memory much faster when the process exits.
     std::mem::forget(process);
     Ok(())
 }
@@ -203,7 +203,7 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
         ((start.memory_bytes / divisor) as usize).clamp(most / 16, most)
     };
     let storage = StorageOptions::default();
-    // Segments are allocated ahead, and a node may have many small replicas.
+    // Segments are preallocated, and a node may have many small replicas.
     let segment_bytes = match start.instance {
         Some(_) => start.segment_bytes.min((start.memory_bytes / 16).next_power_of_two()),
         None => start.segment_bytes,
@@ -427,7 +427,8 @@ impl ReplicaProcess {
         }
     }
 
-    /// Replaces the replica with an empty one, and tells that what the node has said.
+    /// Replaces the replica with an empty one, and passes it the level and the fatal operations that the node
+    /// has sent.
     fn start_over(mut self) -> io::Result<Self> {
         self.driver = self.driver.start_over()?;
         self.reach_level(self.level);

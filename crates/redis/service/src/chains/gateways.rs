@@ -124,7 +124,7 @@ impl Chain {
         GatewayDialler { own_chain, instances: instances.connector(), placement, local }
     }
 
-    /// Tells the process when it must begin or cease to accept clients.
+    /// Tells the process when it must start or stop accepting clients.
     pub(super) fn follow_route(&self) {
         let supervisor = self.supervisor.clone();
         let mut route = self.route();

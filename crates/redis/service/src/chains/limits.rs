@@ -42,7 +42,7 @@ pub(super) fn has_two_members(roster: &Roster, is_managed: bool) -> bool {
     roster.members.values().filter(|member| member.votes || !is_managed).count() > 1
 }
 
-/// Tells a chain that waits for its second replica from one that has lost it.
+/// Distinguishes a chain that still waits for its second replica from one that has lost it.
 #[derive(Default)]
 struct Growth {
     has_served_twice: bool,

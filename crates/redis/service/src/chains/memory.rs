@@ -1,8 +1,8 @@
 //! Watches the real memory of a replica's process: limits it, and decides when to compact it.
 //!
-//! The limit is `RLIMIT_DATA`. It ends only a process that takes much memory within one round, such
-//! as for a single command. It is lifted while the replica loads or copies its data, and it moves
-//! with the memory that is in use. So the data that the chain has accepted never ends a replica.
+//! The limit is `RLIMIT_DATA`. It kills only a process that takes much memory within one round, such as for a
+//! single command. It is lifted while the replica loads or copies its data, and it moves with the memory that
+//! is in use. So a replica is never killed for data that the chain has accepted.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use quorate_runtime::os::{MemoryUse, release_free_memory};
 
-/// What the process needs without any data, apart from its program.
+/// The memory that the process needs without any data, apart from its program.
 const EMPTY_BYTES: u64 = 16 << 20;
 /// The least waste that is worth returning to the system.
 const WASTE_BYTES_MIN: u64 = 16 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// From this part of the share on, compaction takes no long pauses.
+/// Once this percentage of the share is used, compactions follow each other without long pauses.
 const TIGHT_PERCENT: u64 = 75;
 /// The part of the share that a snapshot may fill. Above it, the head would begin to evict keys.
 const SNAPSHOT_PERCENT: u64 = 88;
@@ -51,15 +51,15 @@ impl Memory {
         self.share = share;
     }
 
-    /// How much of the share is resident, or of an inherited limit is mapped. It is 0 while the
-    /// replica loads.
+    /// The resident memory as a percentage of the share, or the mapped memory as a percentage of an inherited
+    /// limit, whichever is higher. It is 0 while the replica loads.
     pub(super) fn percent_used(&self) -> u64 {
         let resident = self.used.anonymous.saturating_sub(EMPTY_BYTES);
         let mapped = self.inherited.current.map_or(0, |most| self.used.mapped * 100 / most.max(1));
         if self.limit.is_some() { mapped.max(resident * 100 / self.share.max(1)) } else { 0 }
     }
 
-    /// What is resident, and how far a snapshot may raise that.
+    /// The resident memory, and the limit up to which a snapshot may raise it.
     pub(super) fn for_snapshots(&self) -> contracts::Memory {
         let limit_bytes = self.share / 100 * SNAPSHOT_PERCENT + EMPTY_BYTES;
         contracts::Memory { used_bytes: self.used.anonymous, limit_bytes }
@@ -140,7 +140,7 @@ impl Memory {
     }
 }
 
-/// Decides when to compact. Waste that compaction has not removed is tried less and less often.
+/// Decides when to compact. It backs off while compactions fail to remove the waste.
 #[derive(Default)]
 struct Pacing {
     /// The least waste since the last compaction.
@@ -194,7 +194,7 @@ mod tests {
         }
     }
 
-    /// The seconds at which compactions happen that take no time and leave `left`.
+    /// The seconds at which compactions happen, if they take no time and the waste follows `waste`.
     fn compactions(waste: impl Fn(u64) -> u64, is_tight: bool) -> Vec<u64> {
         let mut pacing = Pacing::default();
         let compacts = |second: &u64| {

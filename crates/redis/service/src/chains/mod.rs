@@ -80,13 +80,13 @@ use quorate_runtime::chain_directory::{ChainName, Directory};
 
 /// The part of a chain's service that stays in the node.
 pub(crate) trait ChainObserver {
-    /// Takes what [`RedisAdapter::status`] has returned.
+    /// Receives the result of [`RedisAdapter::status`].
     fn receive(&self, status: &[u8]);
 
-    /// Takes the number of replicas that a write needs.
+    /// Receives the number of replicas that a write needs.
     fn set_replicas_min(&self, count: usize);
 
-    /// Takes what the chain is for.
+    /// Receives the chain's role.
     fn set_role(&self, _: ChainsRole) {}
 
     /// Forgets the status of a process that has ended.
@@ -96,7 +96,7 @@ pub(crate) trait ChainObserver {
     fn report(&self, process: &ProcessStatus, row: &RowStatus, status: &mut NodeStatus);
 }
 
-/// What the node knows about its replica's process.
+/// The node's information about its replica's process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessStatus {
@@ -120,7 +120,7 @@ pub struct RowStatus {
     pub replicas: u32,
     /// The nodes that must run a replica.
     pub placed: Vec<NodeId>,
-    /// Those of them that do not serve. A worker without a replica does not know that.
+    /// The placed nodes that do not serve. A worker without a replica has no such information.
     pub missing: Vec<NodeId>,
 }
 

@@ -44,7 +44,7 @@ pub(super) enum NodeMessage {
     Fatal(Operation),
     /// Asks for a snapshot with every acknowledged write. The answer has the same number.
     BackUp(u64),
-    /// What the placement table says about the chain.
+    /// The chain's assignment from the placement table.
     Assign(Option<Assignment>),
     /// An operator orders the replica to restart its chain.
     Recover(Recovery),
@@ -158,7 +158,7 @@ impl Report {
     }
 }
 
-/// What a node tells the others about its replica, on the control connection or on a link.
+/// A notice from a node to the others about its replica, sent on the control connection or on a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MemberNotice {
     /// The replica is working on something slow.

@@ -1,6 +1,6 @@
-//! Stands for a replica among the node's groups. It exchanges notices with the other nodes, lets the
-//! replica follow the placement table, and delays a graceful shutdown until the process has exited.
-//! The decisions are those of `quorate_chain::Placer`.
+//! Represents a replica in the node's event loop, as if it were a group. It exchanges notices with the other
+//! nodes, lets the replica follow the placement table, and delays a graceful shutdown until the process has
+//! exited. The decisions are those of `quorate_chain::Placer`.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ pub(super) struct Proxy {
     link: Link,
     placement: PlacementWatch,
     membership: MembershipHandle,
-    /// Whether an edit of the table is on its way.
+    /// Whether an edit of the table is in flight.
     is_editing: Rc<Cell<bool>>,
 }
 
@@ -137,7 +137,7 @@ impl Proxy {
     }
 }
 
-/// Passes what a chain's placer has decided to its process, with the addresses of its peers.
+/// Passes the decisions of a chain's placer to its process, with the addresses of its peers.
 pub(super) fn pass_decisions(
     supervisor: &ReplicaSupervisor,
     placement: &Placement,

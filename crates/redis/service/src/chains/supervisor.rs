@@ -75,13 +75,13 @@ pub(super) struct ReplicaSupervisor {
     pub(super) state: RefCell<State>,
 }
 
-/// What every new process is told, and what is known about the current one.
+/// The settings that every new process receives, and the state of the current process.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) listeners: Vec<Rc<OwnedFd>>,
     /// Whether the service has named instances. The node then accepts all clients itself.
     shares_ports: bool,
-    /// Whether clients must wait, because the node has just started and may have old users.
+    /// Whether clients must wait, because the node has just started and may have a stale list of users.
     awaits_users: bool,
     /// The epoch in which the replica was last told to step down.
     stepped_down_in: Option<Epoch>,
@@ -119,8 +119,8 @@ struct Ended {
 }
 
 impl ReplicaSupervisor {
-    /// Creates the supervisor of a named instance's chain. It gets what all processes of the node are
-    /// told from this one, which is that of the service's own chain.
+    /// Creates the supervisor of a named instance's chain. It copies the node-wide settings from `self`, the
+    /// supervisor of the service's own chain.
     pub(super) fn sibling(
         &self,
         chain: &str,
@@ -175,7 +175,8 @@ impl ReplicaSupervisor {
         let mut state = self.state.borrow_mut();
         match &state.link {
             Some(link) => link.offer(&NodeMessage::Connection(member), fds),
-            // The member dials again, in case its table is newer than this node's.
+            // No replica is placed here, so drop the connection. If the member's table is newer than this
+            // node's, the member dials again.
             None if state.assignment.is_some() && !self.placer.borrow().must_run() => {}
             None => _ = state.connections.insert(member, fds),
         }
@@ -225,8 +226,8 @@ impl ReplicaSupervisor {
             }
         }
         let Some(update) = self.views.part_for(&self.chain, update) else { return };
-        // An update renews the lease, so a replica serves only with a current time. A node that has
-        // not heard the voters' clocks yet would expire keys by its own.
+        // An update renews the lease, so it is sent only once the cluster time is known. A node that has not
+        // heard the voters' clocks yet would expire keys by its own clock.
         let time = cluster_time();
         if std::mem::replace(&mut self.state.borrow_mut().time, time) != time {
             time.into_iter().for_each(|time| self.send(&NodeMessage::Time(time)));
@@ -305,7 +306,7 @@ impl ReplicaSupervisor {
         pid.inspect(|pid| _ = kill_process(*pid, Signal::KILL));
     }
 
-    /// Passes on what the placer has decided. `members` are the nodes that the replica connects to.
+    /// Passes on the placer's decisions. `members` are the nodes that the replica connects to.
     pub(super) fn follow(&self, members: BTreeMap<NodeId, String>) {
         let placer = self.placer.borrow();
         let assignment = placer.assignment().cloned();
@@ -333,7 +334,7 @@ impl ReplicaSupervisor {
     }
 
     pub(super) fn pass_fatal(&self, operation: Operation) {
-        // Each voter passes on a worker's notice.
+        // Ignore duplicates, which arise because every voter forwards a worker's notice.
         if self.state.borrow().fatal.contains(&operation) {
             return;
         }
@@ -512,7 +513,7 @@ impl ReplicaSupervisor {
         Ok(Ended { reason, exit, operation: marker.read() })
     }
 
-    /// Tells a new process all that it needs.
+    /// Sends a new process its initial settings and state.
     fn introduce(&self, link: Rc<ChildSocket>, marker: Rc<OwnedFd>, pid: Option<u32>) {
         let accepts = self.accepts();
         let mut state = self.state.borrow_mut();

@@ -8,7 +8,7 @@ use quorate_contracts::Time;
 use super::environment::Environment;
 use crate::adapter::RedisAdapter;
 
-/// How long clients wait for one slice of work, and how long the work then waits for them.
+/// The length of one slice of this work, and of the pause that follows it, in which clients are served.
 const SLICE: Duration = Duration::from_micros(500);
 const BETWEEN_SLICES: Duration = Duration::from_millis(1);
 /// How often a busy process is measured.

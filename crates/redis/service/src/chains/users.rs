@@ -44,7 +44,7 @@ fn write(users: &Users) -> io::Result<OwnedFd> {
     Ok(file.into())
 }
 
-/// Reads what the node has passed. If that fails, there are no users.
+/// Reads the users from the file that the node has passed. If that fails, there are no users.
 pub(super) fn read(file: Option<OwnedFd>) -> Users {
     let read = |file: OwnedFd| -> io::Result<Users> {
         let text = std::fs::read_to_string(format!("/proc/self/fd/{}", file.as_raw_fd()))?;

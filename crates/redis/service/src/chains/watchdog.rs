@@ -63,7 +63,8 @@ fn watch(round: &AtomicU64, stat: &File, node: &OwnedFd) {
     }
 }
 
-/// What a thread is doing. One that waits for a core is working; one that waits for a disk is not.
+/// A thread's scheduling state. A thread that waits for a core counts as working; one that waits for a disk
+/// does not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Activity {
     is_runnable: bool,

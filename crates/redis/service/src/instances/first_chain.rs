@@ -1,7 +1,7 @@
 //! The instance `default` on its [first chain](quorate_chain::Instance::is_first_chain).
 //!
-//! Its options there are the settings `redis.*`, and its memory comes from the pool. It takes them along into its record
-//! when it first changes its shards. From then on, the record has them, as for any other instance.
+//! Its options there are the settings `redis.*`, and its memory comes from the pool. They are copied into its
+//! record at its first resharding. From then on, the record has them, as for any other instance.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ const OWN_SETTINGS: [&str; 5] = [
     "redis.replicas",
 ];
 
-/// The first chain, and what its process is told.
+/// The first chain, and the settings of its process.
 pub(crate) struct FirstChain {
     pub(crate) chain: Chain,
     state: RefCell<(Config, Settings)>,
@@ -42,7 +42,7 @@ impl FirstChain {
         self.chain.set_limits(config.chain_limits(settings));
     }
 
-    /// Tells the process what its record says, and where the other instances are.
+    /// Keeps the process informed of its record, and of the other instances' addresses.
     pub(crate) async fn follow_records(
         self: Rc<Self>,
         chains: InstanceChains,
@@ -75,7 +75,8 @@ impl FirstChain {
         Some(String::from_utf8_lossy(password).into())
     }
 
-    /// Gives `default` a record with its present options, unless it has moved. A new one gets about this id.
+    /// Gives `default` a record with its present options, unless it has moved. A new record gets an unused id
+    /// that is derived from `id`.
     pub(super) fn add_record(&self, id: u32, instances: &mut Instances, cluster: &Cluster<'_>) {
         if instances.has_default_moved() {
             return;
@@ -97,7 +98,7 @@ impl FirstChain {
         instance.replicas = config.replicas.unwrap_or(instance.replicas);
     }
 
-    /// Refuses a move to chains that could not do what this one does.
+    /// Refuses a move if the new chains could not provide what the first chain does.
     pub(super) fn check_move(&self, options: &Options) -> Result<(), &'static str> {
         let (config, settings) = &*self.state.borrow();
         if !settings.has_users && settings.password.is_none() {

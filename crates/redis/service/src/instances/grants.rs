@@ -1,4 +1,4 @@
-//! Ends the grants for an instance, so that its users do not get the next instance of that name.
+//! Revokes the grants for an instance, so that its users do not get access to the next instance of that name.
 
 use std::collections::BTreeMap;
 

@@ -126,7 +126,7 @@ fn masters(instances: &Instances, placement: &Placement) -> Vec<KnownMaster> {
     instances.current().filter(|(name, _)| *name != DEFAULT_INSTANCE).filter_map(master).collect()
 }
 
-/// What the processes of `default` are told about the other instances.
+/// The information about the other instances that the processes of `default` receive.
 fn neighbours(instances: &Instances, placement: &Placement) -> InstanceSettings {
     InstanceSettings {
         other_masters: masters(instances, placement),
@@ -135,7 +135,7 @@ fn neighbours(instances: &Instances, placement: &Placement) -> InstanceSettings 
     }
 }
 
-/// Adds what a record tells the process of one of its shards.
+/// Adds the settings from an instance's record to those of one shard's process.
 fn with_record(
     base: InstanceSettings,
     (key, instance): (&str, &Instance),

@@ -17,7 +17,8 @@ const MIB: u64 = 1 << 20;
 const SHARD_BYTES_MIN: u64 = MIB;
 const SHARD_BYTES_MAX: u64 = 1 << 44;
 const SHARD_BYTES_DEFAULT: u64 = 256 * MIB;
-/// On a small cluster, that default is halved down to this, until it takes a quarter of the free memory.
+/// On a small cluster, the default size is halved until it takes at most a quarter of the free memory, but
+/// not below this.
 const SHARD_BYTES_DEFAULT_MIN: u64 = 16 * MIB;
 const PASSWORD_BYTES_MAX: usize = 512;
 /// The number of nodes that a refusal lists.
@@ -172,13 +173,13 @@ impl Options {
         self.has_shards() || (self.shards.is_some() && self.loading == Some(true))
     }
 
-    /// Refuses a change that no cluster could make.
+    /// Refuses a change that is invalid in any cluster.
     pub(super) fn check_change(&self, name: &str) -> Result<(), String> {
         let options = Self { shards: self.shards.filter(|count| *count > 0), ..self.clone() };
         if name == DEFAULT_INSTANCE { options.check_values() } else { options.check(name) }
     }
 
-    /// Refuses what no cluster could do.
+    /// Refuses a name or options that are invalid in any cluster.
     pub fn check(&self, name: &str) -> Result<(), String> {
         if name == DEFAULT_INSTANCE {
             return Err(
@@ -188,7 +189,7 @@ impl Options {
         check_name(name).and_then(|()| self.check_values())
     }
 
-    /// The same, for an instance of any name.
+    /// Like `check`, but without the checks that depend on the instance's name.
     pub fn check_values(&self) -> Result<(), String> {
         Err(match self {
             Self { policy: Some(policy), .. } if !POLICIES.contains(&policy.as_str()) => {
@@ -239,7 +240,8 @@ impl Options {
         admit(name, instance, instances, cluster)
     }
 
-    /// Changes an instance. New shards get chains with about this `id`, if the cluster's level allows them.
+    /// Changes an instance. New shards get chains with an unused id that is derived from `id`, if the
+    /// cluster's level allows them.
     pub(super) fn change(
         &self,
         name: &str,
@@ -311,7 +313,7 @@ impl Options {
         })
     }
 
-    /// Whether an instance with all these options has what is asked for.
+    /// Whether an instance with the options `all` satisfies the options in `self`.
     fn is_met_by(&self, all: &Self) -> bool {
         self.shards == Some(all.shards.unwrap_or(0))
             && self.maxmemory.is_none_or(|it| Some(it) == all.maxmemory)

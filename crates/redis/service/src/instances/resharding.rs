@@ -22,7 +22,7 @@ use crate::connections::Connections;
 use crate::gateway::NodeFacts;
 use crate::links::Links;
 
-/// How often a node looks at a change, and repeats an edit of the records that has failed.
+/// How often a node checks a resharding, and repeats an edit of the records that has failed.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// One attempt to replace the chains with this id.
@@ -94,7 +94,7 @@ async fn carry_out(duty: Duty, attempt: &Attempt, node: &NodeFacts, chains: &Ins
         Duty::Move(_) => move_on_thread(attempt, node).await,
         Duty::Abandon(_) => Err(MoveFailure::transient("the node that moved the keys has failed")),
     };
-    // The old shards may be frozen until the record has decided.
+    // The old shards may stay frozen until the record holds the attempt's outcome.
     while attempt.is_running(&chains.current()) {
         let end = |instances: &mut Instances, cluster: &Cluster<'_>| {
             let is_running = attempt.is_running(instances);
@@ -165,7 +165,8 @@ async fn move_keys(attempt: &Attempt, node: &NodeFacts) -> Result<(), MoveFailur
         guards: Guards { needs_password: false, ..node.guards },
         sources: old.shards.len(),
         targets: new.shards.len(),
-        // Only a router can take its clients to the new shards, so the others must have reconnected.
+        // Only a router can migrate its clients to the new shards, so all other clients need time to
+        // reconnect through one.
         freeze_from: if had_shards { Time::ZERO } else { Time::ZERO + 2 * CLOSE_WITHIN },
     });
     let mut links = Links::new(node.dialler.clone());

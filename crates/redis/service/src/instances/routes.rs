@@ -44,7 +44,7 @@ pub(crate) struct Manager {
     /// The address of this node's Redis port.
     pub(crate) listen: std::net::SocketAddr,
     pub(crate) has_users: bool,
-    /// Whether the port has a password file or TLS, so that it is not one for development.
+    /// Whether the port has a password file or TLS, which suggests that it is not a development setup.
     pub(crate) is_secured: bool,
     /// The name by which Sentinel clients know the default instance.
     pub(crate) master_name: String,
@@ -54,7 +54,8 @@ pub(crate) fn routes() -> Router<AdminHandle> {
     Router::new().serve(api::LIST, list)
 }
 
-/// A port that serves no backups shows no password and deletes no data either.
+/// The routes for backups. They include those that show a password or delete data, so a port that serves no
+/// backups serves none of those either.
 pub(crate) fn backup_routes() -> Router<AdminHandle> {
     Router::new()
         .serve(api::CREATE, create)
@@ -208,7 +209,7 @@ async fn dry_run(State(admin): Admin, body: Bytes) -> Answer<Option<Refused>> {
     ask(&admin, async move |manager| manager.dry_run(&all).await.map(Json)).await
 }
 
-/// The grants end first, so that a deletion that fails halfway can be repeated.
+/// The grants are revoked first, so that a deletion that fails halfway can be repeated.
 async fn delete(
     State(admin): Admin,
     Path(name): Path<String>,

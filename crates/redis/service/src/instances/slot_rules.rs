@@ -1,4 +1,4 @@
-//! Refuses shards for an instance whose clients use what Redis Cluster's rules forbid.
+//! Refuses shards for an instance whose clients use features that Redis Cluster forbids.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Stands for all instances' chains among the node's groups. It gives each chain in the records a
-//! supervisor, deletes the files of deleted ones, and runs `quorate_chain::InstancePlanner` on voters.
+//! Represents the chains of all instances in the node's event loop, as if they were one group. It gives each
+//! chain in the records a supervisor, deletes the files of deleted ones, and runs
+//! `quorate_chain::InstancePlanner` on voters.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,7 @@ pub(super) struct Follower {
     /// The chains whose files were here at the start, and that have had no supervisor since.
     unclaimed: BTreeSet<String>,
     planner: InstancePlanner,
-    /// Whether an edit of the records is on its way.
+    /// Whether an edit of the records is in flight.
     is_editing: Rc<Cell<bool>>,
     is_stopping: bool,
 }
@@ -159,7 +160,7 @@ impl Follower {
         }
     }
 
-    /// A node assumes that the nodes are up to which it keeps no connection.
+    /// The nodes that count as up. A node to which this one keeps no connection is assumed to be up.
     fn reachable(&self, placement: &Placement, shared: &Shared) -> BTreeSet<NodeId> {
         let is_unseen = |node: &NodeId| {
             let roles = [self.node, *node].map(|it| placement.role(it));

@@ -1,6 +1,6 @@
-//! The chains of a service's named instances. Each has a supervisor on every node, like the service's
-//! own chain, and shares the node's lease. They come and go with their records, so they also share one
-//! lane and one place in the event loop.
+//! The chains of a service's named instances. Each has a supervisor on every node, like the service's own
+//! chain, and shares the node's lease. They come and go with their records, so they also share one lane and
+//! one entry in the event loop.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -103,7 +103,7 @@ impl InstanceChains {
         self.room_in(&self.records.current())
     }
 
-    /// Stores what `edit` makes of the instances, and edits again after a conflict.
+    /// Applies `edit` to the instances and stores the result. After a conflict, it runs `edit` again.
     pub(crate) async fn change<T>(
         &self,
         edit: impl Fn(&mut Instances, &Cluster<'_>) -> Result<T, String>,
@@ -129,12 +129,12 @@ impl InstanceChains {
         self.records.update(plan).await
     }
 
-    /// What a node must do about an instance's change of shards.
+    /// The task that a node has in an instance's resharding, if any.
     pub(crate) fn duty(&self, instances: &Instances, name: &str, node: NodeId) -> Option<Duty> {
         self.with_current_cluster(|cluster| instances.duty(name, node, cluster))
     }
 
-    /// Calls `work` with what this node knows about the cluster.
+    /// Calls `work` with this node's current view of the cluster.
     pub(crate) fn with_current_cluster<T>(&self, work: impl FnOnce(&Cluster<'_>) -> T) -> T {
         self.with_cluster(&self.records.current(), work)
     }
