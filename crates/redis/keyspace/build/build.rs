@@ -37,7 +37,8 @@ fn main() {
         .compile("quorate_lua");
 }
 
-/// `lua-src` does not export the path of its sources, but a panic tells in which file it happened.
+/// `lua-src` does not export the path of its sources, but the location of a panic inside it reveals that
+/// path.
 fn find_sources() -> PathBuf {
     let (sender, files) = mpsc::channel();
     panic::set_hook(Box::new(move |info| {

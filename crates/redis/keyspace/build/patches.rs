@@ -48,7 +48,7 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "size > LUAI_MAXCSTACK || (L->top - L->base + size) > LUAI_MAXCSTACK",
         "size > stack_slots_max(L) || (L->top - L->base + size) > stack_slots_max(L)",
     ),
-    // An instruction that scans a long string or an empty table brings the count hook forward.
+    // An instruction that scans a long string or an empty table makes the count hook fire earlier.
     (
         "lvm.c",
         "return l_strcmp(rawtsvalue(l), rawtsvalue(r)) < 0;",
@@ -63,7 +63,7 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     ("lvm.h", "luaV_tonumber(o,n)", "(charge_string(L, o), $0)"),
     ("ltable.c", "if (!ttisnil(&t->array[i])) {  /* a non-nil", "charge_slot(L, i); $0"),
     ("ltable.c", "if (!ttisnil(gval(gnode(t, i)))) {", "charge_slot(L, i); $0"),
-    // Each round of a loop in C counts as an instruction, and may call the count hook.
+    // Each iteration of a loop in C counts as an instruction, and may call the count hook.
     ("llex.c", "ls->lastline = ls->linenumber;", "sandbox_tick(ls->L); $0"),
     ("lstrlib.c", "while (n-- > 0)", "while (sandbox_tick(L), n-- > 0)"),
     ("ltablib.c", "for (i=1; i <= n; i++)", "for (i=1; i <= n; i++, sandbox_tick(L))"),

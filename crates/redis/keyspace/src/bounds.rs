@@ -1,4 +1,4 @@
-//! The limits that come from the node's configuration. They are checked before memory is taken.
+//! The limits that come from the node's configuration. They are checked before memory is allocated.
 //!
 //! | What | Limit |
 //! | --- | --- |
@@ -10,8 +10,8 @@
 //! | ACL users, cached scripts, function libraries | 1/16 of the ceiling each |
 //! | Lua's heap in SCRIPT LOAD and FUNCTION LOAD | 1/4 of the ceiling, between 32 and 256 MiB |
 //!
-//! The checks are estimates. The last command that is admitted can pass the hard stop by the size
-//! of a HyperLogLog, or by what it costs to convert a compact collection.
+//! The checks are estimates. The last command that is admitted can exceed the hard stop (5/4 of the ceiling)
+//! by the size of a HyperLogLog, or by what it costs to convert a compact collection.
 //!
 //! Whether a command changes the state depends only on the replicated state and the bounds. It
 //! never depends on `Reply::limit` or on the journal of an undo, which can differ between replicas.
@@ -27,12 +27,12 @@ use crate::{Args, Command, Keyspace};
 pub(crate) const KEY_BYTES: usize = 544;
 /// A command may always use this much scratch memory, so that a full keyspace can still be read.
 const SCRATCH_BYTES_MIN: usize = 1 << 20;
-/// How many times over one command may read as much data as the ceiling allows.
+/// One command may read this many times as much data as the ceiling allows.
 const PASSES_MAX: usize = 16;
 
-/// How the error begins for a command that would pass the hard stop.
+/// The start of the error for a command that would exceed the hard stop.
 pub(crate) const HARD_STOP: &str = "OOM command not allowed when it would take used memory past";
-/// Matching is not limited if the patterns, or the text, are as short as this.
+/// Matching is not limited if the patterns, or the text, have at most this many bytes.
 pub(crate) const SHORT_MATCH_BYTES: usize = 256;
 
 /// Limits on the commands of one log entry. Every replica must apply an entry with the same
@@ -61,7 +61,7 @@ impl Bounds {
         self.ceiling().map_or(usize::MAX, |ceiling| ceiling / 16)
     }
 
-    /// Fails if the definitions that `what` names would take `bytes` and pass their limit.
+    /// Fails if the definitions that `what` names would take `bytes` and exceed their limit.
     pub(crate) fn check_definitions(self, what: &str, bytes: usize) -> Result {
         match self.definition_bytes() {
             limit if bytes > limit => {
@@ -167,7 +167,7 @@ impl Keyspace {
         MemoryAllowance { bytes: room.bytes.max(SCRATCH_BYTES_MIN), ..room }
     }
 
-    /// Fails if a command would read so many bytes that it must be repeating itself.
+    /// Fails if a command would read so many bytes that it must be reading the same data repeatedly.
     pub(crate) fn check_work(&self, bytes: usize) -> Result {
         let limit = self.bounds.memory_bytes.saturating_mul(PASSES_MAX);
         if bytes <= limit {
@@ -192,8 +192,8 @@ impl Keyspace {
         }
     }
 
-    /// Fails if storing a command's arguments could pass the hard stop. A command that can take
-    /// more memory than that checks the [`room`](Self::room) itself.
+    /// Fails if storing a command's arguments could exceed the hard stop. A command that can take more memory
+    /// than that checks the [`room`](Self::room) itself.
     pub(crate) fn check_room_for_arguments(&self, command: &Command, args: Args) -> Result {
         if self.bounds.ceiling().is_none() {
             return Ok(());

@@ -39,7 +39,7 @@ pub(crate) mod flag {
     pub(crate) const NO_TOUCH: u32 = 1 << 10;
     /// The command is missing from the first [`Dialect`](crate::Dialect).
     pub(crate) const SINCE_7_4: u32 = 1 << 11;
-    /// Redis lacks the command, so no list shows it, and no ACL rule can name it.
+    /// The command does not exist in Redis, so `COMMAND` does not list it, and no ACL rule can name it.
     pub(crate) const INTERNAL: u32 = 1 << 12;
 
     /// The flag names that COMMAND shows, indexed by bit position.

@@ -1,4 +1,4 @@
-//! Lists what a keyspace holds, so that a client can copy it to a running server.
+//! Lists the contents of a keyspace, so that a client can copy it to a running server.
 
 use crate::Keyspace;
 use crate::acl::Users;

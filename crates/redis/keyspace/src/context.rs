@@ -115,7 +115,7 @@ impl<'a> Context<'a> {
         let found = self.find_typed(key, |value| value.as_string().is_some())?;
         let old =
             found.and_then(|position| self.view().database().at(position).value().as_string());
-        // A smaller growth is covered by the check of the command's arguments.
+        // Smaller growth is already covered by the check of the command's arguments.
         if let growth @ KEY_BYTES.. = length.saturating_sub(old.map_or(0, <[u8]>::len)) {
             self.keyspace.room().check(growth + KEY_BYTES + key.len())?;
         }

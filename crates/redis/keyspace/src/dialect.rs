@@ -1,8 +1,8 @@
 //! The version of Redis whose commands and replies the keyspace has.
 //!
-//! Logs hold commands, so a command must keep the result that it had when it was logged. A keyspace
-//! therefore begins with the dialect of the oldest logs, and a log entry upgrades it. Whatever
-//! changes a result or a reply must ask for the dialect first.
+//! Logs hold commands, so a command must keep the result that it had when it was logged. A keyspace therefore
+//! begins with the dialect of the oldest logs, and a log entry upgrades it. Any change to a result or a reply
+//! must be conditional on the dialect.
 
 use crate::command::flag::{INTERNAL, SINCE_7_4};
 use crate::{Command, Keyspace};
@@ -15,7 +15,8 @@ pub enum Dialect {
     Redis72,
     /// Redis 7.4, and some commands of later versions.
     Redis74,
-    /// The same, and a function library can use Valkey's name `server` while it loads. It has `REPLAY`.
+    /// Like `Redis74`, and a function library can use Valkey's name `server` while it loads. This dialect
+    /// also adds `REPLAY`.
     Valkey,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the memory that values really hold close to what is counted for them. Nothing here changes
+//! Keeps the memory that values really use close to the memory that is counted for them. Nothing here changes
 //! replicated state.
 
 pub(crate) use quorate_contracts::MOVED_BYTES_MAX;
@@ -17,8 +17,8 @@ pub(crate) trait Heap {
     fn relocate(&mut self, part: usize) -> bool;
 }
 
-/// Replaces items by their copies. The old ones are freed last, or the allocator would hand out
-/// their places again.
+/// Replaces items by their copies. The old ones are freed last, or the allocator would reuse their addresses
+/// for the copies.
 pub(crate) fn relocate_all<'a, T: Clone + 'a>(items: impl Iterator<Item = &'a mut T>) {
     drop(Vec::from_iter(items.map(|item| std::mem::replace(item, item.clone()))));
 }

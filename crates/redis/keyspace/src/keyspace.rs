@@ -69,7 +69,7 @@ pub struct Block {
     /// Replacement arguments for the next attempt, if any. XREAD uses this to replace `$` with a
     /// concrete ID.
     pub retry: Option<Vec<Vec<u8>>>,
-    /// The consumer group of XREADGROUP. Its other consumers would have found no entry either.
+    /// The consumer group of XREADGROUP. The group's other consumers would have found no entry either.
     pub group: Option<Vec<u8>>,
 }
 

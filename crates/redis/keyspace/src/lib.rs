@@ -12,11 +12,11 @@
 //! - [`Keyspace::read`] never changes replicated state. Expired keys are deleted only by log
 //!   entries.
 //!
-//! To see how a command works, start at its table entry in `commands/`. `keyspace.rs` runs its
-//! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
-//! and `types/` the values. `undo.rs` takes back changes, `bounds.rs` limits replies and memory, and
-//! `reply_size.rs` predicts a write's reply. `upkeep.rs` frees and moves values in the background, through `heap.rs`.
-//! `feed/` moves the keys to new shards.
+//! To see how a command works, start at its table entry in `commands/`. `keyspace.rs` runs its handler, which
+//! reads through `view.rs` and writes through `context.rs`. `store/` holds the keys and `types/` the values.
+//! `undo.rs` reverts changes, `bounds.rs` limits replies and memory, and `reply_size.rs` predicts a write's
+//! reply. `upkeep.rs` frees and moves values in the background, through `heap.rs`. `feed/` moves the keys to
+//! new shards.
 //!
 //! Out of scope: connections, `MULTI` queues, the log.
 

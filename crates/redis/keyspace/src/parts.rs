@@ -32,7 +32,8 @@ impl Frame {
         Self { out: WireWriter::default(), bytes }
     }
 
-    /// A frame that takes no part. It finds the cursor of a collection's first part, if there is one.
+    /// A frame that accepts no parts. It is used to find the cursor of a collection's first part, if there is
+    /// one.
     pub(crate) fn full() -> Self {
         let mut frame = Self::new(0);
         frame.out.u8(0);

@@ -5,9 +5,9 @@ use crate::Dialect;
 use crate::bounds::HARD_STOP;
 use crate::number::{format_double, format_shortest};
 
-/// A command may write this much whatever the limit, so that errors and counts always get through.
+/// A command may write this much regardless of the limit, so that errors and counts always get through.
 pub(crate) const SMALL_REPLY_BYTES: usize = 1 << 10;
-/// Only the replay of an older log, in which the write was not undone, keeps these words.
+/// These words reach a client only in the replay of an older log, in which the write was not undone.
 const HAS_RUN: &str = "the command has run, but ";
 
 /// The version of the protocol that a connection speaks.
@@ -27,9 +27,8 @@ pub struct Reply {
     pub bytes: Vec<u8>,
     /// The protocol used to encode subsequent replies.
     pub protocol: Protocol,
-    /// The total size that a command may make `bytes` reach. A command whose reply would pass it
-    /// replies with an error instead, unless its reply is small. Writes from outside a command are
-    /// not limited.
+    /// The total size that a command may make `bytes` reach. A command whose reply would exceed it replies
+    /// with an error instead, unless its reply is small. Writes from outside a command are not limited.
     pub limit: usize,
     /// The size at which the running command's output is dropped, or zero once that has happened.
     stop_at: usize,

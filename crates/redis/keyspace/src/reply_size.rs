@@ -1,5 +1,5 @@
-//! Bounds the reply to a write before it runs, so that only a write whose reply may be too large pays
-//! for an undo.
+//! Bounds the reply to a write before it runs, so that only a write whose reply may be too large pays the
+//! cost of an undo journal.
 
 use crate::args::is;
 use crate::store::Entry;

@@ -1,4 +1,4 @@
-//! Redis Cluster's hash slots, and what a keyspace that holds only some of them must refuse.
+//! Redis Cluster's hash slots, and the checks that a keyspace with only some of them applies to commands.
 
 use crc::{CRC_16_XMODEM, Crc};
 
@@ -111,7 +111,7 @@ impl Command {
         }
     }
 
-    /// Refuses what reaches another database, or keys that are not among the arguments.
+    /// Refuses a command that accesses another database, or keys that are not among its arguments.
     pub fn check_in_cluster(&self, args: Args) -> Result<(), &'static str> {
         let values_of = |option: &'static str| {
             let pairs = args.windows(2).skip(2).filter(move |pair| is(pair[0], option));

@@ -29,7 +29,7 @@ use crate::types::stream::EncodedGroups;
 use crate::value::{Value, ValueRef};
 use crate::{DATABASES, Dialect, Keyspace};
 
-/// The format says which dialect the keyspace has. The first has no fields with deadlines.
+/// The format number identifies the keyspace's dialect. The first format has no hash fields with deadlines.
 const FORMAT_OF_7_2: u32 = 1;
 const FORMAT_OF_7_4: u32 = 2;
 const FORMAT: u32 = 3;
@@ -51,7 +51,7 @@ pub(crate) struct Snapshot {
     garbage: Garbage,
 }
 
-/// What completes the last frame.
+/// The large value that completes the last frame.
 enum Tail {
     /// A large string, and how many of its bytes have been written.
     String(Entry, usize),

@@ -41,7 +41,7 @@ pub(crate) trait Undoable {
     fn journal_bytes(&self) -> usize;
 }
 
-/// What the keyspace needs for an undo, apart from the journals of its parts.
+/// The state that the keyspace needs for an undo, apart from the journals of its parts.
 pub(crate) struct Undo {
     /// The original databases that have been flushed, each with its journal.
     flushed: Vec<Database>,
@@ -61,8 +61,8 @@ pub struct UndoMark {
 }
 
 impl Command {
-    /// Whether the command changes nothing but keys, so that [`Keyspace::undo`] takes it back. A script
-    /// does not count, because it keeps a journal of its own.
+    /// Whether the command changes nothing but keys, so that [`Keyspace::undo`] can revert it. A script does
+    /// not count, because it keeps a journal of its own.
     pub fn is_undoable(&self) -> bool {
         self.route != Route::WriteAny || !self.has(NO_SCRIPT)
     }

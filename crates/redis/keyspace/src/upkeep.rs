@@ -8,7 +8,7 @@ use crate::heap::MOVED_BYTES_MAX;
 const PARTS_PER_STEP: usize = 8;
 /// One step of defragmentation copies about this much.
 const STEP_BYTES: usize = 64 << 10;
-/// What it costs to visit a key, in bytes copied.
+/// The cost of visiting a key, expressed in bytes copied.
 const KEY_COST: usize = 128;
 
 /// How far a pass of [`Keyspace::defragment`] has come.
@@ -20,14 +20,14 @@ pub struct Defragmentation {
 }
 
 impl Keyspace {
-    /// Frees some of what flushes and deletions of large values have left. Returns whether there may
+    /// Frees some of the garbage from flushes and from deletions of large values. Returns whether there may
     /// be more.
     pub fn reclaim(&self) -> bool {
         (0..PARTS_PER_STEP).all(|_| self.garbage.free_part())
     }
 
-    /// Each command frees one part, and more while the garbage and the data exceed the ceiling.
-    /// Writers therefore cannot outrun it.
+    /// Each command frees one part, and more while the garbage and the data exceed the ceiling. Writers
+    /// therefore cannot create garbage faster than it is freed.
     #[inline]
     pub(crate) fn reclaim_for_command(&self) {
         while self.garbage.free_part()
@@ -40,7 +40,7 @@ impl Keyspace {
     /// Moves some small allocations, and returns whether the pass must continue. The allocator fills
     /// the gaps between other values with them, so that whole pages become free.
     ///
-    /// A pass leaves out what a snapshot shares, and ends if a script is recording changes.
+    /// A pass skips the values that a snapshot shares, and ends if a script is recording changes.
     pub fn defragment(&mut self, pass: &mut Defragmentation) -> bool {
         let mut old = Vec::new();
         let mut cost = 0;

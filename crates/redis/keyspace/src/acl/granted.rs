@@ -1,6 +1,6 @@
-//! The permissions of the cluster's users. They travel in place of a user's name, as
-//! `NAME CREDENTIAL PATTERN...`, so every replica judges a command alike without knowing the users.
-//! An ACL user's name cannot contain a space, so the two never clash.
+//! The permissions of the cluster's users. Log entries carry them in place of a user's name, as
+//! `NAME CREDENTIAL PATTERN...`, so every replica reaches the same decision on a command without knowing the
+//! users. An ACL user's name cannot contain a space, so the two never clash.
 //!
 //! Replicas apply these rules to log entries, so a change to them needs a new cluster level, and a
 //! mark in the text. With [`OWN_KEYS`] before the patterns, the commands on whole databases act on
@@ -10,7 +10,7 @@ use super::Denial;
 use crate::args::is;
 use crate::{Args, Command, glob_matches};
 
-/// The commands without keys that reveal or change nothing of other users.
+/// The commands without keys that neither reveal nor change other users' data.
 const KEYLESS: &str = "ping echo select time wait waitaof info role multi exec discard unwatch \
     publish spublish subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe \
     script|load script|exists acl|whoami client|id client|info client|getname client|setname \
@@ -96,7 +96,8 @@ impl<'a> Granted<'a> {
         self.writable().any(|pattern| glob_matches(pattern.as_bytes(), name))
     }
 
-    /// Whether the user may read every name that matches `pattern`. In doubt, the answer is no.
+    /// Whether the user may read every name that matches `pattern`. If that cannot be determined, the answer
+    /// is false.
     fn contains(self, pattern: &[u8]) -> bool {
         let prefix = pattern.split(|byte| SPECIAL.contains(byte)).next().unwrap_or_default();
         let covers = |own: &str| {
@@ -109,7 +110,7 @@ impl<'a> Granted<'a> {
     }
 
     fn may_run(self, command: &Command, args: Args) -> bool {
-        // Nobody could log in as an ACL user, so creating one would only mislead.
+        // A cluster with users accepts no logins of ACL users, so creating one would only mislead.
         if self.has_all() {
             return command.name != "acl|setuser";
         }
@@ -149,7 +150,7 @@ impl<'a> Granted<'a> {
 
 fn is_allowed_with_own_keys(command: &Command, args: Args) -> bool {
     match command.name {
-        // It would send messages to another user's connection.
+        // `REDIRECT` would send messages to another user's connection.
         "client|tracking" if args.iter().any(|arg| is(arg, "redirect")) => false,
         "cluster|getkeysinslot" => false,
         name if name.starts_with("cluster|") => !command.is_admin(),

@@ -30,7 +30,7 @@ pub(crate) fn database_index(arg: &[u8]) -> Result<usize> {
     index.ok_or(Error::new("ERR DB index is out of range"))
 }
 
-/// Tells whether the caller may see a key.
+/// Returns a predicate for the keys that the caller may see.
 fn is_visible(view: View) -> impl Fn(&&Entry) -> bool + Copy {
     let scope = Granted::scope_of(view.caller.user);
     move |entry| scope.is_none_or(|scope| scope.may_read(entry.key()))
@@ -109,7 +109,7 @@ fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply
 
 /// Deletes the keys of a scope. Like any flush, it sends no keyspace notifications.
 fn flush_scope(context: &mut Context, scope: Granted) {
-    // A removal moves the last key, which has been visited, into the gap.
+    // Iterate backwards: a removal moves the last key, which has already been visited, into the gap.
     for position in (0..context.view().database().len()).rev() {
         let key = context.view().database().at(position).key();
         if scope.may_write(key) {

@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Command] = &[
     write("hsetex", -6, hsetex).key(1, Update).flags(GROWS),
 ];
 
-/// What is replied for one field.
+/// The reply codes for one field.
 const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 const UNCHANGED: i64 = 0;
@@ -198,7 +198,7 @@ fn hsetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     if !applies {
         return Ok(());
     }
-    // All room is checked first, so that no field is left without its deadline.
+    // Check the room for everything first, so that no field is set without its deadline.
     if request.deadline_ms.is_some() {
         let room =
             context.keyspace.room().after(Hash::deadline_bytes(key, fields.iter().copied()))?;

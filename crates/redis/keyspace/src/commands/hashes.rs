@@ -91,7 +91,8 @@ fn hvals(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// A hash without expired fields. Only a local read can meet any, and then makes a copy.
+/// Returns the hash without its expired fields. Only a local read can encounter such fields, and it then gets
+/// a copy.
 fn live_hash<'a>(view: View<'a>, key: &[u8]) -> Result<Cow<'a, Hash>> {
     let mut hash = view.get_or_empty::<Hash>(key)?;
     if hash.has_expired_fields(view.caller.now_ms) {

@@ -104,7 +104,8 @@ fn signed(number: i64) -> (End, usize) {
 
 fn lpos(view: View, args: Args, reply: &mut Reply) -> Result {
     let search = Search::parse(&args[3..])?;
-    // Each position takes at least four bytes, so one more than fits overflows the reply.
+    // Each position takes at least four bytes of the reply, so the search can stop after one more match than
+    // fits.
     let found = search.run(&*view.get_or_empty(args[1])?, args[2], reply.room() / 4 + 1);
     if search.count.is_some() {
         reply.array(found.len());

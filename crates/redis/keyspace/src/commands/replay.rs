@@ -25,7 +25,7 @@ use crate::{Args, Caller, DATABASES, Event, Keyspace, Reply, lookup};
 pub(super) const COMMANDS: &[Command] =
     &[control("replay", 5, replay).flags(ADMIN | NO_SCRIPT | NO_MULTI | INTERNAL)];
 
-/// The time at which replayed writes look at deadlines. None is earlier.
+/// The time against which replayed writes check deadlines. No deadline is earlier, so nothing expires.
 const BEFORE_ALL_DEADLINES_MS: i64 = 0;
 
 /// A command that another server has run.

@@ -1,7 +1,8 @@
 //! The feed at a replica of an old shard. It is not replicated, so it ends with its process.
 //!
-//! Changes wait in memory until they are pulled. Writers have a *credit* for them, which each pull refills by a part
-//! of its size. So the feed catches up even while clients write as fast as they can.
+//! Changes wait in memory until they are pulled. Writers spend a byte *credit* on their changes, and each
+//! pull refills it by a fraction of the bytes pulled. So the feed catches up even while clients write as fast
+//! as they can.
 
 use std::ops::RangeInclusive;
 
@@ -12,9 +13,9 @@ use super::{COMMAND, DELETED, END, FIELDS, MoveFailure, Piece, SETTINGS};
 use crate::command::Handler;
 use crate::{Args, Caller, Command, Keyspace, Slots, slot_of};
 
-/// The changes that may wait without slowing the writers.
+/// The bytes of changes that may be queued before writers are slowed down.
 const CREDIT_BYTES: i64 = 4 << 20;
-/// How many bytes must be pulled for each byte of credit: of keys, and of changes.
+/// How many bytes must be pulled to earn one byte of credit: while keys are pulled, and while changes are.
 const KEYS_PER_CREDIT: usize = 8;
 const CHANGES_PER_CREDIT: usize = 2;
 
@@ -23,13 +24,13 @@ const CROSSING: &str = "a script or command has written keys that belong to diff
     give its keys a common {tag}";
 
 pub(crate) struct Feed {
-    /// The new shards that get keys from this one, and the number of all.
+    /// The new shards that get keys from this one, and the total number of new shards.
     own_targets: RangeInclusive<usize>,
     targets: usize,
     /// The pieces that go first, and then the keys.
     start: Vec<u8>,
     keys: Walk,
-    /// The pieces of the changes, of which `pulled` bytes are gone.
+    /// The pieces of the changes. The first `pulled` bytes have been handed out.
     changes: Vec<u8>,
     pulled: usize,
     credit: i64,
@@ -247,7 +248,7 @@ impl Keyspace {
         } else if command.name != "spop" {
             feed.add_command(target, caller.now_ms, args);
         } else if popped(reply).next().is_some() {
-            // The target cannot draw the same random numbers.
+            // Forward `SPOP` as `SREM`, because the target cannot draw the same random numbers.
             let args = Vec::from_iter([b"SREM", args[1]].into_iter().chain(popped(reply)));
             feed.add_command(target, caller.now_ms, &args);
         }

@@ -28,7 +28,8 @@ impl Keyspace {
             COMMAND => {
                 let mut caller = Caller::internal(0, input.u64()?.cast_signed());
                 let (command, args) = decode_command(input)?;
-                // The source has checked its limits, and this shard must not decide otherwise.
+                // Lift the limits: the source has already checked its own, and this shard must reach the same
+                // result.
                 let bounds = std::mem::take(&mut self.bounds);
                 self.run(&mut caller, command, &args, &mut Reply::default(), events);
                 self.bounds = bounds;
@@ -84,7 +85,7 @@ impl Keyspace {
         }
     }
 
-    /// A shard that may evict does so once it serves.
+    /// Checks that the keys fit in this shard. A shard that may evict passes, and evicts once it serves.
     fn check_fits(&self) -> Result<(), MoveFailure> {
         let bounds = self.bounds;
         let limit = if self.may_evict() { bounds.hard_stop() } else { bounds.memory_bytes };

@@ -11,12 +11,12 @@ use crate::parts::Frame;
 use crate::store::{Chunks, Deadline, Entry, Garbage};
 use crate::{Keyspace, Slots, slot_of};
 
-/// What the head of a key's record says.
+/// How much detail the head of a key's record includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
     Everything,
-    /// It leaves out the time of the last access, and how a string is stored. Reads and failed commands change
-    /// those, and are not forwarded.
+    /// Omits the time of the last access, and how a string is stored. Reads and failed commands change those,
+    /// and are not forwarded.
     Contents,
 }
 

@@ -39,7 +39,7 @@ pub(super) trait Commands {
     /// Runs a command and returns its reply.
     fn call(&mut self, words: Words, protocol: Protocol) -> Result<&[u8]>;
 
-    /// Says that the last reply has been converted.
+    /// Notes that the last reply has been converted to a Lua value.
     fn release(&mut self) {}
 
     /// Whether the script's user may run a command, or `None` if there is no such command.

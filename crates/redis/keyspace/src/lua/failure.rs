@@ -61,7 +61,7 @@ pub(super) fn error_reply(text: &str) -> Error {
     Error::external(text)
 }
 
-/// Ends a script. The run knows the reason.
+/// The error that ends a script. The `Run` records the reason.
 pub(super) fn limit_error() -> Error {
     Error::runtime("the script exceeded a limit")
 }

@@ -19,7 +19,7 @@ pub(super) const STEPS_PER_VALUE: usize = 16;
 
 const BYTES_PER_STEP: usize = 4;
 
-/// How much a sliced script's native functions do before they ask whether to pause.
+/// How many steps a sliced script's native functions take before they ask whether to pause.
 pub(super) const STEPS_PER_PAUSE: i64 = 4000;
 
 /// How deeply a sliced script may nest values in JSON, MessagePack and its reply.
@@ -32,7 +32,7 @@ pub(super) struct Run {
     /// Whether this is an interpreter of the deterministic executor that may have run other scripts.
     pub is_shared: bool,
     steps_left: Cell<i64>,
-    /// In a trial run of the deterministic executor, when the budget counts as spent.
+    /// In a trial run of the deterministic executor, the time at which the budget counts as spent.
     pub deadline: Cell<Option<Deadline>>,
     pub out_of_memory: Cell<bool>,
     /// The error that the script did not catch.

@@ -1,4 +1,4 @@
-//! How encoders look at a table.
+//! Table traversal for the encoders.
 
 use mlua::{Result, Table, Value};
 

@@ -15,7 +15,7 @@ use crate::store::{Chunks, Deadline, Entry};
 
 const SLICE_BYTES: usize = 64 << 10;
 
-/// The keys and function libraries of one moment. It shares them with the keyspace as a snapshot
+/// A point-in-time view of the keys and function libraries. It shares them with the keyspace as a snapshot
 /// does, so the keyspace can change while the file is written.
 pub struct Export {
     out: Output,

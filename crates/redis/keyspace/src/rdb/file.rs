@@ -51,7 +51,7 @@ pub enum Record {
         /// The name of the module's type.
         module: String,
     },
-    /// The name of a module that has stored something apart from keys. Most do so whenever they are
+    /// The name of a module that has stored something besides keys. Most modules do so whenever they are
     /// loaded.
     ModuleState(String),
 }

@@ -16,7 +16,7 @@ pub(super) struct Input<'a> {
     source: &'a mut dyn Read,
     /// All bytes read so far. They are kept to compute checksums and build payloads.
     pub(super) consumed: Vec<u8>,
-    /// The memory that is left for what is decoded, and for the value that is built from it.
+    /// The memory that is left for the decoded data, and for the value that is built from it.
     pub(super) room: usize,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Input<'a> {
         Self { source, consumed: Vec::new(), room }
     }
 
-    /// Takes `bytes` from the room. Unlimited room stays so, whatever lengths the data claims.
+    /// Takes `bytes` from the room. Unlimited room stays unlimited, whatever lengths the data claims.
     pub(super) fn charge(&mut self, bytes: usize) -> Result {
         if self.room != usize::MAX {
             self.room = self.room.checked_sub(bytes).ok_or(Problem::TooLarge)?;

@@ -18,8 +18,8 @@ use crate::value::ValueRef;
 /// The most elements in one command.
 const ELEMENTS_MAX: usize = 1_000;
 
-/// Visits the commands that create a [`Record::Key`](super::Record::Key), which must not exist yet. A
-/// command has more than `bytes_max` of data only if a single element has.
+/// Visits the commands that create a [`Record::Key`](super::Record::Key), which must not exist yet. A command
+/// has more than `bytes_max` of data only if a single element is that large.
 pub fn rewrite(
     key: &[u8],
     deadline_ms: Option<i64>,

@@ -95,7 +95,7 @@ pub(super) fn read(input: &mut Input, limits: Limits) -> Result<Entries> {
             return Err(Problem::TooLarge);
         }
         appended.ok_or(Problem::Damaged("invalid stream node"))?;
-        // Only the entries remain of this node.
+        // Give the node's memory back, because only its decoded entries are kept.
         input.room = room;
         input.charge(entries.memory() - memory)?;
     }

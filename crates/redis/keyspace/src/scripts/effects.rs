@@ -1,4 +1,4 @@
-//! What a script has changed, in a form that other replicas apply without Lua. Logs store it.
+//! A script's changes, in a form that other replicas apply without Lua. Logs store it.
 //!
 //! ```text
 //! effects = nothing | VERSION:u8 seed:u64 user:bytes record*
@@ -27,7 +27,7 @@ const MISSED: u8 = 3;
 const TOUCHED: u8 = 4;
 const SCRIPT: u8 = 5;
 
-/// What a read does to a key.
+/// A side effect of a read on a key.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(super) enum KeyEffect {

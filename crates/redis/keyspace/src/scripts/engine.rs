@@ -21,7 +21,7 @@ pub struct ScriptEngine {
     pub slots: Option<Slots>,
 }
 
-/// What one script may use. A script that exceeds a limit is stopped and undone.
+/// The limits of one script. A script that exceeds a limit is stopped and undone.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptLimits {
     /// The size of Lua's heap. A native function may use half as much again for a buffer.

@@ -9,7 +9,7 @@ use crate::lua::Failure;
 use crate::lua::deterministic::{Engine, Registration};
 use crate::{Bounds, Dialect};
 
-/// How errors name the limit on libraries.
+/// The name of the limit on libraries in error messages.
 const LIMITED: &str = "function libraries";
 
 /// The loaded libraries. Cloning is cheap, so a command can stage its changes on a copy.
@@ -62,7 +62,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// Takes over the staged libraries, unless they take more memory than before and pass the limit.
+    /// Takes over the staged libraries, unless they take more memory than before and exceed the limit.
     pub(crate) fn replace(&mut self, staged: Self, bounds: Bounds) -> Result {
         if staged.bytes() > self.bytes() {
             bounds.check_definitions(LIMITED, staged.bytes())?;

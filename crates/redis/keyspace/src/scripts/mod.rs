@@ -156,7 +156,8 @@ impl WireFormat for Scripts {
         for _ in 0..input.u32()? {
             scripts.evictable.push_back(input.str()?.to_owned());
         }
-        // A library's body cannot catch an error, so what has loaded once loads alike in a newer dialect.
+        // A library's body cannot catch an error, so a library that has loaded once loads in the same way in
+        // a newer dialect.
         for _ in 0..input.u32()? {
             Library::load(input.bytes()?, &mut scripts.engine, Dialect::NEWEST, Bounds::default())
                 .and_then(|library| scripts.libraries.insert(library))

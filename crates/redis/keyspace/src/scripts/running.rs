@@ -18,7 +18,7 @@ use crate::{Args, Caller, Command, Event, Keyspace, Protocol, Reply, Route};
 /// others.
 const EXPIRED_PER_READ_MAX: usize = 1000;
 
-/// What changes the limits of a script.
+/// The hint that tells how to change the limits of a script.
 const HINT: &str =
     "(it follows from memory_bytes in [budget.redis], or from a named instance's maxmemory)";
 
@@ -27,7 +27,7 @@ const HINT: &str =
 pub struct RunningScript {
     /// `None` once the script has ended.
     worker: Option<Worker>,
-    /// What the worker is told when it resumes.
+    /// The answer that the worker receives when it resumes.
     answer: Answer,
     script: Arc<Script>,
     function: Option<String>,
@@ -338,7 +338,7 @@ impl Session {
         reply: &mut Reply,
     ) {
         match (command.handler, access) {
-            // TOUCH has a reader's handler, but it is there to change its keys.
+            // TOUCH has a read handler, but its purpose is to change its keys' access statistics.
             (Handler::Read(_), access @ Access::Read(_)) => self.read(access, command, args, reply),
             (Handler::Read(_), access) if command.route != Route::Write => {
                 self.read(access, command, args, reply)

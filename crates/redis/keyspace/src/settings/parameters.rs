@@ -37,7 +37,7 @@ pub const POLICIES: &[&str] = &[
     "allkeys-random",
     "noeviction",
 ];
-/// The version of the policy that an operator has last set. It is stored, but no command knows it.
+/// The version of the policy that an operator has last set. It is stored, but hidden from all commands.
 pub(super) const POLICY_VERSION: Parameter = row("policy-version", "0", COUNT);
 /// The stream that `REPLAY` has been given, and how many of its writes it has applied. It is hidden too.
 pub(super) const REPLAY_POSITION: Parameter = row("replay-position", "", Kind::Text);

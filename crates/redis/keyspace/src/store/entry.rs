@@ -160,7 +160,7 @@ impl Entry {
         Rc::get_mut(shared).is_some_and(|(_, value)| value.relocate(part))
     }
 
-    /// Moves the key, and what a small value has besides its parts. Returns the old entry.
+    /// Moves the key, and the allocations of a small value other than its parts. Returns the old entry.
     pub(crate) fn relocate(&mut self) -> Option<Self> {
         let data = match &self.data {
             Data::Inline(bytes) if bytes.is_unique() => Data::Inline(bytes[..].into()),

@@ -12,14 +12,14 @@ const LARGE_BYTES: usize = 64 << 10;
 /// One part of a large value holds at least about this much.
 const PART_BYTES: usize = 8 << 10;
 
-/// Clones share the garbage, so that a snapshot can leave here what it was the last to hold.
+/// Clones share one list, so that a snapshot can add the data for which it held the last reference.
 #[derive(Clone, Default)]
 pub(crate) struct Garbage(Rc<RefCell<GarbageList>>);
 
 #[derive(Default)]
 struct GarbageList {
     chunks: Vec<Rc<Vec<Entry>>>,
-    /// Each value, with an estimate of what is left of it.
+    /// Each value, with an estimate of its bytes that remain to be freed.
     values: Vec<(Value, usize)>,
     bytes: usize,
 }

@@ -36,7 +36,7 @@ pub(crate) struct Stream {
 struct Journal {
     counters: Counters,
     groups_memory: usize,
-    /// What has happened to the group of each name.
+    /// How each group has changed, by name.
     groups: BTreeMap<Box<[u8]>, GroupChange>,
     /// The memory of the removed groups and of the groups' journals.
     groups_bytes: usize,
@@ -48,7 +48,7 @@ enum GroupChange {
     Added,
     /// The group has a journal.
     Changed,
-    /// The original group, which may have a journal. Another may have taken its name.
+    /// The original group, which may have a journal. Another group may have taken its name.
     Removed(Group),
 }
 

@@ -1,4 +1,4 @@
-//! What the commands on whole databases do for a user with a scope.
+//! The behaviour of the commands on whole databases for a user with a scope.
 
 use quorate_keyspace::{Event, Granted};
 

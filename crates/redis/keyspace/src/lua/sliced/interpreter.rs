@@ -171,8 +171,8 @@ impl<'a> Interpreter<'a> {
         Err(Failure::Interrupted)
     }
 
-    /// Collects what a large script has left behind. Returns whether the variables of libraries
-    /// leave enough room for the next script.
+    /// Collects the garbage of a large script. Returns whether the variables of libraries leave enough room
+    /// for the next script.
     fn clean_up(&self, before: usize, limit: usize) -> bool {
         let is_large = self.lua.used_memory() > (before + GARBAGE_BYTES_MAX).min(limit / 4 * 3);
         !is_large || self.lua.gc_collect().is_ok() && self.lua.used_memory() <= limit / 2

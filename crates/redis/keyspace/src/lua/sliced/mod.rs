@@ -49,7 +49,7 @@ pub(crate) enum Request {
     Ended(Result<Vec<u8>, Failure>),
 }
 
-/// What the caller tells the interpreter when it switches back.
+/// The caller's answer when it switches back to the interpreter.
 pub(crate) enum Answer {
     /// The first answer, and the answer to `Ended`.
     Start(Task),

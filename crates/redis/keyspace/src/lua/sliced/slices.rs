@@ -14,7 +14,8 @@ const FAILED_PAUSES_MAX: u8 = 3;
 
 #[derive(Default)]
 pub(in crate::lua) struct Slices {
-    /// Switches to the caller's stack. Only a scoped function can hold the means to do that.
+    /// Switches to the caller's stack. It is a Lua function because only a scoped function can borrow the
+    /// handle that does so.
     pub(super) switch: OnceCell<Function>,
     limits: Cell<ScriptLimits>,
     stopped: OnceCell<Failure>,
@@ -36,7 +37,7 @@ impl Slices {
         self.limits.get()
     }
 
-    /// Stops the script. The first reason counts.
+    /// Stops the script. If it is stopped more than once, the first reason is kept.
     pub(in crate::lua) fn stop(&self, reason: Failure) -> mlua::Error {
         self.stopped.get_or_init(|| reason);
         limit_error()
@@ -58,7 +59,7 @@ impl Slices {
         Ok(())
     }
 
-    /// An error holds memory outside the heap, which the collector does not know about.
+    /// Counts the memory of an error, which lies outside the heap and so is unknown to the collector.
     pub(in crate::lua) fn count_error(&self, lua: &Lua, bytes: usize) {
         self.error_bytes.update(|total| total + bytes);
         self.collect_if_due(lua);

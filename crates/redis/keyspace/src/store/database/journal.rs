@@ -30,7 +30,7 @@ pub(super) struct Journal {
     edits: u64,
 }
 
-/// Says where a large value belongs, and how to undo its changes.
+/// Records the original location of a large value, and how to undo its changes.
 pub(crate) struct Loan {
     db: usize,
     position: usize,

@@ -29,7 +29,7 @@ pub(crate) struct Group {
     journal: Option<Box<Journal>>,
 }
 
-/// The original state of what has changed. `None` stands for an item that did not exist. Such an
+/// The before-images of the items that have changed. `None` stands for an item that did not exist. Such an
 /// image is dropped when its item is removed again.
 #[derive(Clone)]
 struct Journal {

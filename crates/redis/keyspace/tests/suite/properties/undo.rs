@@ -9,7 +9,7 @@ use super::whole_table::{apply, call, for_workloads};
 use super::{below, for_seeds, pick};
 use crate::support::{Session, Words, join, split};
 
-/// Whether the command leaves alone what has no journal. Scripts can call no other commands.
+/// Whether the command changes only state that has a journal. Scripts can call no other commands.
 fn is_undoable(words: &Words) -> bool {
     let others = ["acl", "config", "debug", "eval", "fcall", "function", "script"];
     command_of(words).is_some_and(|command| !others.iter().any(|it| command.name.starts_with(it)))

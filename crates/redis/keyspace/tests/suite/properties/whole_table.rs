@@ -110,7 +110,7 @@ fn may_change(words: &Words, key: &[u8], expired: bool) -> bool {
 #[derive(PartialEq)]
 struct Content {
     digest: Vec<u8>,
-    /// The deadlines of the key and of a hash's fields. A negative one is none.
+    /// The deadlines of the key and of a hash's fields. A negative value means no deadline.
     deadlines: Vec<i64>,
 }
 
