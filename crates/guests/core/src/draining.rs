@@ -12,8 +12,8 @@ use crate::registry::{Action, Command};
 
 /// How soon a move is proposed again if the record does not show it.
 const REPEAT: Duration = Duration::from_millis(500);
-/// How long the first target gets. Each further one gets twice as long, because the guest's state may
-/// be large.
+/// The timeout for the first target. It doubles with each further target, because the guest's state may be
+/// large.
 const FIRST_TARGET_TIMEOUT: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 6;
 

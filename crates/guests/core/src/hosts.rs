@@ -11,7 +11,7 @@ use crate::record::Record;
 /// The number of workers that are ready to run a replica of each guest.
 const SPARES: usize = 3;
 
-/// What the roster and the placement table say about a node.
+/// A node's attributes, from the roster and the placement table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeInfo {
     /// Whether the node holds no Raft state.
@@ -61,7 +61,8 @@ impl Hosts {
         self.ready.clear();
     }
 
-    /// Whether the cluster lacks this node. That is not known before the first list of nodes.
+    /// Whether the node is known not to be in the cluster. This is false until the first list of nodes
+    /// arrives.
     pub(crate) fn lacks(&self, node: NodeId) -> bool {
         !self.nodes.is_empty() && !self.nodes.contains_key(&node)
     }
@@ -92,8 +93,8 @@ impl Hosts {
         guests
     }
 
-    /// Chooses workers by rendezvous hashing. So the voters agree without a message, and a worker
-    /// that comes or goes displaces at most one other.
+    /// Chooses workers by rendezvous hashing. So the voters agree without a message, and a worker that joins
+    /// or leaves displaces at most one other.
     fn choose(&self, guest: u64) -> Vec<NodeId> {
         let is_ready = |node: &NodeId| self.accepts(*node) && self.nodes[node].is_worker;
         let mut workers: Vec<_> = self.linked.iter().copied().filter(is_ready).collect();

@@ -53,7 +53,7 @@ impl WireFormat for Abi {
     }
 }
 
-/// What a guest loses if both replicas fail.
+/// How much a guest loses if both replicas fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Durability {
     /// Nothing that a client has seen.

@@ -61,7 +61,7 @@ pub struct Registrar {
 /// Each change copies all records. After this many strings, the next entry waits for a later round, so
 /// that the group's heartbeats are not delayed.
 const COPIED_MAX: usize = 100_000;
-/// The id of the proposals whose outcome nobody awaits.
+/// The id of the proposals whose outcome is ignored.
 const UNAWAITED: RequestId = RequestId(0);
 
 impl Registrar {
@@ -172,7 +172,7 @@ impl Service for Registrar {
 }
 
 impl RaftService for Registrar {
-    /// All commands are vital, because failover must work even when the disk is nearly full.
+    /// All commands are vital (accepted on a nearly full disk), because failover must work even then.
     fn is_vital(_: &[u8]) -> bool {
         true
     }

@@ -5,7 +5,7 @@
 //! excerpt that goes back in time is not: the worker would stop a replica that the older record does
 //! not list. Two rules prevent that:
 //!
-//! 1. A leader sends nothing until a read barrier has shown that it has applied all that earlier
+//! 1. A leader sends nothing until a read barrier has shown that it has applied all entries that earlier
 //!    leaders committed.
 //! 2. A worker ignores the leaders of terms before the newest that it has followed.
 

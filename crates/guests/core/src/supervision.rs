@@ -25,7 +25,7 @@ pub struct Supervision {
 
 wire_format!(Leb128: struct Supervision { upgrade, interrupt, observed, recoveries });
 
-/// A condition that the backup and the disk can reproduce.
+/// A report of the program's condition, at a point that the backup and the disk can reproduce.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Observation {
     /// The epoch and the turn, which order the observations.

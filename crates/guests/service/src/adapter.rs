@@ -31,7 +31,8 @@ pub(super) struct GuestsAdapter {
     control: mpsc::UnboundedSender<RegistryEvent>,
     /// The newest list of guests, if the control thread lacks it. A replay produces many in a row.
     guests: Option<Guests>,
-    /// During an outage, no list is passed on. The node would delete the guests that it lacks.
+    /// During an outage, no list is passed on, because the node would delete the guests that are missing from
+    /// it.
     is_down: bool,
     demand: DemandGauge,
 }

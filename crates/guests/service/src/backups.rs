@@ -73,12 +73,13 @@ pub(super) async fn restore(
 ) -> Result<(), ApiError> {
     let mut source = Source::body(body);
     let received = receive(local_guests, shared, name, &mut source, consent).await;
-    // A client may read a refusal only after it has sent everything.
+    // Drain the body first, because a client may read a refusal only after it has sent everything.
     while source.read(64 << 10).await.is_ok() {}
     let spec = received?;
     let deadline = Instant::now() + START_TIMEOUT;
     let outages = shared.outage_count.get();
-    // The same settings make a retry harmless, whereas the client's retry would find the name taken.
+    // Retry here, where the settings stay the same and so make a retry idempotent. A retry by the client
+    // would find the name taken.
     loop {
         match shared.outcome(local_guests.propose(name, Action::Create(spec.clone()))).await {
             Ok(Ok(())) => return await_start(local_guests, shared, name, &spec, deadline).await,
@@ -185,7 +186,7 @@ async fn await_start(
                     return Ok(());
                 }
             }
-            // It had ended in the same way when it was saved.
+            // The guest had already ended in the same way when it was saved.
             Some(_) if spec.image().is_none() => return Ok(()),
             Some(reason) => {
                 _ = shared.outcome(local_guests.propose(name, Action::Remove)).await;

@@ -20,7 +20,8 @@ const START_BYTES: u64 = 8 * MIB;
 const PROCESS_DESCRIPTORS: u64 = 3;
 /// The maximum number of external connections that have not sent their greeting yet.
 const HANDSHAKES_MAX: u64 = 64;
-/// Processes are measured in the time that it takes to fill about a quarter of their memory.
+/// The assumed rate at which a process can allocate memory. Processes are measured as often as it takes to
+/// fill about a quarter of their memory at this rate.
 const FILLED_BYTES_PER_MS: u64 = 2 * MIB;
 
 pub(super) struct Budget {
@@ -51,7 +52,7 @@ impl Budget {
         }
     }
 
-    /// Takes up a new grant of memory.
+    /// Applies a new share of the node's memory.
     pub(super) fn set_share(&self, share: Share, config: &Config) {
         let (memory, modules) = memory_limits(share, config);
         self.memory.set_limit(memory);

@@ -43,7 +43,7 @@ impl Query for Losses {
     type Answer = Vec<String>;
 }
 
-/// What the calls in progress share.
+/// The state that the calls in progress share.
 #[derive(Default)]
 pub(super) struct Shared {
     guests: RefCell<Guests>,
@@ -148,7 +148,7 @@ impl Member {
         }
     }
 
-    /// Ends the requests that the new leader's log lacks, so that their clients retry at once.
+    /// Fails the requests that the new leader's log lacks, so that their clients retry at once.
     fn end_lost_requests(&self) {
         let earlier: Vec<RequestId> = self.shared.waiting.borrow().keys().copied().collect();
         if earlier.is_empty() {
@@ -179,7 +179,7 @@ impl Member {
             if shared.outage.get().is_none() && shared.catch_up(&local_guests).await.is_ok() {
                 pending.answer(|Holdings(node)| Some(shared.replicas_on(node) as u64));
             }
-            // Without a leader, the last known views must do.
+            // Without a leader, answer from the last known views.
             pending.answer(|Losses(departure)| Some(shared.losses(&departure)));
         });
     }
@@ -327,7 +327,7 @@ pub(super) async fn admit(
     name: &str,
     bytes: u64,
 ) -> Result<(), ApiError> {
-    // A retry must succeed although the guest's own processes have taken the room.
+    // A retry must succeed although the guest's own processes have used up the free memory.
     if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
         drop(local_guests.budget.admit().map_err(|cause| refusal(507, &cause))?);
         modules::check_room(local_guests, bytes).await.map_err(cannot_store)?;

@@ -125,7 +125,7 @@ pub(super) async fn obtain(
     if spawn_blocking(move || hash_file(&to_check)).await?.is_ok_and(|found| found == hash) {
         return Ok(path);
     }
-    // A member that is draining is no host, but it may have received the module.
+    // A member that is draining is not a host, but it may have received the module.
     let mut sources: BTreeSet<_> = guest.hosts.borrow().iter().copied().collect();
     sources.extend(local_guests.placement.borrow().roster.members.keys());
     let mut cause = "no reachable node has the module or the files".to_owned();
@@ -194,7 +194,7 @@ pub(super) async fn follow(local_guests: &LocalGuests, guest: &Guest) {
             let directory = guest.directory.clone();
             let used = present.iter().map(|it| guest.path_of(*it)).collect::<Vec<_>>();
             spawn_blocking(move || {
-                // The time of a module is that of its last use.
+                // Touch the modules in use, so that a file's modification time is the time of its last use.
                 used.iter().for_each(|it| {
                     _ = File::open(it).and_then(|it| it.set_modified(SystemTime::now()))
                 });

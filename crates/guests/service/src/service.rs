@@ -40,11 +40,11 @@ const LANE: Lane = Lane(4);
 /// If this many requests wait for the group, it is stalled, and further ones are dropped. Replicas
 /// repeat their commands, and calls time out.
 const QUEUED_MAX: usize = 4_096;
-/// The counts of the other services wait for this one.
+/// This timeout is short, because the other services' replica counts wait for this service's.
 const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(600);
 const GUARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The fixed facts about the service. Backups save each guest through its own route.
+/// The service's static description. Backups save each guest through its own route.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 2, more_memory: 8, descriptors: 4, disk: 5 },
     runs_on_workers: true,
@@ -52,7 +52,7 @@ pub const DESCRIPTOR: Descriptor = Descriptor {
     ..Descriptor::new::<Status>("guests", Backup::Items)
 };
 
-/// The ports without TLS begin on loopback.
+/// By default, the ports without TLS listen only on loopback.
 fn set_up(node: &mut SetUp) -> serde_json::Value {
     let listen = format!("127.0.0.1:{}", node.port(7600).port());
     let own = &node.certificate;
@@ -62,7 +62,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
     })
 }
 
-/// What the service adds to the admin port.
+/// The service's additions to the admin port.
 pub const WEB: Web = Web {
     admin_routes: api::routes,
     routes: &[crate::routes::ROUTES],

@@ -45,7 +45,7 @@ impl Source {
     pub(super) async fn read(&mut self, length: usize) -> io::Result<Vec<u8>> {
         yield_now().await;
         match self {
-            // A client may be slow. Its reader gives up when it stalls.
+            // No timeout is needed here: a client may be slow, and the body's reader gives up when it stalls.
             Self::Body(..) => self.fill(vec![0; length]).await,
             _ => timeout(PIECE_TIMEOUT, self.fill(vec![0; length])).await?,
         }

@@ -18,7 +18,7 @@ use super::{links, modules};
 
 /// The minimum interval between restarts of a process.
 const RESTART_INTERVAL: Duration = Duration::from_millis(500);
-/// The same after a process did not fit in the service's share.
+/// The interval between restarts after a process did not fit in the service's share.
 const SHORTAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the processes keep running after their guest has ended, so that pending output can be
 /// delivered.
