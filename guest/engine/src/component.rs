@@ -66,7 +66,7 @@ pub(crate) fn define(linker: &mut Linker<Host>, module: &Module) -> Result<()> {
         {
             define_function(linker, from, function)?;
         } else if let ("sockets/udp", Some(signature)) = (interface, import.ty().func()) {
-            // libc imports these, but cannot create the socket that they need.
+            // libc imports these functions, but cannot create the UDP socket that they need.
             let refusal = Failure::Trap("it used UDP, which is not supported".into());
             linker.func_new(from, name, signature.clone(), move |_, _, _| {
                 Err(refusal.clone().into())

@@ -36,7 +36,7 @@ pub(crate) struct Host {
     turn: Turn,
 }
 
-/// What the engine must know about an import.
+/// The properties of an import that matter to the engine.
 #[derive(Clone, Copy)]
 pub(crate) struct Traits {
     pub(crate) unwinds: bool,

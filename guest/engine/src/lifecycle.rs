@@ -14,7 +14,7 @@ const DELAY_NS_MIN: u64 = SECOND_NS / 10;
 const DELAY_NS_MAX: u64 = 30 * SECOND_NS;
 /// A program that has run for this long gets the shortest delay again.
 const STABLE_NS: u64 = 10 * SECOND_NS;
-/// How long a new module may take until it waits for a client.
+/// How long a new module may take before it first waits for a client.
 const TRIAL_NS: u64 = 60 * SECOND_NS;
 
 /// An upgrade whose module has not waited for a client yet. No client has seen its changes.

@@ -124,7 +124,8 @@ impl ProgramSupervisor<'_> {
         Ok(kernel)
     }
 
-    /// Handles an end that every replica sees alike, and returns whether it was a crash.
+    /// Handles a deterministic end of the program, which every replica sees alike. Returns whether it was a
+    /// crash.
     fn stop(
         &self,
         shared: &mut Shared,

@@ -60,7 +60,8 @@ fn receive(flags: RecvFlags) -> Result<(Order, Vec<OwnedFd>), Errno> {
             fds.extend(passed);
         }
     }
-    // At the limit of open files, a socket can arrive without its key. It must not pass for a plain link.
+    // At the limit of open files, a socket can arrive without its key. It must not be mistaken for a plain
+    // link.
     if received.flags.contains(ReturnFlags::CTRUNC) {
         fds.clear();
     }

@@ -15,7 +15,7 @@ use crate::disk::format::encode_checkpoint;
 
 /// How long to wait for a pause in which the guest can be captured.
 const CAPTURE_TIMEOUT: Duration = Duration::from_secs(5);
-/// As long as the admin port waits for a client that reads the export.
+/// This equals the time for which the admin port waits for a client that reads the export.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Default)]

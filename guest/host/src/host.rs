@@ -260,8 +260,8 @@ impl Hypervisor for Host {
     }
 }
 
-/// A terminal or systemd signals the node's children too. The node stops the replica itself, once it
-/// has written a checkpoint.
+/// Ignores stop signals, which a terminal or systemd sends to the node's children too. The node stops the
+/// replica itself, so that it can write a checkpoint first.
 #[expect(unsafe_code)]
 fn ignore_stop_signals() {
     for signal in [libc::SIGINT, libc::SIGTERM] {

@@ -2,7 +2,7 @@
 //!
 //! The nodes have already authenticated each other, and the key serves this link alone, so there is no
 //! handshake. Each message is sealed with ChaCha20-Poly1305 (RFC 8439). Its nonce is its direction and its
-//! number, so a message that is changed, dropped, repeated or reflected does not open.
+//! number, so a message that is changed, dropped, repeated or reflected fails authentication.
 //!
 //! ```text
 //! nonce   1 from the dialler, else 0 | 3 zeros | the number of earlier messages in that direction 8
@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 pub(crate) const KEY_BYTES: usize = 32;
-/// What encryption adds to a message.
+/// The size of the authentication tag that encryption adds to a message.
 pub(crate) const TAG_BYTES: usize = 16;
 
 pub(crate) struct LinkCipher {

@@ -37,7 +37,7 @@ struct LinkSocket {
     backlog_max: usize,
     reads: u64,
     cipher: Option<LinkCipher>,
-    /// The node can end the link, for example after a revocation, until this closes.
+    /// A socket to the node. While it is open, the node can end the link, for example after a revocation.
     _lifeline: Option<UnixStream>,
 }
 
@@ -57,7 +57,7 @@ impl Links {
         Self { events, poller, links, unflushed, last: LinkId(0), buffer: vec![0; READ_BYTES] }
     }
 
-    /// A link with a `lifeline` is encrypted, with the key that the node has written to that.
+    /// A link with a `lifeline` is encrypted, with the key that the node has written to that socket.
     pub(crate) fn open(&mut self, fd: OwnedFd, lifeline: Option<UnixStream>, peer: Peer) {
         let mut cipher = None;
         if let Some(mut lifeline) = lifeline.as_ref() {

@@ -17,7 +17,7 @@ pub(crate) fn fill(seed: &[u8; 32], counter: &mut u64, out: &mut [u8]) {
 mod tests {
     use super::*;
 
-    /// Stored recordings replay only with the same stream.
+    /// The stream must never change, because stored recordings replay only with the same one.
     #[test]
     fn the_stream_is_that_of_the_releases() {
         let seed = std::array::from_fn(|at| at as u8);

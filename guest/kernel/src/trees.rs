@@ -46,7 +46,7 @@ impl Kernel {
         self.files.encoded()
     }
 
-    /// Returns a kernel that runs no program to the result of [`Self::save_files`].
+    /// Restores the files of a kernel that runs no program from the result of [`Self::save_files`].
     pub fn restore_files(&mut self, saved: &[u8]) -> Result<(), Malformed> {
         Files::from_slice(saved).map(|files| self.files = files)
     }

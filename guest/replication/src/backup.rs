@@ -15,7 +15,7 @@ use crate::links::LinkId;
 use crate::message::{Ack, Body, Digest, Entry, Frame, Input, Transfer};
 use crate::streams::Streams;
 
-/// Stands for the link of a replica that recovers. No driver assigns this id.
+/// The placeholder link of a replica that recovers from its disk. No driver assigns this id.
 const DISK: LinkId = LinkId(0);
 
 pub(crate) struct Backup {

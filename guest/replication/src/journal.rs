@@ -17,11 +17,11 @@ const SYNC_BYTES: usize = 1 << 20;
 /// The primary waits for its disk if a write takes this long, or if this much is buffered.
 const SLOW_TICKS: u64 = 5;
 const BUFFER_BYTES_MAX: usize = 16 << 20;
-/// A replica whose write takes this long leaves the guest to the other replica.
+/// A replica whose write takes this long gives up, and leaves the guest to the other replica.
 const STUCK_TICKS: u64 = 300;
 /// A checkpoint is due once the log exceeds both this size and the last checkpoint.
 const LOG_BYTES_MIN: u64 = 16 << 20;
-/// A checkpoint is also due once a replay would take a second for each such part of the state.
+/// A checkpoint is also due once a replay would take one second for every this many bytes of state.
 const STATE_BYTES_PER_SECOND: u64 = 48 << 20;
 
 /// Everything that is needed to continue a guest from a pause.
@@ -96,7 +96,7 @@ impl Stored {
     }
 }
 
-/// What a recovery would have to replay.
+/// The log since the last checkpoint, which a recovery would have to replay.
 #[derive(Default)]
 struct Backlog {
     bytes: u64,

@@ -1,7 +1,7 @@
-//! What a spare does if the view lists an earlier process of its node, or no replica at all. A node
-//! runs one replica at a time, so that process is dead.
+//! Decides what a spare does if the view lists an earlier process of its node, or no replica at all. A node
+//! runs one replica at a time, so that earlier process is dead.
 //!
-//! The disk of each node in the view holds all that clients have seen, so either node may recover
+//! The disk of each node in the view holds every change that clients have seen, so either node may recover
 //! the guest. A replica that is still running is preferred, because it keeps the connections.
 
 use quorate_guests::Durability;

@@ -58,7 +58,7 @@ impl Network {
         self.heals_at_ms.insert((from, to), self.now_ms + ms);
     }
 
-    /// Draws a chance.
+    /// Returns true with the probability 1 in `count`.
     pub fn one_in(&mut self, count: u64) -> bool {
         self.random.below(count) == 0
     }
@@ -94,7 +94,8 @@ impl Network {
 
     fn push(&mut self, to: u64, event: LinkEvent) {
         let Some(end) = self.ends.get_mut(&to) else { return };
-        // What a cut drops is retransmitted: `receive` holds it back until the cut ends.
+        // Packets that a partition drops are retransmitted: `receive` holds them back until the partition
+        // ends.
         let [delay, _] = self.packets.arrivals(end.peer, end.owner, true);
         let at = self.now_ms + end.delay_ms + delay.unwrap_or_default().as_millis() as u64;
         end.arriving.push_back((at, event));

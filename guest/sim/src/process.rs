@@ -38,7 +38,7 @@ pub struct Process<G> {
     pub incarnation: Incarnation,
     /// The guest, once it runs.
     pub guest: Option<G>,
-    /// What it has yet to send to the registry.
+    /// The proposals that it has yet to send to the registry.
     pub proposals: Vec<Action>,
     /// How long a turn takes.
     pub turn_ms: u64,

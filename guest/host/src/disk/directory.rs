@@ -39,7 +39,8 @@ impl Directory {
         }
     }
 
-    /// Also syncs what it reads, because a killed process may have left it in the page cache.
+    /// Loads the checkpoint and the log. It also syncs them, because a killed process may have left them in
+    /// the page cache.
     pub(super) fn load(&self) -> io::Result<Stored> {
         let checkpoint = format::decode_checkpoint(&fs::read(self.path.join(CHECKPOINT))?.into())?;
         let mut batches = Vec::new();
@@ -62,8 +63,8 @@ impl Directory {
         Ok(segments)
     }
 
-    /// The old log must be gone for good before the new checkpoint exists, because it may come from
-    /// another history.
+    /// The old log must be durably deleted before the new checkpoint exists, because it may come from another
+    /// history.
     pub(super) fn replace(&self, checkpoint: &Checkpoint) -> io::Result<()> {
         self.delete(self.segments()?.iter().rev())?;
         File::open(self.path.join(".."))?.sync_all()?;

@@ -1,10 +1,10 @@
 //! The formats of a checkpoint and of the log. Both consist of frames: a length, the checksum of the
 //! content, the checksum of those two, and the content.
 //!
-//! A checkpoint is a magic number with a version, a frame with its head, and a frame with the state.
-//! A segment of the log has a frame for each batch, and then zeros. A frame is written only after
-//! the one before it is synced, so only the last can be torn. A torn frame has zeros in the parts
-//! that were not written, which tells it from a garbled sector.
+//! A checkpoint is a magic number with a version, a frame with its head, and a frame with the state. A
+//! segment of the log has a frame for each batch, and then zeros. A frame is written only after the one
+//! before it is synced, so only the last can be torn. A torn frame has zeros in the parts that were not
+//! written, which distinguishes it from a garbled sector.
 
 use std::io;
 
@@ -63,7 +63,7 @@ fn is_end(file: &[u8], at: usize) -> bool {
     }
 }
 
-/// Whether an invalid header may only lack its end or its start.
+/// Whether an invalid header could be the result of a torn write, which left out its end or its start.
 fn may_be_torn_header(file: &[u8], at: usize) -> bool {
     let Some(found) = file.get(at..at + HEADER_BYTES) else { return true };
     let [length, checksum] = [0, 1].map(|field| u64::from_be_bytes(found.as_chunks().0[field]));

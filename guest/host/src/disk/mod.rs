@@ -55,7 +55,8 @@ impl Disk {
     }
 }
 
-/// Damage makes a node give up its copy. Other errors may pass, so they only end the process.
+/// Separates corruption from other errors. Corruption makes a node give up its copy. Other errors may be
+/// transient, so they only end the process.
 fn split_damage<T>(result: io::Result<T>) -> io::Result<Result<T, String>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Err(error.to_string())),

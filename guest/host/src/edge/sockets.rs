@@ -25,7 +25,7 @@ const HANDSHAKES_MAX: usize = 1024;
 /// A client's address, and the address to which it has connected.
 type Ends = (SocketAddr, SocketAddr);
 
-/// A client that the guest does not see yet.
+/// A client whose TLS handshake is in progress. The guest does not see it yet.
 struct Handshake {
     stream: Stream,
     session: Session,

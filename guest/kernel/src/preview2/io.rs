@@ -172,7 +172,7 @@ pub(super) fn write_blocking(
     write(kernel, memory, arguments)
 }
 
-/// Output leaves at the end of the turn, so there is nothing to wait for.
+/// A flush returns at once, because output is sent at the end of the turn anyway.
 pub(super) fn flush(kernel: &mut Kernel, _: &mut Memory, [handle, _]: [u64; 2]) -> Outcome {
     Ok(permit(kernel, handle).map(drop)?)
 }

@@ -279,7 +279,7 @@ pub(super) fn shutdown(
     transfer::shutdown(kernel, memory, [fd, how + 1])
 }
 
-/// With an upstream server, every name stands for it.
+/// If the guest has an upstream server, every name resolves to it.
 pub(super) fn resolve(
     kernel: &mut Kernel,
     memory: &mut Memory,

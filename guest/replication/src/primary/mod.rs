@@ -52,7 +52,7 @@ pub(crate) struct Primary {
     log_bytes: u64,
     capture_time: Duration,
     supervision: Supervision,
-    /// Inputs of the primary's own, which precede those from edges.
+    /// Inputs that the primary generates itself. They precede those from edges.
     injected: Vec<Input>,
     /// How long the partner has waited for a capture.
     blocked_ticks: u32,
