@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 
-/// The memory that all clients of a server share for one kind of message. Clones share the count.
+/// A memory budget that all clients of a server share for one kind of message. Clones share the same
+/// counters.
 #[derive(Clone, Debug)]
 pub struct Buffers(Arc<Counts>);
 
@@ -40,7 +41,7 @@ impl Buffers {
         self.0.limit.load(Relaxed)
     }
 
-    /// Changes the limit. What is held stays held.
+    /// Changes the limit. Existing reservations stay valid, even if they exceed the new limit.
     pub fn set_limit(&self, limit: u64) {
         self.0.limit.store(limit, Relaxed);
     }
@@ -79,7 +80,8 @@ impl Buffers {
     }
 }
 
-/// Memory that counts against [`Buffers`] until this is dropped. The default counts nowhere.
+/// A reservation that counts against a [`Buffers`] until it is dropped. The default value belongs to no
+/// budget.
 #[derive(Debug, Default)]
 pub struct Held {
     buffers: Option<Buffers>,
@@ -111,9 +113,10 @@ impl Held {
         true
     }
 
-    /// Holds the size of `data` until the last slice of the returned buffer is dropped.
+    /// Ties this reservation to `data`. It is resized to the size of `data` plus a fixed overhead, and is
+    /// released when the last slice of the returned buffer is dropped.
     pub fn attach(mut self, data: Bytes) -> Bytes {
-        /// The memory that keeping a buffer in a queue takes.
+        /// The memory overhead of a queued buffer.
         const QUEUED_BYTES: usize = 256;
         struct Owner(Bytes, #[expect(dead_code, reason = "it is only dropped")] Held);
         impl AsRef<[u8]> for Owner {

@@ -31,7 +31,7 @@ pub struct Command {
     /// Identifies the command, so that it takes effect only once even if it is logged several
     /// times.
     pub tag: Option<Tag>,
-    /// Does the same for a write that has no tag.
+    /// Serves the same purpose for a write without a tag. The server that received the write assigns it.
     pub number: Option<WriteNumber>,
     /// The calling user, if authentication is enabled.
     pub caller: Option<Caller>,
@@ -62,15 +62,17 @@ pub struct WriteNumber {
     pub unanswered: Sequence,
 }
 
-/// Shows a receiver that its earlier proposals have been applied or lost, and registers it.
+/// A marker that a receiver (a server process) proposes in order to detect lost writes. Once the probe is
+/// applied, the receiver's earlier proposals have been either applied or lost. A probe also registers its
+/// receiver in the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Probe {
     /// The receiver's node.
     pub node: NodeId,
     /// The receiver.
     pub receiver: ReceiverId,
-    /// The id that the receiver saw registered for its node. If that has changed, the probe
-    /// registers nothing.
+    /// The id that was registered for the node when the receiver proposed this probe. If another id is
+    /// registered when the probe is applied, the probe registers nothing.
     pub replaces: Option<ReceiverId>,
 }
 
@@ -149,7 +151,7 @@ pub enum Body {
     Probe(Probe),
     /// A step of an import or a restore.
     Load(load::Step),
-    /// Count the size of these prefixes, and of no others.
+    /// Replace the list of prefixes whose sizes the store tracks.
     CountPrefixes(Vec<String>),
 }
 
@@ -213,7 +215,7 @@ pub enum Event {
     ClientUsed(ClientId),
     /// A client has expired.
     ClientEnded(ClientId),
-    /// A step of an import or a restore has this answer.
+    /// A step of an import or a restore was applied, with this result.
     Loaded(Box<load::Reply>),
     /// A probe of this receiver was applied.
     Probed(ReceiverId),
@@ -236,7 +238,7 @@ pub enum Event {
 macro_rules! protobuf_bodies {
     ($($kind:literal => $($variant:ident)::+;)*) => {
         impl Body {
-            /// The size of the API's message, or 0 for an internal command.
+            /// The encoded size of the protobuf request, or 0 for an internal command.
             pub(crate) fn protobuf_bytes(&self) -> usize {
                 match self {
                     $(protobuf_bodies!(@pattern message $($variant)::+) => message.encoded_len(),)*
@@ -244,7 +246,7 @@ macro_rules! protobuf_bodies {
                 }
             }
 
-            /// Returns false for an internal command.
+            /// Encodes the command if it is a request of etcd's API. Returns false for an internal command.
             fn encode_protobuf(&self, out: &mut WireWriter) -> bool {
                 match self {
                     $(protobuf_bodies!(@pattern message $($variant)::+) => {
@@ -305,7 +307,8 @@ mod kind {
     pub(super) const JUMP_REVISION: u8 = 51;
 }
 
-/// The entry that ends the log of a recovered cluster, whose clients may have seen lost revisions.
+/// Builds the last entry of a recovered cluster's log. It makes the revision jump ahead, because clients
+/// may have seen the revisions of writes that were lost.
 pub fn recovery_entry(node: NodeId, unix_ms: u64, count_min: u64) -> Bytes {
     let command = Command::of_server(Body::JumpRevision { unix_ms, count_min });
     Proposal::encode(node, RequestId(0), |out| command.encode(out)).into_data()
@@ -445,7 +448,8 @@ impl Body {
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let kind = input.u8()?;
         let rest = input.clone().rest();
-        // The store keeps parts of a change to users or roles, so that gets a buffer of its own.
+        // Copy a change to users or roles. The store keeps parts of it, which would otherwise keep the
+        // whole entry's buffer alive.
         let rest =
             if kind < kind::FIRST_AUTH { input.share(rest) } else { Bytes::copy_from_slice(rest) };
         if let Some(body) = Self::decode_protobuf(kind, rest) {

@@ -18,7 +18,8 @@ use crate::{ClientId, Code, Refusal, Sequence};
 
 /// The size of the prefix before each message.
 const PREFIX_BYTES: usize = 5;
-/// A stream does not keep the buffer of a larger message, because it may stay idle for long.
+/// A stream frees its buffer after a message larger than this, because it may then stay idle for a long
+/// time.
 pub(crate) const KEPT_BYTES_MAX: usize = 4 << 10;
 
 /// The metadata key for the client id. The value consists of 32 hexadecimal digits (KV-3).

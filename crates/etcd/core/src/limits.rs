@@ -1,8 +1,8 @@
 //! The limits under which a command is applied.
 //!
-//! The leader writes its limits into each client's log entry. Every replica therefore makes the
-//! same decision, whatever its own settings are, and the decision counts all earlier entries. An
-//! entry without limits is never refused for its cost.
+//! The leader writes its limits into the log entry of each client request. Every replica therefore makes
+//! the same decision, whatever its own settings are. The decision is made when the entry is applied, so it
+//! takes all earlier entries into account. An entry without limits is never refused for its cost.
 //!
 //! ```text
 //! 2 or 3 | quota 8 | data memory 8 | reply memory 8 | keys 8 | a command
@@ -22,7 +22,7 @@ pub struct Limits {
     pub quota_bytes: u64,
     /// The maximum of [`Store::memory_bytes`](crate::store::Store::memory_bytes).
     pub data_memory_bytes: u64,
-    /// The memory for one reply, which is also the memory for all unsent replies of a server.
+    /// The memory limit for one reply. The same limit applies to all unsent replies of a server together.
     pub reply_memory_bytes: u64,
     /// The number of keys that one request may examine. Writing or deleting a key counts four
     /// times, and each KiB that is copied counts once.

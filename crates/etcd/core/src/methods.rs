@@ -131,7 +131,7 @@ pub fn decoding_bytes(method: &str, message: &[u8]) -> usize {
 fn operations(txn: &[u8], depth: usize) -> usize {
     /// The field of an operation that holds a transaction.
     const NESTED: u32 = 4;
-    /// The decoder refuses anything deeper.
+    /// The protobuf decoder rejects deeper nesting, so it need not be counted.
     const DEPTH_MAX: usize = 50;
     let nested = |op| {
         let txns = embedded(op).filter(|(field, _)| *field == NESTED && depth < DEPTH_MAX);

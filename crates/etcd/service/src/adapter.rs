@@ -34,7 +34,7 @@ use super::status::Status;
 use super::users::note_refusal;
 use super::{dashboard, outage, passwords};
 
-/// What the adapter has of the node.
+/// The node's handles and settings that the adapter uses.
 pub(super) struct Parts {
     pub(super) group_waker: GroupWaker,
     pub(super) from_node: GroupQueue<NodeMessage>,
@@ -55,7 +55,7 @@ pub(super) struct EtcdAdapter {
     is_open: bool,
     /// Pending calls with their arrival times.
     calls: FxHashMap<CallId, (Instant, Caller)>,
-    /// The steps of loads that have no answer yet.
+    /// The import and restore steps that have not been answered yet.
     loads: BTreeMap<CallId, oneshot::Sender<load::Reply>>,
     next_call: CallId,
     /// Call latencies.
@@ -66,16 +66,16 @@ pub(super) struct EtcdAdapter {
     stream_response: Vec<(StreamId, StreamResponse)>,
     /// Set during graceful shutdown, when new calls are refused.
     draining: bool,
-    /// While it lasts, calls and streams are refused.
+    /// Why the replica is not serving, if it is not. Calls and streams are refused during an outage.
     outage: Option<Outage>,
-    /// The open streams that were refused, of which the service knows nothing.
+    /// Streams that were refused but are still open. The service was never told about them.
     refused_streams: BTreeSet<StreamId>,
-    /// The rights of the watch streams of the cluster's users.
+    /// The caller's rights for each watch stream that a cluster user has opened.
     watchers: BTreeMap<StreamId, Arc<Rights>>,
 }
 
 impl EtcdAdapter {
-    /// Must be called on the group's thread.
+    /// Creates the adapter and starts the request handlers. This must be called on the group's thread.
     pub(crate) fn start(parts: Parts, handlers: Handlers) -> Self {
         let queue = parts.group_waker.local_queue();
         let serving = Rc::<Notify>::default();
@@ -98,7 +98,8 @@ impl EtcdAdapter {
         }
     }
 
-    /// Accepts connections once they can be served, or be told why not.
+    /// Starts accepting connections once the node can serve them. Also starts if the replica is stuck at a
+    /// log entry, so that clients get an error that explains the outage.
     fn accept_if_ready(&self) {
         if self.is_open || self.outage.is_some_and(|outage| outage.entry().is_some()) {
             self.serving.notify_one();
@@ -183,7 +184,8 @@ impl EtcdAdapter {
     }
 }
 
-/// Asks for the dashboard's rows for these clients. Only the group knows their users.
+/// A query that converts these clients to rows for the dashboard. It runs on the group, because only the
+/// group can map tokens to users.
 struct DescribeClients(Vec<CallerView>);
 
 impl Query for DescribeClients {
@@ -195,7 +197,8 @@ impl ClientAdapter<Server> for EtcdAdapter {
         self.parts.meters.demand.observe(replica, || {
             let store = replica.machine();
             let limits = replica.service().limits();
-            // The default quota is the limit on memory, although the history is on disk.
+            // By default, the quota equals the memory limit. The demand must then include the history,
+            // although the history is on disk.
             let history = (limits.quota_bytes == limits.data_memory_bytes).then(|| store.bytes());
             let is_used = store.revision().0 > 1 || store.leases().len() > 0;
             is_used.then(|| store.memory_bytes().max(history.unwrap_or(0)))
@@ -269,7 +272,8 @@ impl ClientAdapter<Server> for EtcdAdapter {
         self.accept_if_ready();
     }
 
-    /// Calls and streams that get here have been ended by [`Self::set_outage`].
+    /// Drops the requests of calls and streams during an outage, because [`Self::set_outage`] has already
+    /// ended them. Other requests are passed on.
     fn turn_away(&mut self, request: ClientRequest, _: Outage) -> Option<ClientRequest> {
         use ClientRequest::{Call, KeepAlive, Load, Watch, WatchOpened};
         let is_ended = matches!(

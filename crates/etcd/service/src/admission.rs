@@ -1,8 +1,8 @@
-//! Finds the user of each call in a cluster with users: by the call's token, or else by the
-//! connection's certificate.
+//! Authenticates each call in a cluster with users. The user is identified by the call's token, or else by
+//! the connection's certificate.
 //!
-//! `Authenticate` checks a user's name and token, and answers with that same token. So a login
-//! has no state: it works on every node, survives restarts, and ends when the token does.
+//! `Authenticate` checks a user's name and token, and returns that same token. A login is therefore
+//! stateless: it works on every node, survives restarts, and ends when the token does.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -24,18 +24,19 @@ use tokio::sync::Notify;
 
 use super::methods::Kind;
 
-/// The grant that admits a user. Its scopes are prefixes, for which any text will do.
+/// The grant that gives a user access to etcd. Its scopes are key prefixes, so any text is a valid scope.
 pub(crate) const GRANT: GrantKind = GrantKind { name: "etcd", check_scope: Some(|_| Ok(())) };
 pub(crate) const READ_GRANT: GrantKind = GrantKind { name: "read:etcd", ..GRANT };
 /// The only method that needs no user.
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-/// The largest request of a client that is no user yet.
+/// The maximum request size for a client that has not logged in.
 pub(super) const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
-/// A call waits for the current users as long as it would for a majority, or for a leader.
+/// How long a call waits for this node to confirm that its list of users is current. The timeouts match
+/// those for reaching a majority and for finding a leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The users that one connection has served.
+/// The authentication state of one connection: the users who have made calls on it.
 pub(super) struct Admission {
     users: UserWatch,
     peer: SocketAddr,
@@ -45,11 +46,13 @@ pub(super) struct Admission {
 }
 
 struct State {
-    /// A proxy's connection can carry the calls of several users.
+    /// The logins seen on this connection. There can be several, because a proxy may forward the calls of
+    /// several users.
     logins: Vec<(Login, Arc<Rights>)>,
-    /// The connection's place among those that have served no user.
+    /// The connection's slot in the lobby, which limits unauthenticated connections. It is released at the
+    /// first login.
     seat: Option<Seat>,
-    /// The connection and its calls count for the user of its latest call.
+    /// The usage meter for the connection and its calls. It belongs to the user of the most recent call.
     client: Option<Clients>,
 }
 
@@ -67,7 +70,8 @@ fn rights(Login { user, .. }: &Login) -> Arc<Rights> {
     })
 }
 
-/// What a call needs from the cluster. The changes of members refuse by themselves without a majority.
+/// Whether a call is answered from local state or waits for a majority. Membership changes count as local,
+/// because they fail by themselves without a majority.
 fn reach(method: &str, message: Option<&Bytes>) -> Reach {
     let is_local = match method.rsplit_once('/').unwrap_or_default() {
         ("/etcdserverpb.Cluster", _) | ("/etcdserverpb.Auth", "Authenticate") => true,
@@ -92,7 +96,8 @@ pub(super) fn request_bytes_max(context: &Context, usual: usize) -> usize {
 }
 
 impl Admission {
-    /// Also returns what tells an anonymous connection to make room for others.
+    /// Creates the state of a new connection. For an anonymous connection, also returns the signal that
+    /// evicts it when the lobby is full.
     pub(super) fn new(
         users: UserWatch,
         peer: SocketAddr,
@@ -119,7 +124,7 @@ impl Admission {
         )
     }
 
-    /// Whether the connection has served a user.
+    /// Whether any user has logged in on this connection.
     pub(super) fn is_known(&self) -> bool {
         !lock(&self.state).logins.is_empty()
     }
@@ -133,11 +138,13 @@ impl Admission {
         let rights = match (login, &self.by_certificate) {
             (Ok(login), _) if method != AUTHENTICATE => {
                 let rights = self.serve(login).ok_or(Refusal::PermissionDenied)?;
-                // The store's own roles see the same name as with the user's certificate.
+                // Pass on the user's name, so that etcd's own roles apply as they would with the user's
+                // certificate.
                 let certified = Some(rights.user.clone());
                 return Ok(Context { token: None, certified, rights: Some(rights), ..context });
             }
-            // A session that has ended must not leave its calls to the connection's certificate unnoticed.
+            // Refuse the token of a session that has ended. Otherwise, the call would silently run as the
+            // user of the connection's certificate.
             (Err(bad), _) if !bad.user.is_empty() && method != AUTHENTICATE => {
                 return Err(self.refuse(&bad));
             }
@@ -151,7 +158,8 @@ impl Admission {
         Ok(Context { rights: Some(rights), ..context })
     }
 
-    /// Makes the connection end with a login, unless its user lacks the grant.
+    /// Registers a login on this connection, so that the connection closes when the login is revoked.
+    /// Returns the user's rights, or `None` if the user lacks the grant for etcd.
     fn serve(&self, login: Login) -> Option<Arc<Rights>> {
         let rights = rights(&login);
         let mut state = lock(&self.state);
@@ -171,7 +179,8 @@ impl Admission {
         Some(rights)
     }
 
-    /// Records the login of a call of `Authenticate`. A client with a certificate may mean a user of the store.
+    /// Records the success or failure of an `Authenticate` call. A failure is ignored if the client has a
+    /// certificate, because the client may be logging in as one of etcd's own users.
     pub(super) fn note_login(&self, method: &str, message: Option<&Bytes>) {
         let message = message.filter(|_| method == AUTHENTICATE);
         let request = message.and_then(|message| decode_request(method, message.clone()));
@@ -195,13 +204,13 @@ impl Admission {
         }
     }
 
-    /// Whether a call can go on without [`Self::confirm`].
+    /// Whether this node's list of users is known to be current, so that a call can skip [`Self::confirm`].
     pub(super) fn is_confirmed(&self) -> bool {
         self.users.lease().is_valid()
     }
 
-    /// Waits until this node knows the current users, and judges a call again by them. A stream has
-    /// no `message`.
+    /// Waits until this node has confirmed that its list of users is current, and then checks the
+    /// connection's logins against that list. `message` is `None` for a stream.
     pub(super) async fn confirm(
         &self,
         method: &str,
@@ -219,7 +228,8 @@ impl Admission {
             _ => (CALL_TIMEOUT, Refusal::Timeout),
         };
         let confirmed = self.users.lease().confirm(reach(method, message), limit).await;
-        // Another user of the connection may have lost access, so the client must be able to retry.
+        // Fail with a retryable error, because the user who lost access may be another user of this
+        // connection.
         if confirmed.is_ok() && !self.has_ended(&self.users.current()) {
             Ok(())
         } else {
@@ -227,7 +237,7 @@ impl Admission {
         }
     }
 
-    /// Completes when one of the connection's users has lost a credential, or has other rights.
+    /// Completes when one of the connection's users loses a credential, or that user's rights change.
     pub(super) async fn revoked(&self) {
         tokio::select! {
             () = self.users.wait_for(|users| self.has_ended(users)) => {}

@@ -25,7 +25,8 @@ use super::group_handle::GroupHandle;
 use super::reply_limit::ReplyPermits;
 use super::stopping::Stopping;
 
-/// The most memory for requests that the group is working on. When it is used up, new requests wait.
+/// The upper bound on the memory of the requests that the group is processing. When it is used up, new
+/// requests wait.
 const ROOM_KIB_MAX: u64 = 128 << 10;
 
 /// State shared by the request handlers of one thread.

@@ -1,4 +1,4 @@
-//! Divides the service's share of the node into its limits, and reports their use.
+//! Derives the service's limits from its share of the node's resources, and reports their use.
 
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
@@ -10,12 +10,14 @@ use crate::Config;
 const MIB: u64 = 1 << 20;
 /// The memory that does not grow with the share: recent history, and the conversion of one snapshot.
 const FIXED_BYTES: u64 = 20 * MIB;
-/// A snapshot shares the versions, which never change. It keeps only those that are compacted meanwhile.
+/// How the share is divided between data and buffers. A snapshot needs little headroom: it shares the
+/// immutable versions with the store, and keeps only those that are compacted while it runs.
 pub(crate) const SIZING: Sizing =
     Sizing { fixed_bytes: FIXED_BYTES, percent: 50, loan_percent: 75 };
 /// Each connection needs this much of the share, for its socket's buffers and its TLS session.
 const CONNECTION_BYTES: u64 = 32 << 10;
-/// The descriptors for converting snapshots, and the history that each further descriptor holds.
+/// File descriptors that are set aside: `SNAPSHOT_FILES` for converting snapshots, and one for every
+/// `HISTORY_FILE_BYTES` of archived history.
 const SNAPSHOT_FILES: u64 = 8;
 const HISTORY_FILE_BYTES: u64 = 32 * MIB;
 
@@ -39,11 +41,13 @@ impl Budget {
         let one_message = 4 * config.request_bytes_max as u64;
         let data_memory_bytes =
             config.data_memory_bytes.unwrap_or(SIZING.data_bytes(share).max(MIB).max(one_message));
-        // History moves to disk, but may be in memory while the disk is full or a snapshot loads.
-        // On disk it takes its own size, two snapshots and the log.
+        // History moves to disk, but may be in memory while the disk is full or a snapshot loads. The quota
+        // is at most a quarter of the disk share, because the disk holds the history, two snapshots and the
+        // log.
         let on_disk = share.disk_bytes.map_or(u64::MAX, |bytes| bytes / 4);
         let quota_bytes = config.quota_bytes.unwrap_or(data_memory_bytes.min(on_disk));
-        // A loan must not cost connections.
+        // Ignore memory that is borrowed from other services. Otherwise, a loan would set aside more
+        // descriptors for history and lower the connection limit.
         let own_bytes = config.data_memory_bytes.unwrap_or(part(2).max(one_message));
         let history_bytes =
             config.quota_bytes.unwrap_or(Limits::default().quota_bytes.min(own_bytes).min(on_disk));
@@ -70,7 +74,7 @@ impl Budget {
     }
 }
 
-/// The memory of the messages of all clients.
+/// The memory budgets for the messages of all clients.
 #[derive(Clone, Default)]
 pub(crate) struct Memory {
     /// Open streams, and requests that are arriving or waiting.

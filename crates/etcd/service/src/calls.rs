@@ -40,7 +40,7 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// this number, because a cancelled call frees its stream immediately while the group is still
 /// processing it.
 const UNDER_WAY_MAX: usize = 20_000;
-/// The same for a connection that has served no user, and so can only log in.
+/// The same limit for a connection on which no user has logged in. Such a connection can only log in.
 const UNAUTHENTICATED_CALLS_MAX: usize = 16;
 /// The memory of a stream and its task, besides its headers.
 const STREAM_BYTES: usize = 4 << 10;
@@ -125,7 +125,8 @@ impl Calls {
         {
             return self.wire.output().reset(stream, ErrorCode::REFUSED_STREAM);
         }
-        // Small replies never wait for memory, so a client that does not read must stop asking.
+        // Small replies never wait for memory. If unsent replies reach twice their limit, refuse further
+        // calls from clients that are not reading theirs.
         let replies = &self.wire.replies;
         if queued > 0 && replies.used() / 2 >= replies.limit() {
             replies.count_refusal();

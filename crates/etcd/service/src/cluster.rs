@@ -293,8 +293,9 @@ impl Api {
         Err(Refusal::Timeout.into())
     }
 
-    /// The workers that may be running. A learner has no links to them, and leaves it to the leader
-    /// to give up one that does not start.
+    /// The workers that may be running. A voter returns those that it has links to. A learner has no such
+    /// links, so it returns all workers, and relies on the leader to abandon the promotion of one that does
+    /// not start.
     async fn live_workers(&self, roster: &Roster, table: &Table) -> Result<Vec<NodeId>, Status> {
         if roster.voters().contains(&self.info.node) {
             return Ok(self.node_status().await?.0.links);

@@ -52,8 +52,9 @@ impl ConnectionState {
         })
     }
 
-    /// Whether output waits for a slow link. The client cannot answer what has not reached it, and the
-    /// kernel closes the connection if the output stops moving.
+    /// Whether the kernel still has unsent output for this socket, as on a slow link. The client does not
+    /// count as stalled then, because it cannot respond to data that has not reached it. The kernel closes
+    /// the connection if the output stops moving.
     pub(super) fn is_link_busy(&self) -> bool {
         self.progress.get().has_unsent()
     }
@@ -63,7 +64,7 @@ impl ConnectionState {
         self.output().send_data_with(stream, data, end, |data| self.count(data));
     }
 
-    /// Counts a chunk of a reply until it is dropped.
+    /// Charges a chunk of a reply to the reply memory budget until the chunk is dropped.
     pub(super) fn count(&self, data: Bytes) -> Bytes {
         self.replies.hold(0).attach(data)
     }

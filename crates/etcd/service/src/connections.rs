@@ -114,12 +114,13 @@ impl Client {
         self.outstanding.get() + self.streams.get()
     }
 
-    /// Whether the cluster has users, and this connection has served none of them.
+    /// Whether the cluster has users, and none of them has logged in on this connection.
     pub(super) fn is_unauthenticated(&self) -> bool {
         self.admission.borrow().as_ref().is_some_and(|admission| !admission.is_known())
     }
 
-    /// Lets the gateway find the user of a request.
+    /// Attaches the connection's authentication state to a request, so that the gateway can identify the
+    /// user.
     pub(super) fn confine<B>(&self, mut request: hyper::Request<B>) -> hyper::Request<B> {
         if let Some(admission) = self.admission.borrow().clone() {
             request.extensions_mut().insert(admission);

@@ -123,9 +123,8 @@ async fn call(
     Ok(body::json(StatusCode::OK, Body::text(in_place(text, place))))
 }
 
-/// Converts a reply, and counts its memory until the result is dropped. Converting a large reply
-/// takes long and needs several times its size, so only a few are converted at once, on other
-/// threads.
+/// Converts a reply to JSON, and counts its memory until the result is dropped. Converting a large reply is
+/// slow and needs several times its size, so only a few are converted at once, on other threads.
 async fn to_json(api: &Api, kind: MessageDescriptor, message: Bytes) -> Result<Bytes, Status> {
     let held = api.shared.memory.replies.hold(3 * message.len());
     if message.len() <= QUICK_BYTES {

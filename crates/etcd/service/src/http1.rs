@@ -86,7 +86,8 @@ async fn answer(
     let (head, body) = request.into_parts();
     let open = api.stopping.open_response();
     let upload = match &answered {
-        // The gateway reads a stranger's request, and only if it is a short login.
+        // Do not buffer the body of an unauthenticated client. The gateway reads it later, and only if it
+        // is a short login request.
         Some(answered) if !client.is_unauthenticated() => {
             answered.whole(Upload::Http1(body), api).await
         }
@@ -201,8 +202,8 @@ struct Socket<S> {
     input: Input,
 }
 
-/// Counts the read buffer of hyper or of a WebSocket. It grows with the largest message, and does
-/// not shrink.
+/// Charges the read buffer of hyper or of a WebSocket to the request memory budget. The buffer grows with
+/// the largest message, and does not shrink.
 struct Input {
     client: Rc<Client>,
     held: Held,
@@ -210,8 +211,8 @@ struct Input {
 }
 
 impl Input {
-    /// Counts the bytes of one read. The body of a request is left to its handler, which can
-    /// explain a refusal.
+    /// Charges the bytes of one read. A request body is charged by its handler instead, which can answer
+    /// with an error if there is no memory.
     fn add(&mut self, bytes: usize, is_body: bool) -> io::Result<()> {
         if is_body {
             return Ok(());

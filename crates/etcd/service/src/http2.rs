@@ -26,7 +26,7 @@ const READ_BYTES: usize = 64 << 10;
 /// To apply backpressure, the task stops reading while this many bytes are waiting to be written to
 /// the socket. Data held back by flow control does not count towards the limit.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
-/// The same limit while the replies of all clients fill their memory.
+/// The lower limit that applies while the unsent replies of all clients fill their memory budget.
 const UNREAD_BYTES_MIN: usize = 16 << 10;
 /// How long a connection may be idle before the server pings the client.
 const PING_AFTER: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ pub(super) async fn serve<S>(
     tracing::debug!(ended = %ended, "an etcd client's connection ended");
 }
 
-/// The connection's task may also be aborted.
+/// Ends the calls on drop, so that they also end if the connection's task is aborted.
 impl<S> Drop for Socket<S> {
     fn drop(&mut self) {
         self.calls.end();

@@ -39,7 +39,7 @@ pub(super) fn parse(
     if text.trim_ascii().is_empty() {
         return Ok(Bytes::new());
     }
-    // A value of a few characters can become a whole message.
+    // Reserve memory for each JSON value, because a few characters can expand to a whole protobuf message.
     let values = text.iter().filter(|byte| matches!(byte, b'{' | b',')).count();
     let _parsed = memory.try_hold(values * OPERATION_BYTES).ok_or(Refusal::RequestsFull)?;
     read(text, message).map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))

@@ -31,7 +31,7 @@ const FIRST_BYTES: usize = 4096;
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 
-/// The reason that a refused connection is given.
+/// The error message for a connection that is refused at the connection limit.
 const TOO_MANY: &str = "quorate: there are as many connections as connections_max allows";
 
 /// Loads the port's TLS settings. Like gRPC's own servers, the port sets `TCP_USER_TIMEOUT`, so the
@@ -58,8 +58,8 @@ pub(crate) fn options(
 }
 
 /// Distributes connections among the threads, until the task is aborted. If `names_users` is set, a
-/// certificate's common name identifies the user. Only with a `lobby` can a user of the cluster log in
-/// with a token.
+/// certificate's common name identifies the user. Without a `lobby`, which holds unauthenticated
+/// connections, cluster users cannot log in with a token.
 pub(crate) async fn accept(
     apis: Vec<Remote<Api>>,
     port: Port,
@@ -93,7 +93,7 @@ async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool, lobby: Opti
         eviction.wait().await;
         true
     };
-    // In a task of its own, the connection does not poll for the revocation with each request.
+    // Serve the connection in its own task, so that its requests do not also poll the futures below.
     let mut served = spawn_local(serve(api, stream, progress, peer, name, Some(admission.clone())));
     tokio::select! {
         _ = &mut served => {}

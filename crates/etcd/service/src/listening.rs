@@ -15,13 +15,14 @@ use super::listen;
 use super::message::GroupMessage;
 use super::relay::ThreadProxy;
 
-/// What the request handlers start with.
+/// The inputs for starting the request handlers.
 pub(super) struct Handlers {
-    /// A member without a port still replicates the data.
+    /// The etcd port, if this member has one. A member without a port still replicates the data.
     pub(super) port: Option<Port>,
     pub(super) info: NodeInfo,
     pub(super) shared: Shared,
-    /// One for each connection thread, or one for the group's thread if there are none.
+    /// The handle and job queue of each connection thread. Without such threads, there is one entry, for
+    /// the group's thread.
     pub(super) apis: Vec<(Remote<Api>, Jobs<Api>)>,
     pub(super) has_connection_threads: bool,
     pub(super) names_users: bool,

@@ -40,7 +40,8 @@ pub(super) async fn answer(
     };
     let driver = LockDriver::start(&api.group_handle, context, request)?;
     let (client, reply) = oneshot::channel();
-    // A cancelled call continues until it has left the queue.
+    // Run the call in its own task, because after a cancellation it must still delete its key from the
+    // lock's queue.
     spawn_local(driver.run(client));
     Ok(match reply.await.map_err(|_| Refusal::Stopped)?? {
         LockReply::Lock(reply) => reply.encode_to_vec(),
@@ -73,11 +74,11 @@ struct LockDriver {
     awaited: Awaited,
 }
 
-/// The result of the last action.
+/// The result that a call is waiting for after its last action.
 enum Awaited {
     Answer(oneshot::Receiver<(Answer, Held)>),
     Watch(Stream),
-    /// The client must take this message.
+    /// This message must be sent to the client.
     Send(Bytes),
     Nothing,
 }

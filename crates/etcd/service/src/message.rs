@@ -30,7 +30,8 @@ pub(crate) enum GroupMessage<C = Caller, L = Listener> {
 pub(crate) type NodeMessage = GroupMessage<oneshot::Sender<(Answer, Held)>, Infallible>;
 
 impl GroupMessage {
-    /// Converts a message of the control thread, so that it can leave that thread.
+    /// Converts a message from the control thread to a type that can be sent to the group's thread. Returns
+    /// `None` if the message is tied to its thread, as streams are.
     pub(super) fn of_node(self) -> Option<NodeMessage> {
         match self {
             Self::Call { context, request, caller: Caller::Task(caller) } => {

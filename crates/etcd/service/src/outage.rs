@@ -1,7 +1,8 @@
-//! Tells clients why the replica does not serve.
+//! Tells clients why the replica is not serving.
 //!
-//! Its calls are refused with one of etcd's own errors, because the errors are a closed set that
-//! clients match on. The explanation is added where an error is written. A process has one replica.
+//! During an outage, calls are refused with one of etcd's own errors, because clients match on that fixed
+//! set. The explanation is appended when the error is written to the client. The outage is kept in a
+//! static, because a process has only one etcd replica.
 
 use std::borrow::Cow;
 use std::sync::Mutex;
@@ -18,7 +19,7 @@ pub(super) fn set(outage: Option<Outage>) {
     *lock(&OUTAGE) = outage;
 }
 
-/// The error for a call that meets an outage. Stock clients try another member after `Stopped`.
+/// The error for a call that arrives during an outage. Stock clients try another member after `Stopped`.
 pub(super) fn refusal(outage: Outage) -> Refusal {
     match outage {
         Outage::Parked(_) => Refusal::Unhealthy,
@@ -26,7 +27,7 @@ pub(super) fn refusal(outage: Outage) -> Refusal {
     }
 }
 
-/// The text of an error for the client.
+/// The error message for the client. If the replica is parked, its `Unhealthy` error includes the reason.
 pub(super) fn explain(status: &Status) -> Cow<'_, str> {
     let is_unhealthy = status.message == Refusal::Unhealthy.text();
     match is_unhealthy.then(|| *lock(&OUTAGE)) {

@@ -35,9 +35,9 @@ const ROUNDS: u32 = 100_000;
 const ROUNDS_MAX: u32 = 10_000_000;
 const HASH_BYTES: usize = 32;
 
-/// How long a password waits for its turn. By then, its call has timed out.
+/// How long a request may wait for a hashing thread. After this time, its call has timed out anyway.
 const WAIT_MAX: Duration = Duration::from_secs(7);
-/// A password that has waited this long lets newer ones go first. etcdctl gives up after 2 s.
+/// A request that has waited this long yields to newer ones. etcdctl gives up after 2 s.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
 /// A semaphore that favours recent requests under overload. An overdue request moves to a second

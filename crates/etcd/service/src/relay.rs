@@ -15,7 +15,7 @@ use rustc_hash::FxHashMap;
 
 use super::message::{Caller, GroupMessage, Listener, Packed, Relayed};
 
-/// An `GroupMessage` that can be sent between threads, because its caller has been replaced by a ticket.
+/// A `GroupMessage` that can be sent between threads, because its caller has been replaced by a ticket.
 type RelayedMessage = GroupMessage<u64, ()>;
 
 /// A relay that has not yet been attached to its connection thread.

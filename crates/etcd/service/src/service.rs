@@ -181,7 +181,7 @@ fn start(
         has_connection_threads: threads > 0,
         names_users: config.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_needed()),
         users: node.users.clone(),
-        // A token must not travel without TLS.
+        // Allow logins with a token only if TLS is mandatory, so that no token is sent in plaintext.
         lobby: config.needs_tls().then(|| Lobby::new(budget.connections_max)),
         closed,
     };

@@ -18,7 +18,7 @@ pub(super) struct Stopping {
 pub(super) struct OpenResponse(#[expect(dead_code, reason = "it is only counted")] Rc<()>);
 
 impl Stopping {
-    /// Ends all calls that wait. The group must have sent its last replies.
+    /// Ends all calls that are still waiting. Call this only after the group has sent its last replies.
     pub(super) fn stop(&self) {
         self.has_stopped.send_replace(true);
     }

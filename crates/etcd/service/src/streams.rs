@@ -24,8 +24,8 @@ use super::{locks, ranges, snapshots};
 /// The limit on unanswered keep-alives per stream.
 const KEEP_ALIVES_MAX: usize = 64;
 
-/// A watch stream passes this many requests to the group before it lets other tasks run. The
-/// requests that wait stay in their encoding, where they are small and counted.
+/// A watch stream passes this many requests to the group before it yields to other tasks. Further requests
+/// stay encoded in the meantime, so they are small and count against the memory budget.
 const WATCH_REQUESTS_PER_TURN: u32 = 32;
 
 async fn take_turns(requests: &mut u32) {

@@ -130,8 +130,8 @@ impl JsonMessages {
 /// A gRPC message may exceed the request size limit by this many bytes.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
-/// How long to wait for the request message of a unary call. The time starts again if the client has
-/// kept the minimum rate.
+/// How long to wait for the request message of a unary call. The timeout restarts if the client has been
+/// sending at the minimum transfer rate or faster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The messages of a request.
@@ -179,7 +179,7 @@ impl Requests {
         }
     }
 
-    /// The bytes that have arrived of the next message.
+    /// The number of bytes of the next message that have arrived.
     fn buffered(&self) -> usize {
         match self {
             Self::Framed { unframer, .. } => unframer.buffered(),

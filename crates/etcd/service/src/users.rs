@@ -1,5 +1,5 @@
-//! Logs the cluster's users in, checks the grants that maintenance calls need, and notes
-//! administrative calls and refusals.
+//! Logs in the cluster's users, checks the grants that maintenance calls need, and records administrative
+//! calls and refusals.
 
 use quorate_etcd::Refusal;
 use quorate_etcd::command::AuthChange;
@@ -11,7 +11,7 @@ use quorate_runtime::cluster::users::{ADMIN, AuditEntry, BACKUP, Grant, MEMBERS,
 use super::admission::{GRANT, is_anonymous};
 use super::api::Api;
 
-/// Notes a request that a user's prefixes do not cover.
+/// Records a request that a user's prefixes do not cover, with the grant that would allow it.
 pub(super) fn note_refusal(refusals: &Refusals, rights: &Rights, refused: Option<Ungranted>) {
     if let Some(Ungranted { action, prefix }) = refused {
         let grant = Grant::narrowed(GRANT.name, prefix.as_deref());
@@ -19,7 +19,7 @@ pub(super) fn note_refusal(refusals: &Refusals, rights: &Rights, refused: Option
     }
 }
 
-/// The least grant that passes a check.
+/// The name of the least privileged grant that satisfies `has_grant`.
 fn grant_for(has_grant: fn(&Rights) -> bool) -> &'static str {
     match () {
         () if has_grant(&Rights { may_back_up: true, ..Rights::default() }) => BACKUP,

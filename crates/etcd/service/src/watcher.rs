@@ -15,7 +15,8 @@ use super::outgoing::Outgoing;
 /// sixteenth of the service's per-stream limit.
 const REPORTED_BYTES: usize = 64 << 10;
 
-/// While unsent responses fill their memory, a stream that takes nothing for this long is reset.
+/// While unsent watch responses fill their memory budget, a stream whose client reads nothing for this long
+/// is reset.
 const STALL: Duration = Duration::from_secs(5);
 
 /// A gRPC stream, which can carry many watches.
@@ -58,8 +59,9 @@ impl Watcher {
         (self.report)(left);
     }
 
-    /// Reports the client's read progress to the service until the stream closes. A client that
-    /// keeps other watchers from getting events loses its stream. This method is cancel safe.
+    /// Reports the client's read progress to the service until the stream closes. If the client stops
+    /// reading while the memory for events is full, its stream is reset, because it would block other
+    /// watchers. This method is cancel safe.
     pub(super) async fn track_reads(&self, events: &Buffers) {
         while self.out.is_open() {
             if self.waiting.get() > 0 && self.out.has_room() {

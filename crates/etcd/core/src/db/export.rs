@@ -179,9 +179,10 @@ fn members(origin: &Origin) -> Entries {
     sorted(origin.members.iter().map(entry).collect())
 }
 
-/// Builds the `meta` bucket (applied index, voters and so on). If the store has been compacted, the
-/// bucket also records a scheduled compaction, so that etcd frees any leftover versions when it
-/// opens the file. etcd continues after its `newest` version, or after a finished compaction.
+/// Builds the `meta` bucket (applied index, voters and so on). If the store has been compacted, the bucket
+/// also records a scheduled compaction, so that etcd frees any leftover versions when it opens the file.
+/// etcd takes its current revision from the `newest` version or from the last finished compaction, so the
+/// compaction is also recorded as finished if it is the later of the two.
 fn meta(store: &Store, origin: &Origin, newest: Revision) -> Entries {
     let EntryId { index, term } = origin.applied;
     let voters: Vec<String> = origin.members.iter().map(|(id, _)| id.to_string()).collect();

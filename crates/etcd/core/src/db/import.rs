@@ -19,7 +19,7 @@ pub fn import<R: Read + Seek>(database: &mut Database<R>) -> Result<Store, DbErr
     import_prefix(database, b"")
 }
 
-/// Reads a database without the keys that lack the prefix.
+/// Reads a database, but imports only the keys that have the prefix.
 pub fn import_prefix<R: Read + Seek>(
     database: &mut Database<R>,
     prefix: &[u8],
@@ -47,18 +47,18 @@ pub fn import_prefix<R: Read + Seek>(
     if found { Ok(builder.finish()) } else { Err(odd("a database without keys: etcd's API v2?")) }
 }
 
-/// What a database says about the member that wrote it.
+/// Metadata about the etcd member that wrote a database.
 #[derive(Debug, Default)]
 pub struct Member {
     /// The index of the last log entry applied to the database.
     pub applied: u64,
-    /// The version of its format, such as `3.5.0`. Quorate writes none.
+    /// The storage format's version, such as `3.5.0`. A database that Quorate has exported has none.
     pub version: Option<String>,
     /// The number of members in its cluster.
     pub members: u64,
 }
 
-/// Reads what a database says about its member.
+/// Reads the member's metadata from a database.
 pub fn member<R: Read + Seek>(database: &mut Database<R>) -> Result<Member, DbError> {
     let mut found = Member::default();
     for bucket in [bucket::CLUSTER, bucket::META, bucket::MEMBERS] {

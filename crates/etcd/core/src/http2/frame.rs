@@ -105,8 +105,8 @@ pub(crate) fn put(kind: u8, flags: u8, stream: StreamId, payload: &[u8], out: &m
     out.extend_from_slice(payload);
 }
 
-/// Everything that a server sends on a connection that it has no room for: its settings, and a
-/// GOAWAY with the reason.
+/// Builds the complete output for a connection that the server rejects at its connection limit: a SETTINGS
+/// frame, and a GOAWAY frame with the reason.
 pub fn refusal(reason: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let connection = StreamId(0);

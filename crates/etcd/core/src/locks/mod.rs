@@ -61,7 +61,7 @@ pub enum Input {
     Answer(Result<Box<Response>, Refusal>),
     /// The open watch has a response, or has ended.
     Watched(Result<Box<pb::WatchResponse>, Refusal>),
-    /// The client has taken the last [`Action::Send`].
+    /// The message of the last [`Action::Send`] has been passed to the client's connection.
     Sent,
     /// The client has cancelled the call or has disconnected.
     Cancelled,
@@ -174,7 +174,7 @@ impl LockCall {
 }
 
 impl Kind {
-    /// The reply to a call that takes one request.
+    /// Builds the reply to a call that needs only one request to the server.
     fn reply(&self, response: Response) -> Result<LockReply, Status> {
         Ok(match (self, response) {
             (Self::Unlock, Response::DeleteRange(reply)) => {

@@ -1,10 +1,11 @@
 //! `Lock` and `Campaign`: joins a queue and waits to reach its front. A lease that is in the queue
 //! already keeps its position.
 //!
-//! A call that fails or is cancelled deletes its key, unless the client has repeated the call on this
-//! or another server. Calls can reach the log in any order, so the one that wrote the key last may be
-//! the one that the client has given up. Hence a call that shares its key never deletes it from the
-//! front of the queue, where the other call may have been granted the lock.
+//! A call that fails or is cancelled deletes its key, unless the client has retried the call on this or
+//! another server. The original call and its retry can reach the log in either order, so the call that
+//! wrote the key last may be the one that the client has abandoned. A call that shares its key with another
+//! call therefore never deletes the key from the front of the queue, where the other call may have been
+//! granted the lock.
 
 use bytes::Bytes;
 
@@ -32,7 +33,8 @@ pub(super) struct Waiter {
 enum Phase {
     Granting,
     Joining,
-    /// The call was cancelled while it joined. Only the answer tells which key to delete.
+    /// The call was cancelled while its request to join the queue was in flight. It waits for the response,
+    /// which it needs in order to delete its key.
     Abandoned,
     /// Reads the key that precedes the entry, or watches it.
     Waiting(Entry),

@@ -60,11 +60,13 @@ impl Server {
             return self.write_was_early(id, step);
         }
         if let Some(pending) = self.pending.remove(&id) {
-            // An installed snapshot may hide an earlier copy, which was applied before the client id expired.
+            // The outcome is unknown. An earlier copy of the proposal may have been applied before the
+            // client id expired, in an entry that this server skipped by installing a snapshot.
             if pending.leader_failed && matches!(outcome.result, Err(Refusal::ClientUnknown)) {
                 return step.answer(pending.call, Err(Refusal::TimeoutLeaderFailed));
             }
-            // A retry gets the cached refusal, and must not raise an alarm that was disarmed since.
+            // A retry gets the cached refusal. It must not raise the alarm again, because an operator may
+            // have disarmed the alarm in the meantime.
             let is_new = !pending.tagged || !events.is_empty();
             if is_new && matches!(outcome.result, Err(Refusal::NoSpace)) {
                 self.raise_space_alarm(step);
@@ -99,8 +101,8 @@ impl Server {
         }
     }
 
-    /// Whether the reply to a write may be kept. It cannot wait for memory as a read does, so it
-    /// may use as much again as reads can fill.
+    /// Whether there is memory for the reply to an applied write. Unlike a read, the write cannot wait for
+    /// memory, so unsent replies may grow to twice their limit.
     fn has_room_after_write(&self, response: &Response) -> bool {
         let used = self.replies.used();
         let limit = self.replies.limit();

@@ -28,7 +28,7 @@ pub struct Context {
     pub tag: Option<Tag>,
     /// Whether the call should fail if the server has no leader.
     pub requires_leader: bool,
-    /// What the cluster has granted the caller, if it has users.
+    /// The caller's grants, if the cluster has users of its own (in addition to etcd's).
     pub rights: Option<std::sync::Arc<super::Rights>>,
 }
 
@@ -159,7 +159,7 @@ pub struct Tuning {
 }
 
 impl ServerConfig {
-    /// Takes up new values.
+    /// Applies new settings.
     pub fn tune(&mut self, tuning: Tuning) {
         self.request_bytes_max = tuning.request_bytes_max;
         self.limits = tuning.limits;
@@ -224,7 +224,7 @@ pub enum ClientRequest {
         /// The step.
         step: Box<quorate_contracts::load::Step>,
     },
-    /// The prefixes that users are granted.
+    /// The key prefixes that are granted to users. The store tracks the size of each.
     Prefixes(Vec<String>),
     /// The settings have changed.
     Tune(Box<Tuning>),
@@ -260,7 +260,7 @@ pub enum ClientReply {
     Loaded {
         /// The call.
         call: CallId,
-        /// The answer, or `None` if the step must be repeated.
+        /// The step's result, or `None` if the step may have been lost and must be retried.
         reply: Option<Box<quorate_contracts::load::Reply>>,
     },
     /// Send a message on a watch stream.
@@ -318,7 +318,7 @@ pub struct ServerConfig {
     pub cluster_id: ClusterId,
     /// The maximum size of a request or watch response fragment, in bytes.
     pub request_bytes_max: usize,
-    /// The limits for this server's reads, and for all writes while it leads.
+    /// The limits for this server's reads, and for all writes while this server is the leader.
     pub limits: Limits,
     /// The memory for this server's watches, in bytes.
     pub watch_memory_bytes: u64,

@@ -21,7 +21,8 @@ const NOTES: u32 = 10;
 #[derive(Debug, Default)]
 pub(super) struct RevisionSamples {
     notes: VecDeque<(Time, Revision)>,
-    /// The last compaction that was proposed for room, until the next tick.
+    /// The revision of the last compaction that was proposed to free space. No further one is proposed
+    /// until it has been applied, or until the next tick clears this field.
     for_room: Option<Revision>,
 }
 

@@ -17,7 +17,7 @@ use crate::Refusal;
 
 /// How long clients wait for a leader. This is three times etcd's election timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a follower may apply nothing although it is behind, as when its disk hangs.
+/// How long a lagging follower may go without applying an entry, as during a disk hang.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The time at which the leader was lost, and the calls that are waiting for a new leader.
@@ -25,8 +25,8 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Leaderless {
     since: Option<Time>,
     calls: Vec<(CallId, Context, Request)>,
-    /// The time since this server has applied an entry or was known to be up to date. It is counted in
-    /// ticks, so a pause of the process is no stall.
+    /// The time since this server last applied an entry or was known to be up to date. It is counted in
+    /// ticks, so that a pause of the whole process does not count as a stall.
     stall: Duration,
 }
 
@@ -85,8 +85,9 @@ impl Server {
         self.end_leaderless_keep_alives(step);
     }
 
-    /// Ends the watches that require a leader if this follower has stalled. A read barrier tells a
-    /// stall from an idle cluster.
+    /// Ends the watches that require a leader if this follower has stalled. An idle follower applies
+    /// nothing either, so a read barrier is used to tell the two apart: it completes only if the follower
+    /// is up to date.
     pub(super) fn check_progress(&mut self, step: &mut Step<'_>) {
         self.leaderless.stall += TICK;
         if self.leaderless.stall <= STALL_MAX / 2 {

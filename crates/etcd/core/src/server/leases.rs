@@ -44,8 +44,8 @@ pub(super) struct PendingQueries {
 }
 
 impl PendingQueries {
-    /// Tickets differ after each restart. Otherwise, a late answer about one lease could be taken
-    /// for the answer about another.
+    /// Creates an empty table. Tickets start at a different number after each restart. Otherwise, a late
+    /// answer about one lease could be mistaken for the answer about another.
     pub(super) fn new(first: RequestId) -> Self {
         Self { by_ticket: BTreeMap::new(), next_ticket: first.0 }
     }
@@ -70,8 +70,8 @@ impl Server {
         let owns =
             |user: Confined| user.has_lease(lease.0) && user.has_leased_keys(lease, step.store);
         if context.check(owns).is_err() {
-            // Report the lease as lost, so that a client that has moved here takes a new one. An
-            // error would end the stream, which also renews the client's other leases.
+            // Report the lease as expired, so that a client that has migrated to this cluster requests a
+            // new one. An error would end the stream, which the client also uses to renew its other leases.
             let response = pb::LeaseKeepAliveResponse { header: Some(header), id: lease.0, ttl: 0 };
             return step.reply(ClientReply::KeepAlive { stream, response });
         }

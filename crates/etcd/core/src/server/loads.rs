@@ -1,11 +1,12 @@
-//! Proposes the steps of imports and restores, and the prefixes that the store counts.
+//! Proposes the steps of imports and restores, and the list of prefixes whose sizes the store tracks.
 
 use quorate_contracts::{RequestId, ServiceOutput, load};
 
 use super::{CallId, ClientReply, Server, Step};
 use crate::command::{Body, Command};
 
-/// The most steps that wait for their entries. Beyond that, the oldest counts as lost.
+/// The maximum number of proposed steps that have not been applied yet. Above this limit, the oldest step
+/// is treated as lost.
 const WAITING_MAX: usize = 16;
 
 impl Server {
@@ -19,7 +20,8 @@ impl Server {
         }
     }
 
-    /// Answers a step, if it is this server's. Without a reply, its sender repeats it.
+    /// Answers an import or restore step if this server proposed it. If `reply` is `None`, the sender
+    /// retries the step.
     pub(super) fn answer_load(
         &mut self,
         id: Option<RequestId>,
@@ -32,7 +34,7 @@ impl Server {
         }
     }
 
-    /// On the leader, makes the store count the granted prefixes.
+    /// On the leader, proposes the granted prefixes if they differ from those whose sizes the store tracks.
     pub(super) fn propose_prefixes(&mut self, step: &mut Step<'_>) {
         let differs = |all: &&Vec<String>| !step.store.prefixes().map(|it| it.0).eq(all.iter());
         if let Some(prefixes) = self.prefixes.as_ref().filter(differs) {

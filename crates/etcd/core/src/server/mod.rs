@@ -77,7 +77,7 @@ const TICK: Duration = Duration::from_millis(250);
 
 type Outputs = Vec<ServiceOutput<Server>>;
 
-/// What the server works with while it handles one input.
+/// The context of one call to [`Service::step`].
 struct Step<'a> {
     now: Time,
     store: &'a Store,
@@ -108,9 +108,9 @@ pub struct Server {
     config: ServerConfig,
     /// Calls whose proposals are in flight.
     pending: BTreeMap<RequestId, Pending>,
-    /// The steps of loads that wait for their entries, oldest first.
+    /// The import and restore steps that were proposed but not yet applied, oldest first.
     loads: VecDeque<(RequestId, CallId)>,
-    /// The prefixes that the store should count, once they are known.
+    /// The prefixes whose sizes the store should track, or `None` until the driver has reported them.
     prefixes: Option<Vec<String>>,
     numbering: Numbering,
     /// The number of proposals that have failed since startup.
@@ -120,7 +120,7 @@ pub struct Server {
     reads: Reads,
     /// The memory of unsent replies.
     replies: Buffers,
-    /// The work of applying entries and delivering their events.
+    /// The work spent in this round on applying entries and delivering their events.
     applying: Round,
     /// Compaction calls that have been applied but will not be answered until the space has been
     /// freed.
@@ -179,13 +179,13 @@ impl Server {
         self.proposals_failed
     }
 
-    /// The numbers of writes that this server has answered with [`Refusal::NoSpace`] because of the
-    /// quota, and because of the memory for data.
+    /// The number of writes that this server has answered with [`Refusal::NoSpace`], by cause: first the
+    /// quota, then the data memory limit.
     pub fn writes_refused(&self) -> (u64, u64) {
         self.writes_refused
     }
 
-    /// Whether the memory for data is nearer to its limit than the store's size is to the quota.
+    /// Whether the store is closer to its data memory limit than to its quota.
     pub fn is_limited_by_memory(&self, store: &Store) -> bool {
         let Limits { quota_bytes, data_memory_bytes, .. } = self.config.limits;
         data_memory_bytes.saturating_sub(store.memory_bytes())
@@ -205,7 +205,7 @@ impl Server {
         &self.config.limits
     }
 
-    /// The memory of unsent replies. The driver counts what it queues for a socket here too.
+    /// The memory budget for unsent replies. The driver also charges its queued socket output to it.
     pub fn replies(&self) -> &Buffers {
         &self.replies
     }
@@ -252,7 +252,7 @@ impl Server {
 
     fn proposal(&mut self, limits: Option<Limits>, command: &Command) -> (RequestId, Proposal) {
         let id = self.new_request();
-        // The limits, the tag and a short user name take the rest.
+        // The extra 96 bytes leave room for the limits, the tag and a short user name.
         let bytes = command.body.protobuf_bytes() + 96;
         let proposal = Proposal::encode_sized(self.config.node, id, bytes, |out| {
             limits.iter().for_each(|limits| limits.encode(out));
@@ -371,7 +371,8 @@ impl Service for Server {
 }
 
 impl RaftService for Server {
-    /// The counts of memory stay, because replies that are on their way to clients hold a part.
+    /// The new server shares the old one's memory budgets, because replies that are still being sent hold
+    /// reservations in them.
     fn restarted(&self, seed: u64) -> Option<Self> {
         let config = ServerConfig { first_request: RequestId::first(seed), ..self.config.clone() };
         let replies = self.replies.clone();

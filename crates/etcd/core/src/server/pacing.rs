@@ -1,8 +1,9 @@
-//! Spreads work over rounds of the event loop, and keeps unsent replies within their memory.
+//! Spreads reads over rounds of the event loop, and keeps unsent replies within their memory budget.
 //!
-//! A read first waits for a round with time to spare. Its cost is then computed. If its reply does
-//! not fit beside the unsent ones, it waits for memory. Both waits are in order of arrival, and a
-//! read that waits only sees a newer state. Reads of one small key wait for neither.
+//! A read first waits for a round that has not used up its work budget. Its cost is then computed. If its
+//! reply does not fit in the memory that the unsent replies leave free, it waits for memory. Both queues
+//! are FIFO. Waiting is safe, because it only makes the read see a newer state. A read of a single key with
+//! a small value skips both queues.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::messages::mvccpb::KeyValue;
 use crate::store::{Cost, RESPONSE_BYTES, Store, key_value_bytes};
 use crate::{LeaseId, Refusal, Revision};
 
-/// A reply that takes at most this much memory is always built.
+/// A reply of at most this size never waits for memory.
 pub(super) const SMALL_REPLY_BYTES: u64 = 2 << 10;
 /// How often to check whether memory has become free.
 pub(super) const POLL: Duration = Duration::from_millis(2);
@@ -36,14 +37,14 @@ pub(super) struct Read {
     pub(super) request: Request,
 }
 
-/// The reads that wait.
+/// The queues of reads that are waiting for a later round or for memory.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     round: Round,
     for_time: VecDeque<Read>,
-    /// Reads with the memory that they need.
+    /// The reads that are waiting for memory, each with the number of bytes that it needs.
     for_memory: VecDeque<(u64, Read)>,
-    /// When the queue for memory started or last moved.
+    /// When `for_memory` last became non-empty or released a read. Its timeout counts from then.
     moved_at: Time,
     poll_at: Time,
 }
@@ -95,14 +96,15 @@ impl Server {
         }
     }
 
-    /// Whether a reply fits. Small replies always hold a little memory, so a reply that needs all
-    /// of it does not wait for the last bytes.
+    /// Whether there is memory for a reply. Any reply is admitted while at most an eighth of the budget is
+    /// in use. Small replies always hold some memory, so a reply that needs the whole budget could
+    /// otherwise starve.
     fn has_room_for(&self, bytes: u64) -> bool {
         bytes <= self.replies.room() || self.replies.used() <= self.replies.limit() / 8
     }
 
-    /// Continues with the reads that wait. If no memory has become free for as long as a call may
-    /// take, the reads that need it are refused.
+    /// Serves queued reads while there is time and memory. If the queue for memory has not advanced for a
+    /// whole call timeout, all reads in it are refused.
     pub(super) fn resume_reads(&mut self, step: &mut Step<'_>) {
         self.reads.poll_at = step.now + POLL;
         while !self.reads.round.must_wait(step.now)
@@ -156,8 +158,8 @@ fn add_read<'a>(cost: &mut Cost<'a>, read: &'a Read, store: &Store) -> Result<()
     }
 }
 
-/// Adds a list that has no pages. It is never too large, because a client needs it in order to
-/// delete what it lists.
+/// Sets the cost of a listing that cannot be paginated. Such a listing is never refused as too large,
+/// because a client needs it in order to delete the listed items.
 fn add_list(cost: &mut Cost<'_>, items: usize) -> Result<(), Refusal> {
     cost.work = items as u64;
     cost.reply_bytes = items as u64 * LISTED_BYTES;

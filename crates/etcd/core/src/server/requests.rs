@@ -28,9 +28,10 @@ pub(super) struct Pending {
     pub(super) call: CallId,
     until: Time,
     pub(super) proposal: Proposal,
-    /// Whether the client has given the call a sequence number. If not, this server has.
+    /// Whether the client assigned the call's sequence number. Otherwise, this server assigned one.
     pub(super) tagged: bool,
-    /// This server's number for the call, or else for the next call that got one.
+    /// The sequence number that this server assigned. If the client numbered the call, this is the number
+    /// that the server was going to assign next.
     pub(super) sequence: Sequence,
     pub(super) submitted: Submitted,
     /// Whether the proposal was refused without an effect, and must be proposed again.
@@ -209,7 +210,7 @@ impl Server {
         Ok(())
     }
 
-    /// Raises the cluster-wide alarm, unless it is raised.
+    /// Raises the cluster-wide NOSPACE alarm, unless it is already active.
     pub(super) fn raise_space_alarm(&mut self, step: &mut Step<'_>) {
         if !has_space_alarm(step.store) {
             let alarm = pb::AlarmRequest {

@@ -17,7 +17,7 @@ use crate::command::{Body, Command, Probe, WriteNumber};
 use crate::store::Store;
 use crate::{ReceiverId, Sequence};
 
-/// This process as a receiver of writes.
+/// The state with which this process numbers the writes that clients have not numbered.
 #[derive(Debug)]
 pub(super) struct Numbering {
     pub(super) id: ReceiverId,
@@ -46,7 +46,8 @@ impl Pending {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Submitted {
     pub(super) at: Time,
-    /// Probes with this id or a higher one were proposed later.
+    /// The write's position among this server's proposals. Probes with this id or a higher one were
+    /// proposed after the write.
     pub(super) order: RequestId,
 }
 
@@ -76,10 +77,12 @@ impl Server {
         step.out.push(ServiceOutput::Propose(proposal));
     }
 
-    /// Handles this process's probe with the given id.
+    /// Handles an applied probe of this process. Unanswered writes that were proposed before the probe have
+    /// been lost, and are proposed again.
     pub(super) fn probe_applied(&mut self, probe: RequestId, step: &mut Step<'_>) {
         if !self.is_registered(step.store) {
-            // The probe has named the wrong predecessor. The store shows the right one.
+            // The probe named the wrong id to replace, so it did not register this process. Probe again
+            // with the id that the store has.
             return self.probe(step);
         }
         for pending in self.pending.values_mut() {
@@ -116,7 +119,8 @@ impl Server {
         }
     }
 
-    /// Resubmits refused proposals, and probes if another one is late.
+    /// Resubmits refused proposals. If any other proposal has been unanswered for a tick, proposes a probe
+    /// to find out whether it was lost.
     pub(super) fn propose_overdue(&mut self, step: &mut Step<'_>) {
         if self.leader.is_none() {
             return;

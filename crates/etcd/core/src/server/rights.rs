@@ -1,10 +1,10 @@
-//! Confines a caller to what the cluster has granted its user. The store's own users and roles apply
-//! in addition.
+//! Restricts a caller to the grants of its cluster user. The checks of etcd's own users and roles apply in
+//! addition.
 //!
-//! A user who can revoke or renew a lease controls the keys that are attached to it. So a user with
-//! prefixes may use only leases whose id starts with that user's number. This needs no state, and
-//! holds on a replica that lags. A prefix can be revoked, so the user must also have every key that
-//! is attached to the lease.
+//! A user who can revoke or renew a lease controls the keys that are attached to it. A user who is
+//! restricted to prefixes may therefore use only leases whose id has that user's number in its upper 32
+//! bits. This check needs no state, so it is also correct on a lagging replica. A prefix can be revoked, so
+//! the user must also still have access to every key that is attached to the lease.
 //!
 //! Changes to the store's users and raising an alarm can lock everyone out, so they need the grant
 //! `admin`. That grant counts as the store's root user.
@@ -64,7 +64,7 @@ impl Request {
     }
 }
 
-/// The rights of a caller with prefixes.
+/// The rights of a caller that is restricted to prefixes.
 #[derive(Clone, Copy)]
 pub(super) struct Confined<'a> {
     prefixes: &'a [String],
@@ -102,19 +102,21 @@ impl Context {
         })
     }
 
-    /// Whether the check of a request reads the store, which must then be up to date.
+    /// Whether checking the request's permissions reads the store. If so, the check must wait for a read
+    /// barrier.
     pub(super) fn needs_barrier_for(&self, request: &Request) -> bool {
         self.confined().is_some() && request.reaches_keys_of().is_some()
     }
 
-    /// Fails if the caller has prefixes, and `allows` refuses them.
+    /// Fails if the caller is restricted to prefixes and `allows` returns false for its rights.
     pub(super) fn check(&self, allows: impl FnOnce(Confined<'_>) -> bool) -> Result<(), Refusal> {
         if self.confined().is_none_or(allows) { Ok(()) } else { Err(Refusal::PermissionDenied) }
     }
 }
 
 impl Server {
-    /// Continues with a call once this server knows all keys that were attached before it.
+    /// Defers a call until a read barrier has completed, so that its permission check sees every key that
+    /// was attached to the lease before the call.
     pub(super) fn check_after_barrier(
         &mut self,
         call: CallId,
@@ -154,12 +156,13 @@ impl Confined<'_> {
         id >> 32 == i64::from(self.number)
     }
 
-    /// Whether the user has all keys that are attached to a lease.
+    /// Whether the user's prefixes cover every key that is attached to a lease.
     pub(super) fn has_leased_keys(self, id: LeaseId, store: &Store) -> bool {
         store.lease(id).is_none_or(|lease| self.has_all(&lease.keys))
     }
 
-    /// Looks at one key under each prefix, because a lease can have very many.
+    /// Whether the user's prefixes cover all of these keys. It checks only one key under each prefix and
+    /// skips the rest, because a lease can have very many keys.
     fn has_all(self, keys: &BTreeSet<Bytes>) -> bool {
         let mut next = keys.first();
         while let Some(key) = next {
@@ -171,7 +174,7 @@ impl Confined<'_> {
         true
     }
 
-    /// Turns a random id into one of the user's.
+    /// Builds a lease id for this user: the user's number, followed by 32 random bits.
     pub(super) fn lease_id(self, random: i64) -> i64 {
         i64::from(self.number) << 32 | random & i64::from(u32::MAX)
     }
@@ -191,7 +194,8 @@ impl Confined<'_> {
             })
     }
 
-    /// Calls that are not listed concern all keys, such as compaction.
+    /// Whether the user's prefixes cover a request. Requests that are not listed here, such as compaction,
+    /// affect all keys.
     pub(super) fn allows(self, request: &Request) -> bool {
         match request {
             Request::Range(range)

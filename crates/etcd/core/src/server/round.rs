@@ -1,11 +1,12 @@
-//! Counts the work that one kind of task does in a round of the event loop, and says when it must wait.
+//! Limits the work that one kind of task does in one round of the event loop.
 
 use quorate_contracts::Time;
 
-/// The work, in keys, after which a task waits for the next round. It takes 10 to 30 ms.
+/// The work budget of one round, counted in keys. That much work takes 10 to 30 ms.
 pub(super) const ROUND_WORK: u64 = 100_000;
 
-/// The work of one kind of task. All steps of a round have the same time.
+/// The work that one kind of task has done in the current round. A round is identified by its time, which
+/// is the same for all of its steps.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     at: Time,
@@ -18,7 +19,7 @@ impl Round {
         self.at = now;
     }
 
-    /// The time until which the task must wait, if it must.
+    /// If the task has used up this round's budget, returns the time at which it may continue.
     pub(super) fn waits_until(&self, now: Time) -> Option<Time> {
         self.must_wait(now).then(|| now.next())
     }

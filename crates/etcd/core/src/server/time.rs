@@ -25,7 +25,7 @@ const REPROPOSE_AFTER: Duration = Duration::from_secs(1);
 /// leases expire.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// The maximum number of leases, and of clients, that one tick expires. The others are next.
+/// The maximum number of leases, and of clients, that expire in one tick. The rest expire in later ticks.
 const EXPIRIES_MAX: usize = 10_000;
 
 /// A set of deadlines. Extending a deadline updates only `at`. The entry in `due` is corrected
@@ -55,7 +55,8 @@ impl<K: Ord + Copy> Deadlines<K> {
 
     pub(super) fn remove(&mut self, key: K) {
         self.at.remove(&key);
-        // Otherwise, leases with long TTLs would take memory long after they were revoked.
+        // Purge stale entries. Otherwise, leases with long TTLs would use memory long after they were
+        // revoked.
         if self.due.len() > 2 * self.at.len() + 1024 {
             self.due = self.at.iter().map(|(key, at)| (*at, *key)).collect();
         }

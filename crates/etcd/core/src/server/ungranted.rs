@@ -1,4 +1,4 @@
-//! Says which prefix would allow a request that a user's prefixes do not cover.
+//! Explains why a user's prefixes do not cover a request, and finds the prefix that would allow it.
 
 use super::call::Request;
 use super::rights::{Confined, Rights};
@@ -9,9 +9,9 @@ use crate::prefix_end;
 /// The part of a request that a user's prefixes do not cover.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ungranted {
-    /// What the user tried.
+    /// A description of the refused action.
     pub action: String,
-    /// The longest prefix that allows it, or `None` if it needs all keys.
+    /// The longest prefix that would allow the action, or `None` if the action needs access to all keys.
     pub prefix: Option<String>,
 }
 

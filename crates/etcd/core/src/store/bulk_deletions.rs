@@ -1,5 +1,5 @@
-//! Revisions that only delete many keys, in key order. Such a revision can have any size, so
-//! watches find their keys in it by bisection.
+//! Tracks bulk deletions: revisions that do nothing but delete many keys, in key order. Such a revision can
+//! have any size, so watches find their keys in it by binary search.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,10 +9,10 @@ use super::version::Position;
 use super::versions::{VersionId, Versions};
 use crate::{KeyRange, Revision};
 
-/// Smaller revisions are scanned.
+/// A revision with at most this many keys is not tracked, because it is cheap to scan.
 const KEYS_MIN: u32 = 256;
 
-/// The bulk deletions in the history. They follow from the history, so snapshots omit them.
+/// The bulk deletions in the history. They are derived from the history, so snapshots omit them.
 #[derive(Debug, Default)]
 pub(super) struct BulkDeletions {
     revisions: BTreeSet<Revision>,
@@ -57,8 +57,9 @@ impl Mvcc {
         self.bulk_deletions.revisions.contains(&revision)
     }
 
-    /// Like [`written_since`](Self::written_since), but leaves out what bulk deletions have deleted
-    /// outside of `keys`, except for one version of each, which marks the revision.
+    /// Like [`written_since`](Self::written_since), but skips the tombstones of bulk deletions that lie
+    /// outside `keys`. If a bulk deletion has none inside `keys`, its first version is returned, so that
+    /// the caller still sees the revision.
     pub(crate) fn written_since_near<'a>(
         &'a self,
         from: Revision,
@@ -77,7 +78,7 @@ impl Mvcc {
         parts.flat_map(|part| self.history.range(part).copied())
     }
 
-    /// Returns a test of whether a bulk deletion has deleted a key in a range.
+    /// Returns a predicate that tells whether the bulk deletion at `revision` deleted any key in a range.
     pub(crate) fn deleted_in(&self, revision: Revision) -> impl Fn(KeyRange<'_>) -> bool {
         let span = self.span(revision);
         move |keys| !self.bisect(span.clone(), keys).is_empty()

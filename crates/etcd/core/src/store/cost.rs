@@ -28,13 +28,14 @@ pub(super) const WRITE_WORK: u64 = 4;
 const OLD_VERSION_WORK: u64 = 8;
 /// Copying this many bytes is as much work as examining a key.
 const BYTES_PER_WORK: u64 = 1024;
-/// A change to users or roles encodes all of them. This many bytes are as much work as a key.
+/// A change to users or roles encodes all of them again. Encoding this many bytes is as much work as
+/// examining a key.
 const AUTH_BYTES_PER_WORK: u64 = 32;
-/// The number of puts in a transaction after which the values that they replace are counted.
+/// After this many puts in a transaction, the cost of each further put includes the value that it replaces.
 const FEW_PUTS: usize = 16;
 const ALARMS_MAX: usize = 256;
 
-/// What a write counts against the quota in addition to its keys and values, as in etcd.
+/// The overhead that each write counts against the quota in addition to its keys and values, as in etcd.
 pub(crate) const WRITE_BYTES: u64 = 256;
 /// The memory of a version besides its data: its slot, its allocation, the index and the history.
 const VERSION_BYTES: u64 = 68;
@@ -65,9 +66,9 @@ pub(crate) fn key_value_bytes(bytes: usize) -> u64 {
 type Checked = Result<(), Refusal>;
 
 impl Store {
-    /// Estimates the memory of keys, values, leases, users and roles. This includes what deleting
-    /// all keys would take until the next compaction, so that a deletion always fits. Superseded
-    /// values are left out, because they move to the archive.
+    /// Estimates the memory of keys, values, leases, users and roles. This includes a reserve for the
+    /// tombstones of all live keys, which stay until the next compaction, so that a deletion always fits.
+    /// Superseded values are left out, because they move to the archive.
     pub fn memory_bytes(&self) -> u64 {
         let versions = &self.mvcc.versions;
         let kept = versions.latest_bytes()
@@ -87,8 +88,8 @@ impl Store {
         self.mvcc.live.keys * DELETION_BYTES + self.mvcc.live.key_bytes
     }
 
-    /// The revision at which to compact, if the store is nearly full and its history takes a
-    /// noticeable part.
+    /// The revision at which to compact in order to free space. Returns `None` unless the store is nearly
+    /// full and its history takes more than 1/32 of a limit.
     pub(crate) fn compaction_for_room(&self, limits: &Limits) -> Option<Revision> {
         if !self.exceeds(80, limits, 0, 0) || self.mvcc.has_garbage() {
             return None;
@@ -216,7 +217,8 @@ impl<'a> Cost<'a> {
         self.check_share(body).and_then(|()| self.check_room())
     }
 
-    /// Keeps the last tenth of the store from the largest applications.
+    /// Reserves the last tenth of the store for the smaller tenants (see `prefixes`). Once the store is 90%
+    /// full, puts to a large tenant's keys are refused.
     fn check_share(&self, body: &Body) -> Checked {
         let Self { store, limits, added_bytes, added_memory_bytes, puts, .. } = self;
         if !store.has_prefixes() || !store.exceeds(90, limits, *added_bytes, *added_memory_bytes) {
@@ -356,7 +358,7 @@ impl<'a> Cost<'a> {
             let is_too_large = found <= limit && sum > cost.limits.reply_memory_bytes;
             Ok(!is_too_large && (found < limit || needs_all(request)))
         })?;
-        // Which keys come first is known only after sorting.
+        // The keys in the reply are known only after sorting, so use an upper bound for their size.
         self.add_reply(sum.min(largest.saturating_mul(limit)))
     }
 

@@ -25,10 +25,11 @@ impl Leaf {
         &self.ids
     }
 
-    /// The place of a key. Keys with equal fingerprints cost only a binary search.
+    /// Returns the index of a key in this leaf. If another key has the same fingerprint, the lookup falls
+    /// back to a binary search.
     pub(super) fn find(&self, versions: &Versions, key: &[u8]) -> Option<usize> {
         let wanted = fingerprint(key);
-        // Without an early exit, a block is compared with vector instructions.
+        // The fold has no early exit, so that the compiler can compare a block with vector instructions.
         let lacks = |block: &&[u16; 16]| block.iter().fold(true, |all, it| all & (*it != wanted));
         let skip = 16 * self.fingerprints.as_chunks().0.iter().take_while(lacks).count();
         let at = skip + self.fingerprints[skip..].iter().position(|it| *it == wanted)?;

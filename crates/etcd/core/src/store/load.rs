@@ -1,11 +1,12 @@
-//! Loads keys into a running store (`contracts::load`), and reads a prefix for that.
+//! Imports or restores keys into a running store (`contracts::load`), and encodes the keys of a prefix as
+//! items for such a load.
 //!
 //! The history is ordered by revision, so keys are written at new revisions. They keep their
 //! `create_revision` and `version`. An import ends with a compaction, because a watch that resumes
 //! at one of the source's revisions would otherwise miss deletions.
 //!
-//! Until the import ends, clients cannot use its leases, and they do not expire. That includes a lease
-//! which it shares with keys outside its prefix.
+//! Until the import ends, clients cannot use its leases, and they do not expire. This also applies to a
+//! lease that is attached to keys outside the imported prefix as well.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -22,12 +23,13 @@ use crate::command::Event;
 use crate::messages::mvccpb::KeyValue;
 use crate::{KeyRange, LeaseId, Limits, Revision, prefix_end};
 
-/// How much more memory a key takes than its item.
+/// The memory that a stored key takes in addition to the size of its encoded item.
 pub const ITEM_OVERHEAD_BYTES: u64 = 256;
-/// Half of the revisions stay for later writes.
+/// The limit on the revision of an import's source. It leaves half of the revisions for later writes.
 const REVISION_MAX: u64 = 1 << 62;
 
-/// Encodes a key as an item of a load, under the name `key`. `ttl` is that of its lease, if that exists.
+/// Encodes a key-value pair as an item of a load, under the name `key`. `ttl` is the TTL of its lease, or
+/// `None` if there is no such lease.
 pub fn encode_item(key: &[u8], found: &KeyValue, ttl: Option<i64>) -> Bytes {
     let mut out = WireWriter::default();
     out.bytes(key);
@@ -39,13 +41,13 @@ pub fn encode_item(key: &[u8], found: &KeyValue, ttl: Option<i64>) -> Bytes {
     out.finish_tight()
 }
 
-/// Lets an item's key join an existing lease with the same id and TTL. This needs
+/// Marks an item so that its key may be attached to an existing lease with the same id and TTL. This needs
 /// `Feature::SixthRelease`, because older builds ignore the mark.
 pub fn sharing_lease(item: &[u8]) -> Bytes {
     [item, &[1]].concat().into()
 }
 
-/// What an item says about its key's lease.
+/// The lease fields of an item.
 struct ItemLease {
     ttl: i64,
     may_share: bool,
@@ -84,7 +86,7 @@ fn is_below(lease: &Lease, root: &str) -> bool {
 }
 
 impl Store {
-    /// The prefix that an unfinished import has fenced.
+    /// The prefix of an unfinished import, if any. It is fenced: clients cannot access its keys.
     #[inline]
     pub fn fence(&self) -> Option<&str> {
         self.load.fence()
@@ -234,7 +236,8 @@ impl Destination for Loader<'_> {
                     _ = leases.revoke(*id);
                     self.events.push(Event::LeaseEnded(*id));
                 }
-                // A shared lease may have passed its deadline behind the fence.
+                // Restart the timer of a lease that has keys outside the import. It may have passed its
+                // deadline while it was fenced.
                 Some(lease) if !is_below(lease, &import.root) => {
                     self.events.push(Event::LeaseGranted(*id));
                 }
@@ -244,7 +247,7 @@ impl Destination for Loader<'_> {
         if keys.len() == ITEMS_MAX {
             return Progress::More;
         }
-        // No watch or read of the past may find a part of the import.
+        // Compact, so that no watch or historical read can see a part of the removed import.
         if import.count > 0 {
             self.compact();
         }

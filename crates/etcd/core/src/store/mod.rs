@@ -379,7 +379,8 @@ impl Store {
         let caller = command.caller.as_ref();
         let body = &command.body;
         let digest = if matches!(body, Body::Put(_)) { 0 } else { self.digest() };
-        // This refusal is not cached, so that a retry can succeed.
+        // Refuse access to the keys of an unfinished import. This refusal is not cached, so that a retry
+        // can succeed after the import.
         if self.fence().is_some() && self.check_permitted(caller, body) == Err(Refusal::Importing) {
             return Some(self.with_revision(Err(Refusal::Importing)));
         }

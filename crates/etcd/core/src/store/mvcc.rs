@@ -256,10 +256,11 @@ impl Mvcc {
         (steps, is_complete.then_some(revisions))
     }
 
-    /// The place in the history at which a revision begins.
+    /// The index in `history` of the first version at or after a revision.
     pub(super) fn start_of(&self, revision: Revision) -> usize {
         let is_older = |id: &VersionId| self.versions.position(*id).revision < revision;
-        // After every write, the watches ask for the newest revision.
+        // Fast path: check the end of the history first, because watches ask for the newest revision after
+        // every write.
         match self.history.iter().rev().take(4).position(is_older) {
             Some(newer) => self.history.len() - newer,
             None => self.history.partition_point(is_older),
@@ -356,9 +357,10 @@ impl Mvcc {
         self.replaced_at_compaction().next().is_some()
     }
 
-    /// Frees what the compaction revision has replaced or deleted. Otherwise, a full store would stay
-    /// full after its keys were deleted and compacted. There must be no other garbage. Skips the
-    /// revision's first `skip` keys, visits up to `keys_max`, and returns their number.
+    /// Frees the values that the compaction revision has replaced or deleted. Otherwise, a full store would
+    /// stay full after its keys were deleted and compacted. All other garbage must have been collected
+    /// first. Skips the revision's first `skip` keys, visits up to `keys_max`, and returns the number
+    /// visited.
     pub(super) fn finish_compaction(&mut self, skip: usize, keys_max: usize) -> usize {
         let Range { start, end } = self.span(self.compacted);
         let written: Vec<_> =

@@ -14,7 +14,7 @@ use super::version::decode;
 use super::{LEASE_TTL_MIN, Store, StoreBuilder, VersionId};
 use crate::{KeyRange, LeaseId, Revision, prefix_end};
 
-/// How many keys one page checks for earlier values.
+/// The maximum number of version chains that one page checks for earlier values.
 const CHAINS_MAX: u32 = 4_096;
 
 struct Cursor {
@@ -73,8 +73,9 @@ impl Store {
         page
     }
 
-    /// Leases have no history. One that has ended since the revision gets the shortest TTL, or its keys
-    /// would stay for ever.
+    /// Builds the item for a version. Leases have no history, so the TTL of a lease that has ended since
+    /// the export's revision is unknown. It gets the minimum TTL, because its keys would otherwise never
+    /// expire.
     fn item(&self, id: VersionId, is_replaced: bool) -> Item {
         let encoded = self.mvcc.read(id);
         let lease = encoded.decode().lease;
@@ -85,7 +86,8 @@ impl Store {
         Item { key_bytes: encoded.key_bytes, data: encoded.data.into_owned().into(), ttl }
     }
 
-    /// Looks only at keys with several versions, and ends at the first that it finds.
+    /// Searches for a key outside `prefix` with an earlier value that a compaction would delete. It checks
+    /// only keys with several versions, and stops at the first match.
     fn page_of_history(&self, prefix: &[u8], cursor: &Bytes) -> Page {
         let first: u32 = WireReader::new(cursor).get().unwrap_or(0);
         let chains = self.mvcc.versions.keys_replaced_after(self.compacted(), first as usize);
@@ -97,7 +99,7 @@ impl Store {
         }
     }
 
-    /// A store with the items of all pages, at their revision. It has no history.
+    /// Builds a store from the items of all pages, at their revision. It has no history.
     pub fn of_pages(all: Page) -> Result<Self, Malformed> {
         let mut builder = StoreBuilder::default();
         builder.compacted(Revision(all.position as i64));

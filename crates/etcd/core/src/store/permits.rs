@@ -1,5 +1,5 @@
-//! Checks permissions for every key that a request reads or writes. For a transaction, this
-//! includes both branches and all nested transactions. Nobody may use the keys of an unfinished import.
+//! Checks permissions for every key that a request reads or writes. For a transaction, this includes both
+//! branches and all nested transactions. Access to the keys of an unfinished import is always refused.
 
 use super::Store;
 use super::auth::Access::{self, Read, Write};

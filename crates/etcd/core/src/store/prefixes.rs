@@ -1,7 +1,8 @@
-//! Counts what each application's prefix holds, so that a full one does not stop the others.
+//! Tracks the size of each application's key prefix, so that one application cannot fill the store and
+//! block the writes of the others.
 //!
-//! The last tenth of the store is kept for the smaller parties. A party is a prefix, or all keys
-//! outside the prefixes. **The numbers in this file decide the results of log entries.**
+//! A *tenant* is one tracked prefix, or all keys outside the tracked prefixes. The last tenth of the store
+//! is reserved for the smaller tenants. **The numbers in this file decide the results of log entries.**
 
 use std::ops::ControlFlow;
 
@@ -10,19 +11,21 @@ use super::versions::Size;
 use super::{Mvcc, Store, mix};
 use crate::{KeyRange, Limits, prefix_end};
 
-/// The most prefixes that are counted.
+/// The maximum number of tracked prefixes.
 const PREFIXES_MAX: usize = 1_000;
-/// The memory that a version takes beyond its size, if it is a key's only one.
+/// The memory overhead of a version that is its key's only one.
 const VERSION_WEIGHT: u64 = 176;
 
-/// Sorted prefixes, none of which starts with another, with the size of their keys and history.
+/// The tracked prefixes in sorted order, each with the size of its keys and their history. No prefix starts
+/// with another.
 #[derive(Debug, Default)]
 pub(super) struct Prefixes {
     sizes: Vec<(String, Size)>,
     digest: u64,
 }
 
-/// Keeps the prefixes that start with no other one.
+/// Sorts the prefixes, and removes those that are empty or start with another one. Keeps at most
+/// `PREFIXES_MAX`.
 pub fn outermost(mut prefixes: Vec<String>) -> Vec<String> {
     prefixes.retain(|prefix| !prefix.is_empty());
     prefixes.sort();
@@ -56,7 +59,7 @@ impl Prefixes {
         key.starts_with(self.sizes[at].0.as_bytes()).then_some(at)
     }
 
-    /// Notes that a change of `key` has taken the whole store from one size to another.
+    /// Attributes a change of the store's total size, from `before` to `after`, to the prefix of `key`.
     #[inline]
     pub(super) fn count(&mut self, key: &[u8], before: Size, after: Size) {
         if let Some(at) = self.position(key) {
@@ -67,7 +70,7 @@ impl Prefixes {
     }
 }
 
-/// The counting of a new list of prefixes, which takes several slices.
+/// A scan in progress that measures the prefixes of a new list. It takes several slices.
 #[derive(Debug)]
 pub(super) struct Counting {
     prefixes: Prefixes,
@@ -88,7 +91,8 @@ impl Counting {
         Self { prefixes, rest }
     }
 
-    /// Counts some keys of one prefix. Returns `None` once the store has the new list.
+    /// Measures up to `keys` keys of one prefix. Returns `None` once all prefixes are measured and the
+    /// store has switched to the new list.
     pub(super) fn resume(mut self, mvcc: &mut Mvcc, mut keys: usize) -> Option<Self> {
         let Some((at, from)) = self.rest.pop() else {
             mvcc.prefixes = self.prefixes;
@@ -96,7 +100,7 @@ impl Counting {
         };
         let (name, size) = &mut self.prefixes.sizes[at];
         let range_end = prefix_end(name.as_bytes());
-        // With a revision, the scan includes the deleted keys.
+        // Scan at an explicit revision, so that deleted keys are visited too.
         let revision = Some(mvcc.current);
         mvcc.scan(KeyRange::of(&from, &range_end), revision, Order::Ascending, |newest, _| {
             if keys == 0 {
@@ -117,7 +121,8 @@ impl Store {
         self.mvcc.prefixes.sizes.iter().map(|(name, size)| (name.as_str(), size.bytes))
     }
 
-    /// Whether the store would be fuller than `percent` by one of its limits, with this much added.
+    /// Whether the store would exceed `percent` of its quota or of its data memory limit if `bytes` and
+    /// `memory` were added.
     pub(super) fn exceeds(&self, percent: u64, limits: &Limits, bytes: u64, memory: u64) -> bool {
         self.bytes() + bytes > limits.quota_bytes / 100 * percent
             || self.memory_bytes() + memory > limits.data_memory_bytes / 100 * percent
@@ -127,7 +132,8 @@ impl Store {
         !self.mvcc.prefixes.sizes.is_empty()
     }
 
-    /// Whether a key's party holds more than half as much as the largest, and is not the only one.
+    /// Whether a key's tenant is more than half as large as the largest tenant. This is false if there is
+    /// only one tenant.
     pub(super) fn is_in_large_party(&self, key: &[u8]) -> bool {
         let prefixes = &self.mvcc.prefixes;
         let weights = || prefixes.sizes.iter().map(|(_, size)| weight(*size));

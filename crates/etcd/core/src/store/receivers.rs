@@ -30,7 +30,7 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// A receiver's size in a snapshot, excluding its replies.
 const RECEIVER_BYTES: usize = 28;
-/// A window keeps this capacity after a burst.
+/// After a burst of writes, a window does not shrink its capacity below a small multiple of this.
 const SPARE_SLOTS: usize = 1024;
 
 /// The registered receivers.
@@ -161,7 +161,8 @@ impl Receiver {
     }
 }
 
-/// Replaces a summary by an error. A stock client would take it for a reply without keys.
+/// Replaces the summary of a large reply with an error, because a stock client would mistake the summary
+/// for a complete reply without keys.
 fn without_summary(outcome: Outcome) -> Outcome {
     match outcome.result {
         Ok(Reply::DoneBefore(_)) => Outcome { result: Err(Refusal::ReplyLost), ..outcome },

@@ -186,8 +186,8 @@ impl Store {
 }
 
 fn decode_head(version: u32, input: &mut WireReader<'_>) -> Result<Store, Malformed> {
-    // The sections delimit themselves. The length is too large in some stored snapshots, where it
-    // includes a reply of an expired client.
+    // Ignore the length, because the sections are self-delimiting. In some stored snapshots it is too
+    // large, because it includes a reply of an expired client.
     let _length = input.u32()?;
     let mut store = Store::default();
     store.mvcc.current = Revision(input.u64()? as i64);
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(after_expiry(Sequence(u64::MAX)), after_expiry(Sequence(2)));
     }
 
-    /// The larger head needs several reads.
+    /// With 5,000 leases and clients, the head is too large for a single read.
     #[test]
     fn a_snapshot_that_overstates_the_length_of_its_head_is_restored() {
         for count in [1, 5_000] {

@@ -15,23 +15,23 @@ use crate::command::{Body, Command, Event, Reply};
 /// The number of keys in a slice, which takes a few milliseconds.
 pub(super) const SLICE_KEYS: usize = 4_096;
 
-/// A command that has begun.
+/// A command that is partly applied.
 #[derive(Debug)]
 pub(super) struct Unfinished {
     pub(super) command: Command,
     pub(super) work: Work,
 }
 
-/// How far a command has come.
+/// The progress of a partly applied command.
 #[derive(Debug)]
 pub(super) enum Work {
     /// A deletion or a transaction, with its reply so far and the number of its writes.
     Write { reply: Reply, path: Path, written: u32 },
-    /// The end of a lease, with the keys that remain.
+    /// A lease's revocation or expiry, with the keys that are still to be deleted.
     EndLease { lease: LeaseId, keys: BTreeSet<Bytes>, written: u32 },
-    /// The end of a compaction, with the number of keys that it has visited.
+    /// The last step of a compaction, with the number of keys that it has visited.
     FinishCompaction { visited: usize },
-    /// The counting of new prefixes.
+    /// The scan that measures newly tracked prefixes.
     Count(Counting),
 }
 

@@ -50,7 +50,7 @@ struct Chain {
     older: VecDeque<VersionId>,
 }
 
-/// What each version counts against the quota besides its data. It decides the results of log
+/// The overhead that each version counts against the quota besides its data. It decides the results of log
 /// entries, so it must never change.
 const OVERHEAD_BYTES: u64 = 40;
 
@@ -295,7 +295,7 @@ impl Versions {
             return Some(newest);
         }
         let older = self.older(newest)?;
-        // Watches ask for the version before the newest.
+        // Fast path: watches usually ask for the version just before the newest.
         if let Some(last) = older.back().filter(|id| self.position(**id).revision <= revision) {
             return Some(*last);
         }
@@ -365,7 +365,8 @@ impl Versions {
         (self.chains.len() - self.free_chains.len()) as u64
     }
 
-    /// For each chain from `first` on: its key, if a value of it was replaced or deleted after `revision`.
+    /// Yields one item for each chain, starting at index `first`. The item is the chain's key if one of the
+    /// key's values was replaced or deleted after `revision`, and `None` otherwise.
     pub(super) fn keys_replaced_after(
         &self,
         revision: Revision,

@@ -106,7 +106,7 @@ async fn give_keys(
     if from.as_ref().is_some_and(|from| !from.starts_with(&prefix)) {
         return Err(ApiError::invalid("the page's first key lacks the prefix"));
     }
-    // A lease lists its keys, whoever owns them.
+    // Show leases only to a viewer who may read all keys, because a lease lists its keys under any prefix.
     let has_leases = check_readable(&dashboard, &caller, &prefix)? == Scope::All;
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     let shown = KeysQuery::Keys { prefix, from, at, has_leases };

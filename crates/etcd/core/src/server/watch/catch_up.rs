@@ -28,7 +28,7 @@ struct Slice {
     looked_at: usize,
     /// The memory of the events.
     memory_bytes: u64,
-    /// The limit that the events of the first revision exceed.
+    /// Set if the events of the slice's first revision alone exceed a limit. The watch is then cancelled.
     refusal: Option<Refusal>,
 }
 
@@ -128,9 +128,9 @@ impl super::WatchRegistry {
     }
 }
 
-/// The versions from the watch's next revision on that may match it. If its range has few keys and
-/// few changes, their versions say which revisions to visit, and the rest of the history is skipped.
-/// Adds the cost of finding that out to `looked_at`.
+/// Returns the versions that may match a watch, starting at its next revision. If the watched range has few
+/// keys and few changes, the versions of those keys determine which revisions to visit, and the rest of the
+/// history is skipped. The cost of this search is added to `looked_at`.
 fn candidates<'a>(
     watch: &'a Watch,
     mvcc: &'a Mvcc,
@@ -152,7 +152,7 @@ fn candidates<'a>(
 /// `memory_max`, or are more than `events_max`, the slice is left incomplete.
 fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64, events_max: usize) -> Slice {
     let mut slice = Slice { next: watch.next, ..Slice::default() };
-    // The number of events, and their memory, before the revision that is being read.
+    // `earlier` holds the number of events, and their memory, from before the revision that is being read.
     let mut bytes = 0;
     let mut earlier = (0, 0);
     for id in candidates(watch, mvcc, budget, &mut slice.looked_at) {

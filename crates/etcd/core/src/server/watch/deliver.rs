@@ -10,8 +10,8 @@ use crate::server::{Server, Step};
 use crate::store::{Mvcc, Store, VersionId};
 use crate::{KeyRange, Revision};
 
-/// The number of times that keys are matched against watches for one entry.
-/// An entry that needs more makes its watches catch up instead.
+/// The maximum number of matches of keys against watches for one log entry. If an entry needs more, its
+/// watches are marked as lagging and get the events from the history instead.
 const MATCHES_MAX: usize = 200_000;
 
 impl Server {
@@ -133,8 +133,8 @@ impl WatchRegistry {
         Some(wanted)
     }
 
-    /// Makes the watches on keys that were written since `first` catch up. Returns the work that
-    /// this took, which grows with the sum of keys and watches and not with their product.
+    /// Marks the watches on keys that were written since `first` as lagging. Returns the work that this
+    /// took, which grows with the sum of keys and watches and not with their product.
     fn fall_behind(&mut self, first: Revision, mvcc: &Mvcc) -> usize {
         let (mut work, watches) = if first == self.delivered && mvcc.is_bulk_deletion(first) {
             self.touched_by_deletion(first, mvcc)
@@ -156,7 +156,7 @@ impl WatchRegistry {
         work
     }
 
-    /// The work of finding the watches on keys that were written since `first`, and those watches.
+    /// Finds the watches on keys that were written since `first`. Returns the work done, and the watches.
     fn touched_since(&self, first: Revision, mvcc: &Mvcc) -> (usize, Vec<WatchRef>) {
         let keys: BTreeSet<_> =
             mvcc.written_since(first).map(|id| mvcc.key_and_position(id).0).collect();
@@ -169,7 +169,8 @@ impl WatchRegistry {
         (keys.len() + self.by_range.all().count(), watches.copied().collect())
     }
 
-    /// Like [`touched_since`](Self::touched_since), but the work does not grow with the keys.
+    /// Like [`touched_since`](Self::touched_since), for a bulk deletion. The work does not grow with the
+    /// number of deleted keys.
     fn touched_by_deletion(&self, revision: Revision, mvcc: &Mvcc) -> (usize, Vec<WatchRef>) {
         let touches = mvcc.deleted_in(revision);
         let ranges = self.by_range.all().map(|(start, end, all)| (KeyRange::of(start, end), all));

@@ -12,7 +12,7 @@ use crate::{KeyRange, RangeEnd, Refusal, Revision};
 
 /// The placeholder id for responses that do not belong to any watch.
 const NO_WATCH: i64 = -1;
-/// The memory for responses to requests while events fill theirs.
+/// Extra memory for the responses to watch requests, so that they can be sent while events fill the budget.
 const OVERDRAFT_BYTES: u64 = 1 << 20;
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -37,8 +37,9 @@ impl Server {
         request: pb::WatchRequest,
         step: &mut Step<'_>,
     ) {
-        // Events can exceed their limit by one response. Only the responses to requests, which do
-        // not wait, take more.
+        // Events can exceed their budget by at most one response. Any use beyond that comes from responses
+        // to watch requests, which never wait for memory, so the stream that sends further requests is
+        // closed.
         let events = &self.watch_registry.events;
         if events.used() > (events.limit() + self.replies.limit()).saturating_add(OVERDRAFT_BYTES)
             && self.watch_registry.streams.contains_key(&stream)
@@ -64,8 +65,8 @@ impl Server {
         }
     }
 
-    /// Ends the streams that watch an unfinished import. Their clients try again, which they would
-    /// not do with a cancelled watch.
+    /// Ends the streams that watch keys of an unfinished import. Clients reconnect after a stream ends,
+    /// whereas they would not retry a cancelled watch.
     pub(in crate::server) fn end_fenced_watches(&mut self, step: &mut Step<'_>) {
         let streams = self.watch_registry.streams.iter().filter(|_| step.store.fence().is_some());
         let is_fenced = |watch: &Watch| step.store.is_fenced(watch.keys());

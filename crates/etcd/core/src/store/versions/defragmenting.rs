@@ -1,21 +1,23 @@
-//! Moves small versions into the gaps that deleted ones have left.
+//! Defragments the heap by copying small versions to new allocations, which fill the gaps that freed
+//! versions have left.
 
 use quorate_contracts::MOVED_BYTES_MAX;
 
 use super::{Data, Versions};
 
-/// What looking at a slot counts for.
+/// The cost of visiting one slot, in bytes of the defragmentation budget.
 const SLOT_VISIT_BYTES: u64 = 16;
 
 impl Versions {
-    /// Does the work that is due after a command. `memory_bytes` is the estimate for the store. It
-    /// falls when keys are deleted, and again when a compaction frees their tombstones.
+    /// Does the defragmentation work that is due after a command. `memory_bytes` is the store's estimated
+    /// memory. It falls when keys are deleted, and again when a compaction frees their tombstones.
     pub(crate) fn defragment(&mut self, memory_bytes: u64) {
         let bytes = self.defragmentation.due_bytes(memory_bytes);
         if bytes == 0 {
             return;
         }
-        // These are freed last, or the allocator would hand out their places again.
+        // Free the old allocations only at the end. Otherwise, the allocator would reuse them for the next
+        // copies.
         let mut old_versions = Vec::new();
         let mut next = self.defragmentation.next_slot;
         let mut cost = 0;

@@ -31,7 +31,8 @@ pub(crate) struct Fixture {
     calls: u64,
     /// If set, proposals are collected here instead of being applied.
     pub(crate) lost: Option<Vec<Proposal>>,
-    /// Whether `lost` takes probes too. Otherwise they overtake the proposals in it.
+    /// Whether probes are collected in `lost` too. Otherwise, they are applied ahead of the proposals in
+    /// it.
     pub(crate) loses_probes: bool,
     /// If set, barriers are collected here instead of completing immediately.
     pub(crate) barriers: Option<Vec<RequestId>>,

@@ -1,4 +1,4 @@
-//! Limits on the store's memory, on the cost of one request, and on what clients leave unread.
+//! Tests of the limits on the store's memory, on the cost of one request, and on unread replies.
 
 use std::time::Duration;
 
@@ -73,7 +73,8 @@ fn a_full_store_can_be_emptied_within_its_memory_and_then_takes_writes() {
     fixture.put("again", "v");
 }
 
-/// No write can move the revision on while the store is full.
+/// A full store accepts no write that would advance the revision, so compacting at the deletion's own
+/// revision must free the space.
 #[test]
 fn compacting_at_the_revision_of_a_deletion_frees_the_deleted_values() {
     let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 100_000);
@@ -89,7 +90,7 @@ fn compacting_at_the_revision_of_a_deletion_frees_the_deleted_values() {
     fixture.call(large(0)).expect("there is room again");
 }
 
-/// The limits are checked against the state that an entry meets, not the one that its proposer saw.
+/// The limits are checked against the state when an entry is applied, not the state when it was proposed.
 #[test]
 fn writes_in_flight_count_against_the_quota() {
     let mut fixture = Fixture::with(|config| config.limits.quota_bytes = 35_000);

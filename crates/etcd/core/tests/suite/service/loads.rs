@@ -1,4 +1,4 @@
-//! Imports into a running store, and the room of each prefix.
+//! Tests of imports into a running store, and of the space limit for each prefix.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Fixture {
         }
     }
 
-    /// Stops early after this many steps.
+    /// Runs an import, but for at most `steps` steps.
     fn import(&mut self, mut import: Import, steps: usize) -> Next {
         let mut next = Next::Send(import.first());
         for _ in 0..steps {

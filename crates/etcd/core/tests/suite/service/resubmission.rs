@@ -158,7 +158,7 @@ fn proposals_from_before_a_restart_disturb_nothing() {
     fixture.restart(2);
     let call = fixture.ask(Context::default(), Request::Put(put("new", "1")));
     let new = fixture.lost.take().expect("it was set");
-    // The old process registers first, so the new one names the wrong predecessor.
+    // The old process registers first, so the new process's probe names the wrong id to replace.
     for proposal in [&old, &new, &old, &new].into_iter().flatten() {
         fixture.commit(proposal);
     }
@@ -206,7 +206,7 @@ fn the_refusal_of_a_second_copy_is_not_reported_as_a_failure() {
     }
 }
 
-/// A store has the first format of snapshots until it has a receiver.
+/// A store writes version 1 of the snapshot format until a receiver has registered.
 #[test]
 fn the_formats_never_change() {
     let mut fixture = Fixture::new();

@@ -38,7 +38,8 @@ fn the_events_of_one_revision_arrive_in_one_response() {
     );
 }
 
-/// Such a watch finds its revisions through its keys, and skips the rest of the history.
+/// A watch on a few keys finds its revisions through those keys' versions, and skips the rest of the
+/// history.
 #[test]
 fn a_narrow_watch_catches_up_through_the_writes_of_others() {
     let mut fixture = Fixture::new();

@@ -61,7 +61,8 @@ fn all_pages_show_one_revision() {
 fn the_store_finds_an_earlier_value_that_an_import_would_delete() {
     let lost = |player: &mut Player| read(player, Subject::LostByImport, |_| ()).0.items;
     let mut player = Player::default();
-    // The history of the destination itself is no loss, and fills the first page.
+    // The history of the destination prefix does not count as lost. It is long enough to fill the first
+    // page.
     (0..5_000).for_each(|n| drop(player.apply(write(&format!("own/{n}")))));
     player.apply(Body::DeleteRange(deletion("own/", "own0")));
     player.apply(write("changed"));
