@@ -90,7 +90,8 @@ pub struct Command<'a> {
     pub body: Body<'a>,
 }
 
-/// The entry that ends the log of a recovered cluster, whose clients may have seen lost zxids.
+/// Builds the last entry of a recovered cluster's log. It makes the zxid jump ahead, because clients may
+/// have seen the zxids of writes that were lost.
 pub fn recovery_entry(node: NodeId, unix_ms: u64) -> Bytes {
     let command = Command { unix_ms: unix_ms as i64, body: Body::JumpZxid };
     Proposal::encode(node, RequestId(0), |out| command.encode(out)).into_data()
@@ -156,7 +157,8 @@ pub enum Body<'a> {
     },
     /// A step of an import or a restore.
     Load(load::Step),
-    /// Moves the zxids beyond those of lost writes, by the command's time. Only a recovery logs this.
+    /// Advances the zxid beyond those of lost writes. The new zxid is derived from the command's timestamp.
+    /// Only a recovery logs this.
     JumpZxid,
     /// Expires a session that timed out on the leader. The command has no effect if the session has
     /// reattached in the meantime.
@@ -217,7 +219,7 @@ pub enum Op<'a> {
     /// A create operation with invalid flags. In a multi, it fails only after the preceding
     /// operations have been checked.
     BadFlags,
-    /// Takes the place of a write that the leader has refused. It fails with the limit's error.
+    /// A placeholder for a write that the leader has refused. Applying it fails with the limit's error.
     Refused(Limit),
     /// Applies several operations atomically (opcode 14).
     Multi(Vec<Op<'a>>),

@@ -63,7 +63,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// The limits for a large host. Those on time are a fifth of the election timeout.
+    /// The limits for a large host. `work_ms`, and the time to delete `ephemerals_per_session` znodes, are
+    /// a fifth of the election timeout.
     fn default() -> Self {
         Self {
             data_bytes: 16 << 30,

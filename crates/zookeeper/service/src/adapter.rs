@@ -62,7 +62,7 @@ const QUESTIONS_FROM: u64 = 1 << 63;
 /// The znodes of an unused tree: the root, and `/zookeeper` with its two children.
 const BUILT_IN_ZNODES: usize = 4;
 
-/// What the adapter has of the node.
+/// The node's handles and settings that the adapter uses.
 pub(super) struct Parts {
     pub(super) group_waker: GroupWaker,
     pub(super) from_node: GroupQueue<NodeMessage>,
@@ -91,7 +91,7 @@ pub(super) struct ZooKeeperAdapter {
 }
 
 impl ZooKeeperAdapter {
-    /// Must be called on the group's thread.
+    /// Creates the adapter and starts the connection threads. This must be called on the group's thread.
     pub(crate) fn start(parts: Parts, ports: Ports) -> Self {
         let queue = parts.group_waker.local_queue();
         let serving = Rc::<Notify>::default();
@@ -111,7 +111,8 @@ impl ZooKeeperAdapter {
         adapter
     }
 
-    /// Accepts connections once they can be served, or be told why not.
+    /// Starts accepting connections once the node can serve them. Also starts if the replica is stuck at a
+    /// log entry, so that clients can be told about the outage, or if read-only clients may connect early.
     fn accept_if_ready(&self) {
         let is_stuck = self.outage.is_some_and(|outage| outage.entry().is_some());
         if self.is_open || is_stuck || self.parts.accepts_early {
@@ -236,8 +237,9 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
         self.accept_if_ready();
     }
 
-    /// Clients move to another node when their connections close. At the end of an outage, that
-    /// concerns those that have connected meanwhile and sent nothing, which the service does not know.
+    /// Closes all connections, so that their clients move to another node. This also happens when an outage
+    /// ends, because the service does not know the connections that were opened during the outage and have
+    /// sent nothing.
     fn set_outage(&mut self, outage: Option<Outage>) {
         self.outage = outage;
         self.sockets.close_all();
@@ -249,7 +251,8 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
         self.accept_if_ready();
     }
 
-    /// The service need not learn of closed connections, because it forgets all when it gets a tree.
+    /// Rejects requests during an outage. The service need not be told about closed connections, because it
+    /// drops all connections when it gets a new tree.
     fn turn_away(&mut self, request: ClientRequest, outage: Outage) -> Option<ClientRequest> {
         let connection = match request {
             ClientRequest::FourLetterWord { connection, by_administrator: false, .. } => {

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::commands;
 use crate::Status;
 
-/// Gives single commands of [`COMMAND`] their own grant and effect.
+/// Defines routes for individual commands of [`COMMAND`], each with its own grant and effect.
 macro_rules! commands {
     ($grant:ident, $effect:ident: $($name:ident)*) => {
         &[$(&Route {
@@ -31,7 +31,7 @@ macro_rules! commands {
 pub(super) const RESETS: &[&Route] =
     commands!(ADMIN, Change: stat_reset srst connection_stat_reset crst);
 
-/// These commands are part of the status. The others name znodes, or reset statistics.
+/// The commands for which the grant `status` is enough. The others reveal znode paths, or reset statistics.
 pub(super) const STATUS_COMMANDS: &[&Route] = commands! {
     STATUS, Status:
     configuration conf config connections cons dirs environment env envi hash initial_configuration

@@ -1,4 +1,4 @@
-//! Divides the service's share of the node into limits, and reports their use.
+//! Derives the service's limits from its share of the node's resources, and reports their use.
 
 use quorate_runtime::budget::{Budgets, Meter, Share, Sizing, Unit};
 use quorate_zookeeper::limits::{Limit, LimitUse, Limits};
@@ -8,14 +8,15 @@ use crate::{Config, DESCRIPTOR};
 pub(crate) const SIZING: Sizing = Sizing::PACED;
 /// The memory of a session, and of the leader's timer for it.
 const SESSION_BYTES: u64 = 512;
-/// What a connection may use without asking: a read buffer, small replies and a few watches.
+/// The memory that a connection may use without reserving it: a read buffer, small replies and a few
+/// watches.
 const CONNECTION_BYTES: u64 = 32 << 10;
 
 /// All limits of the service on this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     pub(crate) limits: Limits,
-    /// The memory for large requests. Small requests that wait may use as much again.
+    /// The memory for large requests. Queued small requests have a separate limit of the same size.
     pub(crate) request_bytes: u64,
     pub(crate) connections: u64,
 }

@@ -33,7 +33,7 @@ use crate::{Config, DESCRIPTOR};
 const READ_BYTES: usize = 16 << 10;
 /// How long a large packet may wait for the memory that other clients' packets hold.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(600);
-/// How often the group hears that a slow client makes progress.
+/// How often a connection reports a slow client's progress to the group.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 
 /// A message to the group from a client connection.
@@ -58,7 +58,7 @@ pub(crate) struct Client {
 struct ReadSwitch {
     closed: Cell<bool>,
     changed: Notify,
-    /// The group waits for the client to read.
+    /// Notified when the group starts waiting for the client to read its backlog.
     awaited: Notify,
 }
 
@@ -73,8 +73,8 @@ impl Client {
         self.switch.awaited.notify_one();
     }
 
-    /// Closes the connection once pending output is sent, or the client stalls. Much output is dropped
-    /// at once if other closing connections hold too much.
+    /// Closes the connection once pending output is sent, or the client stalls. A large backlog is dropped
+    /// at once if the memory budget for closing connections has no room for it.
     pub(crate) fn end(self) {
         self.outbox.flush();
         self.outbox.close();
@@ -97,14 +97,15 @@ impl Client {
 /// The limits that apply outside the group.
 #[derive(Clone)]
 pub(crate) struct ClientLimits {
-    /// Open connections follow a change.
+    /// The maximum packet size. It is shared, so that a change also applies to open connections.
     pub(crate) packet_bytes_max: Arc<AtomicUsize>,
     backlog_bytes_max: usize,
-    /// A connection reads this much before it lets the group see its requests, and pause it.
+    /// A connection yields after reading this many bytes, so that the group can see its requests and pause
+    /// it.
     turn_bytes: usize,
     /// The memory for large packets.
     requests: ClientMemory,
-    /// The output of closing connections.
+    /// The memory budget for the unsent output of closing connections.
     lingering: Meter,
     has_read_only_mode: bool,
 }
@@ -186,7 +187,7 @@ struct NewConnection {
 }
 
 impl NewConnection {
-    /// Completes when the client may not go on using the connection.
+    /// Completes when the connection must close, because its login is overdue or has been revoked.
     async fn dismissed(&self) {
         match &self.user {
             Some(visitor) => Box::pin(visitor.dismissed()).await,
@@ -201,7 +202,8 @@ impl NewConnection {
         let connection = self.connection;
         let channel = Rc::new(channel);
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
-        // kazoo waits on its socket after each packet, so it would not see a second one in a record.
+        // Send each packet in its own TLS record. kazoo waits for its socket to become readable after each
+        // packet, so it would not see a second packet in the same record.
         outbox.separate_packets();
         let switch = Rc::new(ReadSwitch::default());
         let lingering = self.limits.lingering.clone();
@@ -263,8 +265,8 @@ impl NewConnection {
         self.queue.push(GroupMessage::Request(sending));
     }
 
-    /// Moves the beginning of a large packet to a larger buffer, once there is memory for that much of
-    /// the packet and of the command that it becomes. Returns false if there is none in time.
+    /// Moves the received part of a large packet to a larger buffer. First reserves memory for that buffer
+    /// and for the command that the packet becomes. Returns false if the reservation times out.
     async fn make_room(
         &self,
         packet_bytes: usize,
@@ -272,7 +274,8 @@ impl NewConnection {
         memory: &mut Option<Reserved>,
     ) -> bool {
         let ClientLimits { requests, packet_bytes_max, .. } = &self.limits;
-        // Packets that can need more than half of the memory could deadlock if they grew in steps.
+        // If one packet can need more than half of the memory, reserve all of it at once. Two such packets
+        // could deadlock if each held a partial reservation.
         let may_grow = packet_bytes_max.load(Relaxed) as u64 <= requests.limit() / 4;
         let step = 4 * buffer.len().max(READ_BYTES);
         let bytes = if may_grow { packet_bytes.min(step) } else { packet_bytes };
@@ -298,7 +301,7 @@ impl NewConnection {
         let mut more = channel.may_hold_more();
         let mut large = None;
         let mut turn = 0;
-        // When the group last heard of the packet that is arriving.
+        // When the progress of the incoming packet was last reported to the group.
         let mut reported_at = None;
         loop {
             if turn >= self.limits.turn_bytes {

@@ -16,17 +16,17 @@ use super::relay::ThreadProxy;
 
 /// The bound ports, and what their connections need.
 pub(super) struct Ports {
-    /// Each port comes with whether it has TLS.
+    /// Each port, and whether it uses TLS.
     pub(super) ports: Vec<(Port, bool)>,
     pub(super) limits: ClientLimits,
     pub(super) users: UserWatch,
     pub(super) lobby: Lobby,
     pub(super) connection_threads: usize,
-    /// What the control thread asks of the [`Listening`].
+    /// The queue of jobs that the control thread sends to the [`Listening`].
     pub(super) jobs: Jobs<Listening>,
 }
 
-/// What a shutdown must stop.
+/// The accept task and the connection threads, which a shutdown must stop.
 pub(super) struct Listening {
     pub(super) acceptor: JoinHandle<()>,
     pub(super) relays: Vec<Remote<ThreadProxy>>,

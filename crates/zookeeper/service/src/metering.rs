@@ -8,7 +8,7 @@ use quorate_runtime::cluster::access::{Clients, Meter};
 
 pub(super) struct Metering {
     client: Clients,
-    /// The id and the arrival of each unanswered request. They are answered in this order.
+    /// The xid and arrival time of each unanswered request. Requests are answered in this order.
     unanswered: RefCell<VecDeque<(i32, Instant)>>,
 }
 
@@ -21,7 +21,8 @@ impl Metering {
         Self { client: meter.connect(1), unanswered: RefCell::default() }
     }
 
-    /// Takes a packet without its length. The handshake, pings and logins have no positive id.
+    /// Counts a request packet, given without its length prefix. The handshake, pings and logins have no
+    /// positive xid, so only their bytes are counted.
     pub(super) fn receive(&self, packet: &[u8]) {
         self.client.meter.update(|usage| usage.received_bytes += 4 + packet.len() as u64);
         if let Some(id @ 1..) = number_at(packet, 0) {
@@ -29,7 +30,8 @@ impl Metering {
         }
     }
 
-    /// Takes whole packets. Each has its length, the request's id, a zxid and an error code.
+    /// Counts complete reply packets. Each starts with its length, the request's xid, a zxid and an error
+    /// code.
     pub(super) fn send(&self, mut packets: &[u8]) {
         let mut unanswered = self.unanswered.borrow_mut();
         self.client.meter.update(|usage| {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_runtime::status::Metrics;
 
-/// ZooKeeper's alert rules watch the JVM's heap, which the znodes fill. Here their budget takes its
-/// place. Each row has a key of `mntr`, and the metric's name and help.
+/// ZooKeeper's alert rules watch the JVM's heap, because it holds the znodes. Quorate reports the znodes'
+/// memory budget under those names. Each row has a key of `mntr`, and the metric's name and help text.
 const HEAP: [(&str, &str, &str); 2] = [
     (
         "budget_data_used",

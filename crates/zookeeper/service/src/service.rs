@@ -119,7 +119,8 @@ fn moved(line: &mut String, from: &str, to: &str) {
 
 /// How long to wait for the remaining replies to be sent during shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
-/// A stalled group must not keep the node's other metrics from their scraper.
+/// The timeout for this service's metrics, so that a stalled group does not block a scrape of the node's
+/// other metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeService for Config {
@@ -201,7 +202,7 @@ fn start(
         ports,
         limits,
         users: node.users.clone(),
-        // Each anonymous connection holds a session.
+        // Limit anonymous connections to a quarter of the sessions, because each of them holds one.
         lobby: Lobby::new(budget.connections.min(budget.limits.sessions / 4)),
         connection_threads: connection_threads(node.config.connection_threads),
         jobs,

@@ -19,7 +19,8 @@ pub(crate) const GRANT: &str = "zookeeper";
 pub(crate) const READ_GRANT: &str = "read:zookeeper";
 /// How long a client without a certificate has to log in. A person may type it in `zkCli.sh`.
 const LOGIN_TIME: Duration = Duration::from_secs(30);
-/// How long a request waits for the current users, before its connection closes.
+/// How long a request waits for this node to confirm that its list of users is current. The connection is
+/// then closed.
 const CONFIRM_TIME: Duration = Duration::from_secs(10);
 /// The requests that a server answers from its own tree.
 const LOCAL: [i32; 16] = [
@@ -41,17 +42,18 @@ const LOCAL: [i32; 16] = [
     opcode::LIST_AFTER,
 ];
 
-/// The client of a connection, in a cluster with users.
+/// The authentication state of one connection, in a cluster with users.
 pub(crate) struct Visitor {
     users: UserWatch,
     peer: SocketAddr,
     login: OnceCell<Login>,
     metering: OnceCell<Metering>,
     logged_in: Notify,
-    /// Its place among the connections that have not logged in.
+    /// The connection's slot in the lobby, which limits unauthenticated connections. It is released at
+    /// login.
     seat: Cell<Option<Seat>>,
     eviction: Cell<Option<Eviction>>,
-    /// Whether the node has had current users at one of the connection's requests.
+    /// Whether the node's list of users was confirmed as current at any earlier request of this connection.
     was_confirmed: Cell<bool>,
 }
 
@@ -98,7 +100,7 @@ impl Visitor {
         self.login.get().is_none()
     }
 
-    /// Counts the connection for its user, once it has one.
+    /// The usage counters of this connection, or `None` before the login. They are created on first use.
     pub(super) fn metering(&self) -> Option<&Metering> {
         let name = &self.login.get()?.user.name;
         Some(
@@ -107,7 +109,8 @@ impl Visitor {
         )
     }
 
-    /// Tells the server what a new connection may do.
+    /// Builds the message that gives the server a new connection's rights, or marks the connection as
+    /// anonymous.
     pub(super) fn confine(&self, connection: ConnectionId) -> ClientRequest {
         match self.login.get() {
             Some(login) => ClientRequest::Confined { connection, rights: rights(login) },
@@ -115,15 +118,16 @@ impl Visitor {
         }
     }
 
-    /// Whether a request can go on without [`Self::confirm`].
+    /// Whether this node's list of users is known to be current, so that a request can skip
+    /// [`Self::confirm`].
     pub(super) fn is_confirmed(&self) -> bool {
         let is_valid = self.users.lease().is_valid();
         self.was_confirmed.update(|was| was || is_valid);
         is_valid
     }
 
-    /// Waits until this node knows the current users, and judges a request again by them. Returns
-    /// false if the connection must end.
+    /// Waits until this node has confirmed that its list of users is current, and then checks the
+    /// connection's login against that list. Returns false if the connection must close.
     pub(super) async fn confirm(&self, packet: &[u8], has_read_only_mode: bool) -> bool {
         let is_local = match self.was_confirmed.get() {
             true => opcode_of(packet).is_some_and(|opcode| LOCAL.contains(&opcode)),
@@ -137,7 +141,8 @@ impl Visitor {
         confirmed.is_ok() && self.login.get().is_none_or(is_upheld)
     }
 
-    /// Looks at a packet before the server does. Returns what the server must be told first.
+    /// Meters a packet, audits a reconfig and handles a login, before the server sees the packet. After a
+    /// successful login, returns the message that the server must get first.
     pub(super) fn inspect(&self, connection: ConnectionId, packet: &[u8]) -> Option<ClientRequest> {
         self.metering().into_iter().for_each(|metering| metering.receive(packet));
         let opcode = opcode_of(packet)?;
@@ -189,7 +194,7 @@ impl Visitor {
         }
     }
 
-    /// Notes a request that the user's grants do not cover.
+    /// Records a request that the user's grants do not cover, with the grant that would allow it.
     pub(super) fn note_refusal(&self, refused: &Ungranted) {
         let Some(login) = self.login.get() else { return };
         let scope = refused.subtree.as_deref().filter(|path| Scope::check_path(path).is_ok());

@@ -115,9 +115,10 @@ pub struct ImportedTree {
     pub sessions: BTreeMap<SessionId, i32>,
     /// The highest zxid seen.
     pub last_zxid: Zxid,
-    /// Whether its snapshot is from [`write_snapshot`], and so needs no log.
+    /// Whether the tree's snapshot is an export from [`write_snapshot`], which needs no transaction log.
     pub is_export: bool,
-    /// Znodes outside this subtree are left out. It is empty for the root.
+    /// The root of the subtree to import. Znodes outside it are skipped. If this is empty, the whole tree
+    /// is imported.
     top: String,
     /// The zxid up to which the tree includes every transaction.
     replayed: Zxid,

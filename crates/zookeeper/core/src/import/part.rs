@@ -1,4 +1,4 @@
-//! Turns one subtree into the items of a load, or into a tree of its own.
+//! Extracts one subtree, either as items to import into a running cluster or as a standalone tree.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use crate::path::{self, is_below};
 use crate::tree::{anyone, encode_item, perms};
 
 impl ImportedTree {
-    /// Drops the znodes outside `top`, and all ephemeral ones. Returns how many of those were in it.
+    /// Drops the znodes outside the subtree at `top`, and all ephemeral znodes. Returns the number of
+    /// ephemeral znodes that were in the subtree.
     pub fn keep_subtree(&mut self, top: &str) -> usize {
         self.znodes.retain(|path, _| is_below(path, top));
         let before = self.znodes.len();
@@ -20,7 +21,8 @@ impl ImportedTree {
         before - self.znodes.len()
     }
 
-    /// The znodes with `from` in their paths replaced by `to`. Parents come first.
+    /// Encodes the znodes as import items, with the path prefix `from` replaced by `to`. Parents come
+    /// first.
     pub fn items(&self, from: &str, to: &str) -> Vec<Bytes> {
         let [from, to] = [from, to].map(|top| top.trim_end_matches('/'));
         let item = |(path, znode): (&String, _)| {
@@ -56,7 +58,8 @@ impl ImportedTree {
         }
     }
 
-    /// Adds the ancestors of `top` and ZooKeeper's own znodes, empty and open, if they are missing.
+    /// Adds the ancestors of `top` and ZooKeeper's system znodes if they are missing. They get no data and
+    /// an open ACL.
     pub fn add_ancestors(&mut self, top: &str) {
         let acl = Some(AclList::from([AclEntry { perms: perms::ALL, identity: anyone() }]));
         let ancestors = std::iter::successors(path::parent(top), |it| path::parent(it));

@@ -160,11 +160,11 @@ impl ImportedTree {
         Ok(())
     }
 
-    /// Deletes a session and its ephemeral znodes. Since ZooKeeper 3.6, the transaction lists them. A fuzzy snapshot may
-    /// lack them already, and then only that list says which parents changed.
+    /// Deletes a session and its ephemeral znodes. Since ZooKeeper 3.6, the transaction lists these znodes.
+    /// If a fuzzy snapshot already lacks them, that list is the only record of which parents changed.
     fn replay_close(&mut self, header: Header, input: &mut JuteReader<'_>) {
         self.sessions.remove(&header.session);
-        // A server that writes no list ends the record here, or goes on with a digest of the tree.
+        // If the server wrote no list, the record either ends here or continues with a digest of the tree.
         for path in input.strs().unwrap_or_default() {
             self.replay_delete(header, path);
         }

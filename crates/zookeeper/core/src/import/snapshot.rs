@@ -34,7 +34,8 @@ pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> 
     read_subtree(zxid, bytes, "/")
 }
 
-/// Like [`read_snapshot`], but the tree takes only the znodes from `top` down, also from logs.
+/// Like [`read_snapshot`], but keeps only the subtree at `top`. Logs that are replayed onto the tree are
+/// filtered in the same way.
 pub fn read_subtree(zxid: Zxid, bytes: &[u8], top: &str) -> Result<ImportedTree, BadFile> {
     let mut input = JuteReader::new(bytes);
     let top = top.trim_end_matches('/').into();
@@ -86,7 +87,7 @@ pub fn write_snapshot(tree: &ImportedTree) -> Vec<u8> {
     file
 }
 
-/// Appends a record without the length that a packet has.
+/// Appends a jute record, without the length prefix that a packet would have.
 fn append(file: &mut Vec<u8>, write: impl FnOnce(&mut JuteWriter)) {
     let mut out = JuteWriter::with_capacity(128);
     write(&mut out);

@@ -14,12 +14,13 @@ use crate::limits::{Limit, LimitUse};
 use crate::tree::{Cost, ITEM_OVERHEAD_BYTES, Tree};
 use crate::wire::framing::PACKET_BYTES_MAX;
 
-/// The log's flow control already bounds work of up to this many nanoseconds per byte.
+/// Work of up to this many nanoseconds per byte of a command is not charged, because the log's flow control
+/// already bounds it.
 const ORDINARY_NS_PER_BYTE: u64 = 100;
-/// Checking an ACL of this length is ordinary work.
+/// ACLs of up to this many entries are cheap to check, so they are not tracked in `InFlight::long_acls`.
 const ORDINARY_ACL_ENTRIES: usize = 16;
 
-/// What an admitted command will use once it is applied.
+/// The resources that an admitted command will use once it is applied.
 #[derive(Clone, Copy, Debug, Default)]
 struct Charge {
     session: SessionId,
@@ -36,7 +37,7 @@ pub(super) struct InFlight {
     ns: u64,
     sessions: u64,
     ephemerals: BTreeMap<SessionId, u64>,
-    /// The number of commands that set a long ACL, by its length.
+    /// For each length of a long ACL, the number of in-flight commands that set such an ACL.
     long_acls: BTreeMap<usize, u64>,
 }
 
@@ -86,7 +87,8 @@ impl InFlight {
 }
 
 impl Server {
-    /// Returns the proposal if it fits the limits, and otherwise its refusal.
+    /// Returns the proposal unchanged if it fits the limits. Otherwise, returns a proposal that records the
+    /// refusal.
     pub(super) fn admit(&self, proposal: Proposal, is_all_applied: bool, tree: &Tree) -> Proposal {
         let mut in_flight = self.in_flight.borrow_mut();
         if is_all_applied && !in_flight.charges.is_empty() {
@@ -120,7 +122,8 @@ impl Server {
                 let charge = Charge { new_sessions: 1, ..Charge::default() };
                 fits.then_some(charge).ok_or(Limit::Sessions)
             }
-            // A session whose closing is refused loses its connection, and expires.
+            // If a request to close a session is refused, the connection is closed and the session expires
+            // later.
             Body::Write { session, op: Op::CloseSession, .. } => {
                 let charge = ending(session);
                 let must_wait = tree.ephemeral_weight_of(session) > 0 && is_busy(charge.cost.ns);
@@ -161,7 +164,7 @@ impl Server {
         }
     }
 
-    /// The time that the leader may still spend on ending sessions, until more has been applied.
+    /// The work budget, in nanoseconds, that the in-flight commands leave for ending sessions.
     pub(super) fn spare_ns(&self) -> u64 {
         self.config.limits.work_ns().saturating_sub(self.in_flight.borrow().ns)
     }
@@ -200,7 +203,7 @@ fn refusal(body: Body<'_>, limit: Limit) -> Body<'_> {
             let op = Op::Refused(limit);
             Body::Write { session, attachment, sequence, identities, op }
         }
-        // No session has the id 0, so this attachment is refused.
+        // Turn the creation into an attach to session 0. That session never exists, so the attach fails.
         Body::CreateSession { server, nonce, password, timeout_ms } => {
             Body::Attach { session: SessionId(0), server, nonce, password, timeout_ms }
         }

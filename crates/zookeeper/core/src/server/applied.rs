@@ -55,8 +55,9 @@ impl Server {
             let check_ns = acl_check_ns(acl.len(), &known.identities);
             self.replies.ns += NOTIFICATION_NS + check_ns;
             let may_read = permits(acl, &known.identities, perms::READ);
-            // `write` disconnects the watchers whose notifications take too long. These take time
-            // without many bytes.
+            // At the work limit, `write` disconnects watchers by the size of their backlog. Notifications
+            // that are denied or need a slow ACL check cost time but add few bytes, so their watchers are
+            // disconnected here.
             if (!may_read || check_ns > SMALL as u64) && self.exhausted() == Some(Limit::Work) {
                 self.count_refusal(Limit::Work);
                 self.close(connection, step);

@@ -119,7 +119,7 @@ pub struct Tuning {
 }
 
 impl ServerConfig {
-    /// Takes up new values.
+    /// Applies new settings.
     pub fn tune(&mut self, tuning: Tuning) {
         self.session_timeout_min_ms = tuning.session_timeout_min_ms;
         self.session_timeout_max_ms = tuning.session_timeout_max_ms;

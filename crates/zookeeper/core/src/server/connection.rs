@@ -47,7 +47,7 @@ pub(super) struct Connection {
     pub(super) timeout_ms: u32,
     /// The client's authenticated identities.
     pub(super) identities: Vec<Identity>,
-    /// What the cluster has granted the client, if it has users.
+    /// The grants of the client's user, if the cluster has users.
     pub(super) rights: Option<Box<super::Rights>>,
     /// Set until a client without a certificate has logged in.
     pub(super) anonymous: Option<super::logins::Anonymous>,

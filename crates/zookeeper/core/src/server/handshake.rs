@@ -110,7 +110,7 @@ impl Server {
         if !self.lends(connection, session, request.session == 0, step)
             || !self.may_continue(connection, session, step.tree)
         {
-            // The client connects again, and then learns that its session has expired.
+            // Expire the session. The client reconnects, and then learns that its session has expired.
             let proposal = self.new_proposal(|_| Body::Expire { session, attachment });
             step.out.push(ServiceOutput::Propose(proposal));
             return self.close(connection, step);

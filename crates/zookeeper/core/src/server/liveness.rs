@@ -129,8 +129,9 @@ impl Liveness {
         }
     }
 
-    /// Returns the sessions that have timed out. Each of them is scheduled for another check, in
-    /// case its expiry proposal is lost. It stops once their `work` has reached `work_max`.
+    /// Returns the sessions that have timed out. Each of them is scheduled for another check, in case its
+    /// expiry proposal is lost. The search stops once the total `work` of the returned sessions reaches
+    /// `work_max`.
     fn take_expired(
         &mut self,
         mut work_max: u64,
@@ -200,8 +201,9 @@ impl Server {
         }
     }
 
-    /// Disconnects the clients of a follower that has stalled. Its answers to their pings would keep
-    /// them waiting for ever. A read barrier tells a stall from an idle ensemble.
+    /// Disconnects the clients of a follower that has stalled. It would otherwise keep answering their
+    /// pings, and they would wait forever. An idle follower applies nothing either, so a read barrier is
+    /// used to tell the two apart: it completes only if the follower is up to date.
     pub(super) fn check_progress(&mut self, step: &mut Step) {
         let stall = self.liveness.steady.since(self.liveness.progressed);
         if self.leads() || self.leader.is_none() || self.sessions.is_empty() {
@@ -225,8 +227,8 @@ impl Server {
         }
     }
 
-    /// Proposes the end of sessions that have timed out. Those that would take too long together
-    /// wait for a later tick.
+    /// Proposes the expiry of sessions that have timed out. If expiring all of them would exceed the work
+    /// budget, the rest wait for a later tick.
     pub(super) fn expire_silent(&mut self, step: &mut Step) {
         let work = |session| PROPOSE_NS + step.tree.end_of_session_ns(session, 0);
         for id in self.liveness.take_expired(self.spare_ns() / 2, work) {

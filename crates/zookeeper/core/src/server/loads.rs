@@ -1,4 +1,4 @@
-//! Proposes the steps of imports and restores, and keeps reads away from an unfinished import.
+//! Proposes the steps of imports and restores, and blocks reads of an unfinished import.
 
 use quorate_contracts::load::{Reply, Step as LoadStep};
 use quorate_contracts::{RequestId, ServiceOutput};
@@ -8,7 +8,8 @@ use crate::command::Body;
 use crate::path::is_below;
 use crate::wire::Request;
 
-/// The most steps that wait for their entries. Beyond that, the oldest counts as lost.
+/// The maximum number of proposed steps that have not been applied yet. Above this limit, the oldest step
+/// is treated as lost.
 const WAITING_MAX: usize = 16;
 
 impl Server {
@@ -26,7 +27,8 @@ impl Server {
         }
     }
 
-    /// Answers a step, if it is this server's. Without a reply, its sender repeats it.
+    /// Answers an import or restore step if this server proposed it. If `reply` is `None`, the connection
+    /// is closed and the sender retries the step.
     pub(super) fn answer_load(
         &mut self,
         id: RequestId,

@@ -1,7 +1,8 @@
 //! Connections that log in with a user's name and token.
 //!
-//! Clients send credentials only once they have a session, so an anonymous connection gets one.
-//! It can use it for nothing, and a session that never had a login ends with its connection.
+//! Clients send credentials only once they have a session, so an anonymous connection is given one. Its
+//! requests are refused until it logs in. If no client ever logs in to a session, the session ends with its
+//! connection.
 
 use quorate_contracts::ServiceOutput;
 
@@ -10,10 +11,11 @@ use super::{ConnectionId, Rights, Server, Step};
 use crate::command::{Body, ErrorCode, Identity, SessionId};
 use crate::wire::{Request, RequestHeader, opcode};
 
-/// A session expires when it is attached here more often than this without a login. Otherwise a
+/// A session is expired if it is attached to this server more often than this without a login. Otherwise, a
 /// user who has been removed could keep a lock by reconnecting.
 const UNPROVEN_ATTACHMENTS_MAX: u8 = 3;
-/// Above this number of counts, those of the sessions that have ended are dropped.
+/// Once the table of attachments without a login has this many entries, those of ended sessions are
+/// removed.
 const UNPROVEN_SWEEP_FROM: usize = 1_024;
 
 /// A connection that has not logged in.
@@ -33,7 +35,8 @@ impl Server {
         self.with(connection, |c| c.anonymous = Some(Anonymous::default()));
     }
 
-    /// Whether an anonymous connection may have the session that its handshake has obtained.
+    /// Decides whether a connection may use the session that its handshake has created or attached. Counts
+    /// the attachments of anonymous connections, and returns false once a session has had too many.
     pub(super) fn lends(
         &mut self,
         connection: ConnectionId,
@@ -91,7 +94,8 @@ impl Server {
             self.reply_done(connection, header, step);
             self.close(connection, step);
         } else if matches!(request, Request::SetWatches(_)) {
-            // Clients ignore a refusal of this, and would miss events.
+            // Close the connection, because clients ignore an error from `setWatches` and would miss
+            // events.
             self.close(connection, step);
         } else {
             self.reply_error(connection, header, ErrorCode::NoAuth, step);

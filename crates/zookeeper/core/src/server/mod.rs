@@ -120,14 +120,14 @@ pub enum ClientRequest {
         /// The subject of the verified client certificate, in RFC 2253 format.
         certificate: Option<String>,
     },
-    /// Confines a connection that has just been opened.
+    /// Restricts a newly opened connection to its user's grants.
     Confined {
         /// The connection.
         connection: ConnectionId,
-        /// What its user may do.
+        /// The user's grants.
         rights: Box<Rights>,
     },
-    /// A connection that has just been opened may do nothing until it has logged in.
+    /// Marks a newly opened connection as anonymous. Its requests are refused until it has logged in.
     Anonymous {
         /// The connection.
         connection: ConnectionId,
@@ -136,9 +136,10 @@ pub enum ClientRequest {
     LoggedIn {
         /// The connection.
         connection: ConnectionId,
-        /// What its user may do.
+        /// The user's grants.
         rights: Box<Rights>,
-        /// The subject of the user's certificates, so that ACLs know the user by either proof.
+        /// The subject of the user's certificates. It becomes the client's `x509` identity, so that the
+        /// same ACLs apply whether the user logs in with a token or a certificate.
         subject: String,
     },
     /// A packet, without its length prefix.
@@ -195,12 +196,14 @@ pub enum ClientRequest {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The client is still sending a packet, or the packet waits for memory. Its pings are behind it.
+    /// The client is still sending a large packet, or the packet is waiting for memory. This counts as
+    /// activity, because the client's pings are queued behind that packet.
     Sending {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The socket is full, and the client has kept the minimum rate since the last such report.
+    /// The socket is full, but the client has been reading at the minimum transfer rate or faster since the
+    /// last such report.
     Reading {
         /// The connection.
         connection: ConnectionId,
@@ -299,7 +302,8 @@ impl Step<'_> {
 /// One server's instance of the ZooKeeper service.
 #[derive(Debug)]
 pub struct Server {
-    /// Whether any connection has been confined. Otherwise, no request needs a check.
+    /// Whether any connection has ever been anonymous or restricted to grants. If not, requests skip these
+    /// checks.
     has_confined: bool,
     /// How often each session has been attached here since its last login.
     unproven: BTreeMap<SessionId, u8>,
@@ -344,7 +348,7 @@ pub struct Server {
     refused_barriers: Vec<RequestId>,
     /// Reconfigs in progress.
     reconfiguring: BTreeMap<RequestId, ConnectionId>,
-    /// The steps of loads that wait for their entries, oldest first.
+    /// The import and restore steps that were proposed but not yet applied, oldest first.
     loads: VecDeque<(RequestId, ConnectionId)>,
     /// The number of voting members.
     voters: usize,
@@ -372,7 +376,7 @@ const PROPOSE_AGAIN: Duration = Duration::from_millis(1_000);
 const PROBE_AGAIN: Duration = Duration::from_millis(200);
 /// The batch size for deleting expired containers and TTL znodes.
 const REAP_MAX: usize = 1_000;
-/// The time to format the answer to a four-letter command.
+/// The estimated time per byte to format the output of a four-letter command.
 const WORD_NS_PER_BYTE: u64 = 10;
 /// The handshake timeout.
 const HELLO_MAX: Duration = Duration::from_secs(10);

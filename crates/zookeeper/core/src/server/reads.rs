@@ -14,11 +14,11 @@ use crate::wire::{
     multi_header, notification, opcode, packet, sized_packet,
 };
 
-/// The memory for watches that each connection gets, whatever the others use.
+/// Each connection may use this much memory for watches, even if the server's limit has been reached.
 const OWN_WATCH_BYTES: usize = 8 << 10;
 /// The time to list a child, in addition to the bytes of its name.
 const CHILD_NS: u64 = 50;
-/// What `write_data` adds to the data: its length and a Stat.
+/// The bytes that `write_data` adds to the data: a length prefix and a Stat.
 const AROUND_DATA_BYTES: usize = 4 + 68;
 
 fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {

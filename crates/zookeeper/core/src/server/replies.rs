@@ -21,20 +21,24 @@ use crate::limits::Limit;
 use crate::tree::{Tree, Znode, acl_check_ns};
 use crate::wire::Request;
 
-/// A reply of this size is small. So is a read that takes as many nanoseconds.
+/// The threshold for a cheap read. It applies both to a reply's size in bytes and to a read's estimated
+/// time in nanoseconds.
 pub(super) const SMALL: usize = 4 << 10;
 /// The estimated work after which costly reads wait for the next round.
 const ROUND_NS: u64 = 20_000_000;
-/// The events after which further entries wait for the next round, as when many sessions expire.
+/// After this many events in one round, further log entries wait for the next round. This happens when many
+/// sessions expire at once, for example.
 const ROUND_EVENTS: usize = 8_000;
 /// The time to send a packet, in addition to one nanosecond per byte.
 const PACKET_NS: u64 = 100;
-/// How long a client may read nothing while the memory of its replies is needed.
+/// How long a client may go without reading while the server is short of reply memory. It is then
+/// disconnected.
 const UNREAD_MAX: Duration = Duration::from_secs(5);
-/// The driver is asked on every tick whether this many bytes have left, to keep the total accurate.
+/// If a connection has more unconfirmed output than this, a tick asks the driver whether it has been sent.
+/// This keeps the total of unread bytes accurate.
 const UNCONFIRMED_BYTES_MAX: usize = 64 << 10;
 
-/// The totals of all connections.
+/// The reply memory and work of all connections together.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     /// The sum of the connections' `unread_bytes`.
@@ -81,7 +85,7 @@ fn ask_when_out(connection: ConnectionId, known: &mut Connection, now: Time, ste
 }
 
 impl Server {
-    /// Whether the unread replies exceed this fraction of their limit.
+    /// Whether the unread replies exceed their limit divided by `divisor`.
     fn unread_exceeds(&self, divisor: u64) -> bool {
         self.replies.unread_bytes as u64 > self.config.limits.reply_bytes / divisor
     }
@@ -140,14 +144,14 @@ impl Server {
         self.resume_reading(connection, step);
     }
 
-    /// Gives a slow client more time for its replies.
+    /// Restarts the read timeout of a slow client that is still making progress.
     pub(super) fn handle_reading(&mut self, connection: ConnectionId) {
         let now = self.liveness.steady();
         self.with(connection, |known| known.asked_at = now);
         self.note_progress(connection);
     }
 
-    /// Keeps a session alive while a packet takes long to cross the client's link.
+    /// Keeps a session alive while a packet is slow to transfer over the client's link.
     pub(super) fn note_progress(&mut self, connection: ConnectionId) {
         let known = self.connections.get_mut(&connection);
         let Some(known) = known.filter(|known| known.is_established()) else { return };
@@ -182,8 +186,8 @@ impl Server {
         bytes + acl_check_ns(znode.acl().len(), self.identities(connection)) as usize > SMALL
     }
 
-    /// Makes a connection wait for its turn if the server is short of memory or time, and the
-    /// connection's next read is costly. `new` is a read that has just arrived.
+    /// Queues a connection if its next read is costly and the server is short of memory or time. `new` is a
+    /// read that has just arrived.
     pub(super) fn hold_if_short(
         &mut self,
         connection: ConnectionId,
@@ -216,7 +220,7 @@ impl Server {
         }
     }
 
-    /// The time of the next round, if reads wait only for that.
+    /// The time of the next round, if held reads are waiting only for that round and not for memory.
     pub(super) fn held_reads_due(&self) -> Option<Time> {
         (!self.replies.held.is_empty() && !self.unread_exceeds(2))
             .then(|| self.replies.round.next())
@@ -227,8 +231,8 @@ impl Server {
         if self.unread_exceeds(4) { 0 } else { UNCONFIRMED_BYTES_MAX }
     }
 
-    /// Takes memory back from clients that do not read, and moves clients with few requests to the
-    /// front of the queue.
+    /// Disconnects clients that have stopped reading if reply memory is short, and asks the driver about
+    /// `unconfirmed` connections. Also sorts the held connections so that those with few requests go first.
     pub(super) fn reclaim_reply_memory(&mut self, unconfirmed: &[ConnectionId], step: &mut Step) {
         let now = self.liveness.steady();
         if self.unread_exceeds(2) {

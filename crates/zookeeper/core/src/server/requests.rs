@@ -91,7 +91,7 @@ impl Server {
             _ if self.is_anonymous(connection) => {
                 self.refuse_anonymous(connection, header, &request, step);
             }
-            // The refusal waits for its turn like a read.
+            // Queue the request like a read, so that its error reply is sent in request order.
             _ if !self.is_granted(connection, &request) => {
                 self.read_in_turn(connection, packet, Gate::Open, step);
             }
@@ -258,7 +258,8 @@ impl Server {
         step: &mut Step,
     ) {
         let proven = match scheme {
-            // The driver would have logged the connection in if this were a user's token.
+            // The credentials are wrong: for a valid token, the driver would already have logged the
+            // connection in.
             "digest" if self.is_anonymous(connection) => None,
             "digest" => std::str::from_utf8(data).ok().map(digest_identity).map(Some),
             "ip" => Some(None),

@@ -1,4 +1,4 @@
-//! Confines a connection to what the cluster has granted its user. ACLs apply in addition.
+//! Restricts a connection to the grants of its cluster user. ACLs apply in addition.
 
 use crate::command::{CreateMode, ErrorCode, Op, SessionId};
 use crate::path::{is_below, parent};
@@ -27,11 +27,11 @@ pub struct Rights {
 /// A request that a user's grants do not cover.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ungranted {
-    /// What the user tried.
+    /// A description of the refused action.
     pub action: String,
-    /// The subtree that allows it, or `None` if it needs the whole tree.
+    /// The subtree whose grant would allow the action, or `None` if the action needs the whole tree.
     pub subtree: Option<String>,
-    /// Whether it needs the right to change members instead.
+    /// Whether the action needs the right to change members instead.
     pub changes_members: bool,
 }
 
@@ -53,12 +53,14 @@ impl Rights {
         self.subtrees.as_ref().is_none_or(|all| all.iter().any(|top| is_below(path, top)))
     }
 
-    /// Clients read the list of servers to follow changes of the ensemble.
+    /// Whether the user may read a znode. Every user may read `/zookeeper/config`, because clients follow
+    /// changes of the ensemble there.
     fn may_read(&self, path: &str) -> bool {
         self.owns(path) || path == CONFIG || self.readable.iter().any(|top| is_below(path, top))
     }
 
-    /// Clients check that the ancestors of a path exist before they create it.
+    /// Whether the user may check that a znode exists. This includes the ancestors of granted subtrees,
+    /// because clients check a path's ancestors before they create it.
     fn may_probe(&self, path: &str) -> bool {
         self.may_read(path)
             || self.subtrees.iter().flatten().chain(&self.readable).any(|top| is_below(top, path))
@@ -67,7 +69,8 @@ impl Rights {
     fn allows_op(&self, op: &Op<'_>) -> bool {
         use CreateMode::{EphemeralSequential, PersistentSequential, SequentialTtl};
         match op {
-            // The suffix would turn the top of a subtree into its neighbour.
+            // A sequential create needs the parent. Otherwise, a user with `/app` could create
+            // `/app0000000001`, which is outside that subtree.
             Op::Create {
                 path,
                 mode: PersistentSequential | EphemeralSequential | SequentialTtl(_),
@@ -86,7 +89,7 @@ impl Rights {
     fn explain_op(&self, op: &Op<'_>) -> Option<Ungranted> {
         match op {
             _ if self.allows_op(op) => None,
-            // A grant creates its path, so it should name the parent of what the user creates.
+            // Suggest a grant for the parent, because adding a grant creates the granted znode itself.
             Op::Create { path, mode, .. } => {
                 let above = parent(path).unwrap_or(path);
                 let is_top = above == "/" && *mode == CreateMode::Persistent;
@@ -125,14 +128,14 @@ impl Rights {
         }
     }
 
-    /// The error that lets an application go on after a request outside its subtrees. It reveals
-    /// no more than [`Self::may_probe`] does.
+    /// The error to return instead of `NoAuth` for harmless requests outside the user's subtrees, so that
+    /// the application can continue. It reveals no more than [`Self::may_probe`] does.
     fn harmless_error(&self, request: &Request<'_>, tree: &Tree) -> Option<ErrorCode> {
         match request {
             Request::Exists { path, .. } | Request::GetData { path, .. } => {
                 KEEPER_PROBES.contains(path).then_some(ErrorCode::NoNode)
             }
-            // Clients create each ancestor of their path, and expect some to exist.
+            // Clients try to create each ancestor of their path, and accept `NodeExists`.
             Request::Write(Op::Create { path, mode: CreateMode::Persistent, .. }) => {
                 (self.may_probe(path) && tree.znode(path).is_some())
                     .then_some(ErrorCode::NodeExists)
@@ -161,7 +164,8 @@ impl Rights {
             | Request::AddWatch { path, .. }
             | Request::ListAfter { path, .. } => self.may_read(path),
             Request::MultiRead(reads) => reads.iter().all(|(_, path)| self.may_read(path)),
-            // Clients ignore a refusal, so `retain_granted_watches` leaves out single paths instead.
+            // Clients ignore an error from `setWatches`, so `retain_granted_watches` drops the forbidden
+            // paths instead.
             Request::SetWatches(_) => true,
             Request::Write(op) => self.allows_op(op),
             Request::Multi(ops) => ops.iter().all(|(_, op)| self.allows_op(op)),
@@ -207,7 +211,7 @@ impl Server {
         self.reply_error(connection, header, harmless.unwrap_or(ErrorCode::NoAuth), step);
     }
 
-    /// Leaves out the watches that a reconnecting client has lost the grant for.
+    /// Removes the watches on paths for which a reconnecting client has lost its grant.
     pub(super) fn retain_granted_watches(
         &self,
         connection: ConnectionId,
@@ -218,8 +222,8 @@ impl Server {
         }
     }
 
-    /// Whether a connection may continue a session. An ephemeral znode outside its grants would
-    /// hold a lock there that the client cannot even release.
+    /// Whether a connection may resume a session. It may not if the session owns an ephemeral znode outside
+    /// the user's grants, because that znode could hold a lock that the client cannot release.
     pub(super) fn may_continue(
         &self,
         connection: ConnectionId,
@@ -230,7 +234,8 @@ impl Server {
         scoped.is_none_or(|it| tree.ephemerals_of(session, "").iter().all(|path| it.owns(path)))
     }
 
-    /// Most four-letter words describe other clients, and some name their paths.
+    /// Whether a connection may run a four-letter command. A user who is restricted to subtrees may run
+    /// only a few, because most describe other clients, and some reveal their paths.
     pub(super) fn is_word_granted(&self, connection: ConnectionId, word: Word) -> bool {
         let has_all = self.rights(connection).is_none_or(|rights| rights.subtrees.is_none());
         has_all || matches!(&word, b"ruok" | b"isro" | b"srvr")

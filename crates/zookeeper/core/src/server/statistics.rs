@@ -43,7 +43,7 @@ impl Latencies {
     }
 }
 
-/// How long this server was without a leader, for each time that it has found one.
+/// The duration of each period in which this server had no leader.
 #[derive(Debug, Default)]
 pub(super) struct Elections {
     pub(super) durations: Histogram,
@@ -53,7 +53,8 @@ pub(super) struct Elections {
 }
 
 impl Elections {
-    /// A leader can also replace another without a gap, as in a leadership transfer.
+    /// Records a leader change. If one leader directly replaces another, as in a leadership transfer, the
+    /// duration is zero.
     pub(super) fn observe(&mut self, now: Time, has_leader: bool, term: Term) {
         if !has_leader {
             self.leaderless_since.get_or_insert(now);

@@ -8,9 +8,9 @@ use super::{ConnectionId, PROBE_AGAIN, PROPOSE_AGAIN, Server, Step, TICK};
 #[derive(Default)]
 struct Due {
     timed_out: Vec<ConnectionId>,
-    /// The driver has not been asked whether their replies are sent.
+    /// Connections with output for which no `NotifyWhenSent` request is pending.
     unconfirmed: Vec<ConnectionId>,
-    /// Their oldest proposal has timed out.
+    /// Connections whose oldest proposal has timed out.
     overdue: Vec<ConnectionId>,
 }
 

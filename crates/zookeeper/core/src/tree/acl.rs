@@ -27,8 +27,8 @@ pub fn anyone() -> Identity {
     Identity { scheme: "world".into(), id: "anyone".into() }
 }
 
-/// The ACL of a znode that a user's grant has created. It allows everything to anyone, but in two
-/// entries, which tells the znode from an empty one that a client has created.
+/// The ACL of a znode that was created for a user's grant. It allows everything to anyone, like the open
+/// ACL, but in two entries. This distinguishes the znode from an empty one that a client has created.
 pub fn acl_of_grants() -> Vec<AclEntry> {
     let entry = |perms| AclEntry { perms, identity: anyone() };
     vec![entry(perms::ALL & !perms::ADMIN), entry(perms::ADMIN)]

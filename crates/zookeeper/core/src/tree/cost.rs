@@ -1,5 +1,5 @@
-//! Estimates of memory and time, by which the leader admits writes. They never affect how a command
-//! is applied, so they may differ between builds. Times are in nanoseconds.
+//! Estimates the memory and time that a write needs, for the leader's admission control. The estimates
+//! never affect how a command is applied, so they may differ between builds. Times are in nanoseconds.
 
 use super::{Tree, quota};
 use crate::command::{AclEntry, CreateMode, Identity, Op, SessionId};
@@ -7,7 +7,7 @@ use crate::path;
 
 /// A znode's slot, its index entry and the allocator's overhead, with a share of its parent's fields.
 const ZNODE_BYTES: u64 = 132;
-/// This much memory in free slots does not count as data.
+/// Free slots count against the data limit only beyond this many bytes.
 const IDLE_BYTES_FREE: u64 = 1 << 20;
 /// An ephemeral znode's entry in its session, without the path.
 pub(super) const EPHEMERAL_BYTES: u64 = 72;
@@ -21,12 +21,13 @@ const ACL_ENTRY_BYTES: u64 = 88;
 const EPHEMERAL_NS: u64 = 2_000;
 /// The time to count a znode towards a new quota.
 const COUNT_NS: u64 = 50;
-/// The znodes that describe a quota are parsed at every write below it, so they must be short.
+/// The maximum data size of a quota's znodes. They are parsed on every write to the quota's subtree, so
+/// they must be short.
 const QUOTA_TEXT_BYTES_MAX: usize = 256;
 /// More time than any limit allows.
 const NEVER_NS: u64 = 1 << 50;
 
-/// What a write may cost at most, beyond the time that is proportional to its size.
+/// An upper bound on the cost of a write, excluding the time that is proportional to its size.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
     /// The memory that it adds to the tree.
@@ -58,12 +59,12 @@ fn ancestors_ns(path: &str) -> u64 {
     depth * (20 + path.len() as u64 / 16)
 }
 
-/// How many ephemeral znodes with short paths take as long to delete as this one.
+/// The cost of deleting an ephemeral znode, in multiples of the cost for a short path.
 pub(super) fn ephemeral_weight(path: &str) -> u64 {
     1 + (2 * path.len() as u64 + ancestors_ns(path)) / EPHEMERAL_NS
 }
 
-/// The ACL as it would be stored, once `auth` stands for the caller's identities.
+/// Estimates the cost of an ACL after its `auth` entries have been expanded to the caller's identities.
 struct Expansion {
     identities: usize,
     identity_bytes: u64,
@@ -105,8 +106,8 @@ impl Tree {
         znodes + reapable + self.ephemeral_bytes + self.acls.bytes()
     }
 
-    /// The memory that the limit on data covers. Besides the tree, that is what deleted znodes have
-    /// left for new ones to use, once it is much.
+    /// The memory that counts against the data limit: the tree, and the free slots that deleted znodes have
+    /// left, beyond a small allowance.
     pub fn occupied_bytes(&self) -> u64 {
         self.memory_bytes() + self.nodes.idle_bytes().saturating_sub(IDLE_BYTES_FREE)
     }
@@ -116,12 +117,13 @@ impl Tree {
         self.sessions.get(&session).map_or(0, |session| session.ephemeral_weight)
     }
 
-    /// The time to end a session that will have `more` ephemeral znodes by then.
+    /// The time to end a session if it gains ephemeral znodes of weight `more` before it ends.
     pub(crate) fn end_of_session_ns(&self, session: SessionId, more: u64) -> u64 {
         (self.ephemeral_weight_of(session) + more + 1) * EPHEMERAL_NS
     }
 
-    /// Estimates a write. Writes that have not been applied yet may set ACLs of `acl_entries`.
+    /// Estimates the cost of a write. `acl_entries` is the length of the longest ACL that in-flight writes
+    /// will set before this one is applied.
     pub(crate) fn cost(&self, op: &Op<'_>, identities: &[Identity], acl_entries: usize) -> Cost {
         let mut cost = Cost::default();
         let expansion = Expansion::new(identities);

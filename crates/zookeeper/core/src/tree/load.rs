@@ -1,7 +1,9 @@
-//! Loads znodes into a running tree (`contracts::load`), and reads a subtree for that.
+//! Imports or restores znodes into a running tree (`contracts::load`), and copies a subtree for such a
+//! load.
 //!
-//! The root of an import exists from its first step on, and gets its own data and Stat in the last.
-//! So its parent cannot be deleted, and an import that is removed leaves a grant's znode as it was.
+//! The root znode of an import is created in the first step, and gets its imported data and Stat only in
+//! the last. Its parent therefore cannot be deleted in the meantime. If the root already existed for a
+//! user's grant, removing an unfinished import leaves it unchanged.
 
 use bytes::Bytes;
 use quorate_contracts::load::{Destination, ITEMS_MAX, Merged, Reply, State, Step};
@@ -16,9 +18,10 @@ use crate::command::{AclEntry, AclList, Event, Stat, Zxid};
 use crate::import::{ImportedTree, ImportedZnode, Owner};
 use crate::path::{self, is_below};
 
-/// How much more memory a znode takes than its item.
+/// The memory that a stored znode takes in addition to the size of its encoded item.
 pub const ITEM_OVERHEAD_BYTES: u64 = 48;
-/// A session's id holds a zxid of 56 bits. Half of them stay for later transactions.
+/// The limit on the zxid of an import's source. A session id has room for a zxid of 56 bits, and half of
+/// that range is left for later transactions.
 const ZXID_MAX: u64 = 1 << 55;
 
 /// Encodes a znode as an item of a load.
@@ -83,7 +86,7 @@ fn length(data: Option<&[u8]>) -> i64 {
 }
 
 impl Tree {
-    /// The subtree that an unfinished import has fenced.
+    /// The subtree of an unfinished import, if any. It is fenced: clients cannot access its znodes.
     #[inline]
     pub fn fence(&self) -> Option<&str> {
         self.load.fence()
@@ -202,7 +205,8 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Adds a znode that a restore misses. Its zxids are new, so that reconnecting watchers notice it.
+    /// Restores a znode that is missing from the tree. It gets a new `mzxid` and `pzxid`, so that
+    /// reconnecting watchers notice it.
     fn restore(&mut self, path: &str, mut znode: ImportedZnode) -> Result<(), String> {
         let CommandStamp { zxid, unix_ms } = self.at;
         let Stat { czxid, mtime, .. } = znode.stat;

@@ -309,7 +309,7 @@ impl Tree {
         self.apply_body(at, &command.body, events)
     }
 
-    /// Gives the present command this zxid. Later ones count on from there.
+    /// Gives the current command this zxid. The zxids of later commands continue from it.
     fn move_zxid_to(&mut self, zxid: Zxid) {
         self.zxid_offset += zxid.0 - self.last_zxid.0;
         self.last_zxid = zxid;
@@ -362,7 +362,8 @@ impl StateMachine for Tree {
     }
 
     fn digest(&self) -> u64 {
-        // Builds without loads leave the offset out. It shows in the zxids of later writes.
+        // Hash the zxid offset only once an import or restore has run, because builds without that feature
+        // leave it out of the digest. A wrong offset still shows in the zxids of later writes.
         let offset = if self.load.is_used() { self.zxid_offset as u64 } else { 0 };
         let parts = [self.acls.digest(), self.load.digest(), offset];
         let now = || parts.into_iter().fold(self.digest, u64::wrapping_add);

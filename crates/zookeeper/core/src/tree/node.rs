@@ -232,7 +232,7 @@ impl Node {
         }
     }
 
-    /// Takes the kind, the Stat and the counter that the znode had elsewhere.
+    /// Sets the kind, the Stat and the count of created children to those of an imported znode.
     pub(crate) fn set_history(&mut self, kind: Kind, stat: &Stat, created: u64) {
         self.kind = kind.number();
         self.czxid = stat.czxid;
@@ -303,7 +303,7 @@ impl Node {
 
 /// The number of slots per slab chunk.
 const PIECE_SLOTS: usize = 1 << 10;
-/// What defragmentation counts for looking at a slot.
+/// The cost of visiting one slot, in bytes of the defragmentation budget.
 const SLOT_VISIT_BYTES: u64 = 32;
 /// The number of index shards. Each shard resizes independently.
 const INDEX_PARTS: usize = 1 << 8;
@@ -341,7 +341,8 @@ impl Default for Nodes {
 struct PathHash(u32);
 
 impl PathHash {
-    /// The hash for a shard's table. The bits are mixed, because some are equal in a whole shard.
+    /// The 64-bit hash for a shard's table. The bits are mixed, because those that select the shard are the
+    /// same for all of its entries.
     fn wide(self) -> u64 {
         let mixed = u64::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed >> 32 ^ mixed
@@ -492,7 +493,8 @@ impl Nodes {
     /// Moves about `bytes` of small paths and data to new allocations, beginning at the slot `next`,
     /// and releases the unused chunks that it passes. Returns the slot at which to continue.
     pub(crate) fn defragment(&mut self, mut next: u32, bytes: u64) -> u32 {
-        // These are freed last, or the allocator would hand out their places again.
+        // Free the old allocations only at the end. Otherwise, the allocator would reuse them for the next
+        // copies.
         let mut old_texts = Vec::new();
         let mut cost = 0;
         while cost < bytes && next < self.slots() {
@@ -521,7 +523,7 @@ impl Nodes {
         self.siblings_since(self.node(slot).first_child())
     }
 
-    /// The node after `slot` in a walk through the subtree at `top`. Parents come first.
+    /// The node after `slot` in a pre-order traversal of the subtree at `top`.
     pub(crate) fn next_below(&self, slot: Slot, top: Slot) -> Option<Slot> {
         let upwards = std::iter::successors(Some(slot), |it| self.node(*it).parent.some());
         let mut below_top = upwards.take_while(|it| *it != top);

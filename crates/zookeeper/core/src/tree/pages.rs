@@ -1,8 +1,8 @@
 //! Reads a subtree and its quotas in pages, for an export (`contracts::load::Read`).
 //!
-//! The tree has no history. So a subtree that needs several pages is walked twice, and the second
-//! walk only compares a hash. Every change leaves a trace in a Stat. If the hashes are equal, the
-//! items are therefore the state between the two walks.
+//! The tree has no history, so a subtree that needs several pages is walked twice. The first walk collects
+//! the items, and both compute a hash. Every change modifies a Stat, so if the hashes are equal, the items
+//! are a consistent copy of the state between the two walks.
 
 use quorate_contracts::load::{Page, Read, Rest};
 use quorate_contracts::{Malformed, WireFormat, WireReader, wire_format};
@@ -14,7 +14,7 @@ use crate::command::Zxid;
 use crate::import::ImportedTree;
 use crate::path::is_below;
 
-/// Where a walk is.
+/// The position of a walk, from which the next page continues.
 #[derive(Default)]
 struct Cursor {
     /// 0 in the subtree, and 1 in its quotas.

@@ -21,7 +21,7 @@ impl<'t> Znode<'t> {
         self.node.data()
     }
 
-    /// The mode that creates such a znode under its own name.
+    /// The create mode that recreates this znode at the same path. It is never sequential.
     pub fn mode(&self) -> CreateMode {
         match self.node.kind() {
             Kind::Persistent => CreateMode::Persistent,

@@ -139,7 +139,8 @@ impl Restoring {
 
     /// Adds a znode together with any of its descendants that were read before it.
     fn add_with_waiting(&mut self, tree: &mut Tree, node: Node, parent: Option<Slot>) {
-        // Most znodes have none, and then nothing is allocated.
+        // `first` is kept out of `ready`, so that nothing is allocated for a znode without waiting
+        // descendants, which is the common case.
         let mut first = Some((node, parent));
         let mut ready = Vec::new();
         while let Some((node, parent)) = first.take().or_else(|| ready.pop()) {

@@ -27,7 +27,7 @@ use super::{Session, Tree};
 use crate::codec::encode_acl;
 use crate::command::{AclList, SessionId};
 
-/// A tree that has never had a load writes this version.
+/// The format version for a tree on which no import or restore step has ever run.
 pub(super) const VERSION_WITHOUT_LOADS: u32 = 1;
 pub(super) const VERSION: u32 = 2;
 /// The memory that a saved znode takes besides its encoding.

@@ -281,7 +281,8 @@ fn the_configured_x509_subject_is_the_superuser() {
     }
 }
 
-/// A refusal keeps its place among the replies, and the session's later writes go on.
+/// The error for a request outside the user's grants is sent in request order, and the session's later
+/// writes succeed.
 #[test]
 fn a_request_outside_the_users_scope_is_refused_in_order() {
     let mut bench = Bench::new(1);
@@ -298,7 +299,7 @@ fn a_request_outside_the_users_scope_is_refused_in_order() {
     assert!(bench.tree(0).znode("/apple").is_none());
 }
 
-/// Reconnects a session whose user has only the subtree `/a` left.
+/// Reconnects a session whose user has lost all grants except the subtree `/a`.
 fn reconnect_with_a(
     bench: &mut Bench,
     session: &ConnectResponse,

@@ -46,7 +46,7 @@ pub(crate) struct Bench {
     pub(crate) keep_proposals: bool,
     /// Whether to drop client writes.
     pub(crate) lossy: bool,
-    /// The server that applies nothing.
+    /// The index of a server that has stopped applying entries, if any.
     pub(crate) hanging: Option<usize>,
     /// Whether server 0 sees each proposal before it is appended, as a leader does.
     pub(crate) admits: bool,
@@ -373,7 +373,7 @@ impl Bench {
         self.submit(client.server, closed);
     }
 
-    /// Lets time pass, in which the driver reports every second that the clients make progress.
+    /// Advances time, while the driver reports every second that the clients are making progress.
     pub(crate) fn pass_with_progress(
         &mut self,
         seconds: u64,

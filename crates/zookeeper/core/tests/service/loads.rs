@@ -40,7 +40,7 @@ fn import_of(tree: &ImportedTree) -> Import {
     Import::new("/app", ABOVE, items, Some(top))
 }
 
-/// Stops early after this many steps.
+/// Runs an import, but for at most `steps` steps.
 fn run(bench: &mut Bench, mut import: Import, steps: usize) -> Next {
     let mut next = Next::Send(import.first());
     for _ in 0..steps {

@@ -1,4 +1,5 @@
-//! Znode edits from the dashboard, and the paths of grants. Each edit uses its own short-lived session.
+//! Applies znode edits from the dashboard, and creates the paths that are granted to users. Each edit uses
+//! its own short-lived session.
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};

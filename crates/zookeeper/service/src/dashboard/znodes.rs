@@ -37,7 +37,8 @@ pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
     }))
 }
 
-/// Shows an ancestor of granted subtrees with only the children that lead to them. It reads no znode.
+/// Builds the view of an ancestor of the granted subtrees `tops`. It lists only the children that lead to
+/// those subtrees, and is computed from their paths without reading any znode.
 pub(super) fn way_down(path: &str, tops: &[String]) -> Option<Value> {
     let base = format!("{}/", path.trim_end_matches('/'));
     let names = BTreeSet::from_iter(
