@@ -1,4 +1,4 @@
-//! What a container's first process must do, as `tini` does it.
+//! Acts as the init process of a container, as `tini` does.
 //!
 //! Process 1 gets only the signals that it handles, and becomes the parent of all orphans. So the
 //! command runs in a child. Process 1 forwards signals to it, reaps orphans, and exits with it.
@@ -17,8 +17,8 @@ use rustix::process::{Signal, WaitOptions, wait};
 /// The program name of process 1. Its only argument is the id of the command's process.
 const NAME: &str = "quorate-supervisor";
 
-/// In process 1, this returns the command's exit code. The caller runs the command if it gets
-/// `None`. No thread must have been started.
+/// If this is process 1, forks a child to run the command, and returns the command's exit code. Returns
+/// `None` in the process that must run the command. This must be called before any thread is started.
 pub(crate) fn supervise_if_first() -> Option<ExitCode> {
     if std::process::id() != 1 {
         return None;
@@ -37,8 +37,9 @@ pub(crate) fn supervise_if_first() -> Option<ExitCode> {
             None
         }
         Ok(command) => {
-            // The command line may hold a token, which tasks could read in `/proc`. Blocked signals
-            // stay pending across `exec`. Without `/proc`, there is nothing to hide.
+            // Re-execute with a neutral command line, because the original may contain a token that tasks
+            // could read in `/proc`. Blocked signals stay pending across `exec`. If `/proc` is not mounted,
+            // there is nothing to hide.
             if let Ok(program) = env::current_exe() {
                 _ = Command::new(program).arg0(NAME).arg(command.to_string()).exec();
             }

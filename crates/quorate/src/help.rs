@@ -1,4 +1,5 @@
-//! What the command line shows of itself: the overview, and no hidden name or refused flag.
+//! Customizes the help output: it provides the overview, and hides internal commands and flags that would
+//! be refused.
 
 use std::ffi::OsString;
 
@@ -88,7 +89,7 @@ pub(crate) fn hide_cluster_flag(command: Command, prefix: &str) -> Command {
     command.mut_subcommands(|subcommand| hide_cluster_flag(subcommand, &prefix))
 }
 
-/// Takes hidden commands and flags out of the names that clap suggests for a typo.
+/// Removes hidden commands and flags from the names that clap suggests for a typo.
 pub(crate) fn without_hidden_suggestions(
     mut error: clap::Error,
     words: &[OsString],

@@ -19,7 +19,7 @@ fn visible(command: &Command) -> Vec<&Command> {
     std::iter::once(command).chain(below).collect()
 }
 
-/// Such as `quorate node drain`.
+/// A command's full name, such as `quorate node drain`.
 fn path(command: &Command) -> &str {
     command.get_bin_name().unwrap_or("quorate")
 }

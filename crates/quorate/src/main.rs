@@ -228,7 +228,8 @@ fn main() -> ExitCode {
     let arguments = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(error) => {
-            // The message may quote an argument, such as a file name that a wildcard matched.
+            // Clap's message may quote an argument, such as a file name that a wildcard matched. If an
+            // argument has control characters, do not let clap write them to the terminal.
             let mut words = std::env::args_os();
             if error.use_stderr()
                 && words.any(|word| word.to_string_lossy().contains(char::is_control))
@@ -245,7 +246,8 @@ fn main() -> ExitCode {
         }
     };
     start_log_for(&arguments.verb, arguments.log_format);
-    // `format` has a flag of the same name, for the cluster's id.
+    // `format` is local but accepts `--cluster`, because it has its own flag of that name, for the
+    // cluster's id.
     if !arguments.verb.is_local() {
         target::select(arguments.cluster);
     } else if arguments.cluster.is_some() && !matches!(arguments.verb, Verb::Format(_)) {
@@ -352,7 +354,7 @@ where
         // same full disk.
         .log_internal_errors(false)
         .with_ansi(terminal::shows_colours(&to()));
-    // `init` would also print what other libraries tell the crate `log`.
+    // Avoid `init`, which would also print the records that other libraries send to the `log` crate.
     let subscriber = match format {
         LogFormat::Text => tracing::Dispatch::new(events.finish()),
         LogFormat::Json => tracing::Dispatch::new(events.json().flatten_event(true).finish()),

@@ -42,7 +42,7 @@ impl Completions {
     }
 }
 
-/// The command line without its hidden parts, which `clap_complete` would offer too.
+/// The command definition without hidden commands and flags, which `clap_complete` would otherwise offer.
 fn completed_command() -> Command {
     static WHOLE: LazyLock<Command> = LazyLock::new(|| {
         let mut command = Arguments::command();
@@ -52,7 +52,7 @@ fn completed_command() -> Command {
     visible_part(&WHOLE).version(env!("CARGO_PKG_VERSION"))
 }
 
-/// Copies a built command, because clap cannot remove anything from one.
+/// Copies the visible part of a built command, because clap cannot remove anything from one.
 fn visible_part(command: &'static Command) -> Command {
     Command::new(command.get_name())
         .about(command.get_about().cloned().unwrap_or_default())

@@ -12,7 +12,7 @@ const PLACES: [&str; 6] = [".ci", "bench", "crates", "docs", "packaging", "tests
 /// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
 const OTHER_NAMES: [&str; 4] = ["PDF", "SHA", "UTF", "ZOOKEEPER"];
 
-/// What begins and ends a docstring.
+/// The delimiter of a Python docstring.
 const QUOTES: &str = "\"\"\"";
 
 /// Reports each id that is cited but not defined, and each promise that no test cites.

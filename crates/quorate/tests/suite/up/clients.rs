@@ -1,4 +1,4 @@
-//! What the tests use to talk to a cluster.
+//! Clients and helpers with which the tests talk to a cluster.
 
 use std::io::Write;
 use std::net::TcpStream;

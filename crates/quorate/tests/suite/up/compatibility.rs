@@ -33,7 +33,7 @@ fn every_released_configuration_key_is_accepted() {
     }
 }
 
-/// Routes below `/dashboard/` are internal, and the list has one line for those of a guest.
+/// Routes below `/dashboard/` are internal and are not listed. All routes below `/guests/` share one line.
 #[test]
 fn released_admin_routes_are_stable() {
     let paths = all_routes(WEB).filter(|route| !route.summary.is_empty()).map(|route| route.path);

@@ -231,7 +231,8 @@ fn status_reports_when_no_majority_has_undamaged_logs() {
     for name in ["/a", "/rot", "/c"] {
         exits_with(0, &["zk", "--servers", &servers, "create", name, "data"]);
     }
-    // An idle log proves that its last batch was durable, so damage there is no torn write.
+    // Wait until the idle log has recorded that its last batch is durable. Damage in that batch then cannot
+    // be mistaken for a torn write.
     std::thread::sleep(std::time::Duration::from_millis(500));
     assert_eq!(cluster.interrupt(), Some(0));
     for node in 1..=3 {

@@ -1,5 +1,5 @@
-//! Tests that this build answers as each release did, from that release's whole data directory and from
-//! its backup. The fixtures are generated and documented by `tests/formats/freeze.py`.
+//! Tests that this build gives the same answers as each release did, both from that release's data
+//! directory and from its backup. The fixtures are generated and documented by `tests/formats/freeze.py`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,8 @@ fn the_data_directory_of_each_release_is_read() {
         let mut served = Served::new(1);
         let directory = served.data_dir(1);
         fs::rename(release.file("n1"), &directory).unwrap();
-        // The node issues this folder again, so that its certificate is valid on any date.
+        // Remove the local credentials. The node issues new ones, so the test does not depend on when the
+        // stored certificate expires.
         _ = fs::remove_dir_all(format!("{directory}/local"));
         let config = with_offset(&config_of(&served), served.offset).replace("DIR", &directory);
         exits_with(0, &["migrate", &directory]);
@@ -188,7 +189,8 @@ impl<'a> Node<'a> {
         stream.write_all(format!("{commands}\r\nQUIT\r\n").as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
         let mut replies = Vec::new();
-        // The server may close without TLS's notice. Missing replies fail the comparison.
+        // The server may close without sending TLS close_notify, so ignore errors. Missing replies fail the
+        // comparison.
         _ = stream.read_to_end(&mut replies).await;
         String::from_utf8(replies).unwrap()
     }
