@@ -192,8 +192,10 @@ impl Requests {
         let mut rest = &self.buffer[self.start..];
         std::iter::from_fn(move || {
             let (name, argument) = rest.strip_prefix(b"*2\r\n$3\r\n")?.split_first_chunk::<5>()?;
-            let (header, bytes) =
-                short_header(b'$', argument).filter(|_| matches!(name, b"GET\r\n" | b"get\r\n"))?;
+            if !matches!(name, b"GET\r\n" | b"get\r\n") {
+                return None;
+            }
+            let (header, bytes) = short_header(b'$', argument)?;
             rest = argument.get(header + bytes + 2..)?;
             Some(&argument[header..][..bytes])
         })
@@ -228,8 +230,8 @@ impl Requests {
     }
 
     fn parse_count(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
-        if let Some((header, count)) =
-            short_header(b'*', self.rest()).filter(|_| !limits.is_anonymous)
+        if !limits.is_anonymous
+            && let Some((header, count)) = short_header(b'*', self.rest())
         {
             self.parsed += header;
             self.expected = Some(count);
@@ -350,7 +352,10 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let append = |value: i64, digit: &u8| {
         value.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
     };
-    digits.iter().try_fold(0, append).filter(|_| !digits.is_empty()).map(|value| sign * value)
+    if digits.is_empty() {
+        return None;
+    }
+    digits.iter().try_fold(0, append).map(|value| sign * value)
 }
 
 /// Splits a line into words, using shell-style quoting. Returns `None` if a quote is not closed, or

@@ -161,7 +161,9 @@ impl Client {
         uplinks: &mut Uplinks,
     ) {
         let Some(link) = uplinks.current() else { return };
-        if let Some((_, at)) = self.opened.replace((link, now)).filter(|_| self.is_in_doubt()) {
+        if let Some((_, at)) = self.opened.replace((link, now))
+            && self.is_in_doubt()
+        {
             let is_recent = now.since(at.max(self.asked_at)) < SUSPECT_WITHIN;
             let is_suspect = is_recent && !self.state.is_blocked;
             self.losses = if is_suspect { self.losses + 1 } else { 0 };

@@ -130,7 +130,7 @@ impl Gateway {
 
     /// Sets the initial state of the next connection with this id. That connection receives all messages that
     /// were published since its shard opened.
-    pub(crate) fn bequeath(&mut self, id: ConnectionId, inheritance: Inheritance) {
+    pub(crate) fn set_initial_state(&mut self, id: ConnectionId, inheritance: Inheritance) {
         self.inherited.insert(id, inheritance);
     }
 

@@ -23,7 +23,7 @@ const IDS_PER_SHARD: u64 = 1 << 48;
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 /// After this many ticks without a heartbeat, another replica is dialled. The timeout counts ticks instead of
 /// time, so that a stall of this process does not make the replica look dead.
-const DOUBT_TICKS: u32 = 4;
+const SUSPECT_AFTER_TICKS: u32 = 4;
 /// After this many ticks without any input, the gateway leaves a replica even if it is still in the chain.
 const SILENT_TICKS_MAX: u32 = 40;
 const TICKS_PER_HEARTBEAT: u32 = 4;
@@ -69,7 +69,7 @@ struct UplinkConnection {
     /// The size of the frames whose output the driver has been given.
     delivered_bytes: u64,
     /// The ticks since the last heartbeat, and since the last input.
-    doubt_ticks: u32,
+    ticks_since_heartbeat: u32,
     silent_ticks: u32,
 }
 
@@ -175,7 +175,7 @@ impl Uplinks {
         out: &mut Actions,
     ) -> bool {
         let is_returning = self.candidate.as_ref().is_some_and(|it| Some(it.node) == self.local);
-        self.link(id).into_iter().for_each(|link| link.doubt_ticks = 0);
+        self.link(id).into_iter().for_each(|link| link.ticks_since_heartbeat = 0);
         if self.current() == Some(id) {
             if !is_returning {
                 self.close_candidate(now, out);
@@ -196,7 +196,7 @@ impl Uplinks {
         self.ticks = self.ticks.wrapping_add(1);
         self.idle_ticks = if has_clients { 0 } else { self.idle_ticks.saturating_add(1) };
         for link in self.current.iter_mut().chain(&mut self.candidate) {
-            link.doubt_ticks = link.doubt_ticks.saturating_add(1);
+            link.ticks_since_heartbeat = link.ticks_since_heartbeat.saturating_add(1);
             link.silent_ticks += 1;
         }
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
@@ -207,7 +207,12 @@ impl Uplinks {
         if is_idle || self.current.as_ref().is_some_and(|it| it.silent_ticks > SILENT_TICKS_MAX) {
             self.close_current(now, out);
         }
-        if is_idle || self.candidate.as_ref().is_some_and(|it| it.doubt_ticks > DOUBT_TICKS) {
+        if is_idle
+            || self
+                .candidate
+                .as_ref()
+                .is_some_and(|it| it.ticks_since_heartbeat > SUSPECT_AFTER_TICKS)
+        {
             self.close_candidate(now, out);
         }
     }
@@ -221,8 +226,8 @@ impl Uplinks {
         self.local.filter(|node| Some(*node) != self.replica())
     }
 
-    fn has_doubt(&self) -> bool {
-        self.current.as_ref().is_none_or(|link| link.doubt_ticks > DOUBT_TICKS)
+    fn suspects_failure(&self) -> bool {
+        self.current.as_ref().is_none_or(|link| link.ticks_since_heartbeat > SUSPECT_AFTER_TICKS)
     }
 
     /// When a candidate must be dialled.
@@ -230,7 +235,7 @@ impl Uplinks {
         if !has_clients || self.candidate.is_some() {
             return None;
         }
-        match self.has_doubt() {
+        match self.suspects_failure() {
             true => self.others().chain(self.other_local()).next().map(|_| self.redial_at),
             false => self.other_local().map(|_| self.return_at),
         }
@@ -241,22 +246,22 @@ impl Uplinks {
             return;
         }
         let count = self.others().count();
-        let is_turn_of_others = self.has_dialled_local && self.has_doubt() && count > 0;
-        let local = self.other_local().filter(|_| !is_turn_of_others);
+        let skips_local = self.has_dialled_local && self.suspects_failure() && count > 0;
+        let local = if skips_local { None } else { self.other_local() };
         self.has_dialled_local = local.is_some();
         self.return_at = now + RETURN_EVERY;
         self.turn += usize::from(local.is_none());
         self.dials += 1;
         let Some(node) = local.or_else(|| self.others().nth(self.turn % count)) else { return };
         let id = ConnectionId(FIRST_ID + self.dials);
-        let (frames, output, doubt_ticks, silent_ticks) = Default::default();
+        let (frames, output, ticks_since_heartbeat, silent_ticks) = Default::default();
         self.candidate = Some(UplinkConnection {
             id,
             node,
             frames,
             output,
             delivered_bytes: 0,
-            doubt_ticks,
+            ticks_since_heartbeat,
             silent_ticks,
         });
         out.push(GatewayAction::Dial(id, node));

@@ -78,7 +78,10 @@ impl ShardConnection {
         for action in actions {
             match action {
                 GatewayAction::Respond(Response::Send(CONNECTION, bytes)) => {
-                    split_replies(bytes.into(), &mut replies).then_some(()).ok_or_else(lost)?;
+                    let is_complete = split_replies(bytes.into(), &mut replies);
+                    if !is_complete {
+                        return Err(lost());
+                    }
                 }
                 GatewayAction::Respond(Response::AwaitWritable(CONNECTION)) => {
                     self.push(Request::Writable(CONNECTION));

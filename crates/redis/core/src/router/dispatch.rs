@@ -100,7 +100,7 @@ impl Client {
         }
         let command = lookup(args)?;
         if command.name == "command|docs" {
-            self.notice_prompt();
+            self.note_interactive_cli();
         }
         if !command.allows_no_auth() && self.peer.port == Port::Data {
             self.require_login()?;
@@ -192,7 +192,9 @@ impl Client {
             self.redirect(slot, shards)?;
         }
         let to = self.resolve(target, shards)?;
-        if let Some(shard) = key_slot.and(to.first()) {
+        if key_slot.is_some()
+            && let Some(shard) = to.first()
+        {
             self.evidence.count_key(shard, shards);
         }
         // A request to several shards runs again if only one of them hands it back, so none may follow it meanwhile.
@@ -280,7 +282,7 @@ impl Client {
             Some(shard) => ShardSet::of(shard),
             None => self.resolve(target, shards)?,
         };
-        self.watched = to.first().filter(|_| command.name == "watch");
+        self.watched = if command.name == "watch" { to.first() } else { None };
         self.has_lost_watch &= command.name == "watch";
         self.send(to, args, merge, shards);
         Ok(())

@@ -156,7 +156,7 @@ impl Client {
     }
 
     /// Notes an interactive `redis-cli`, which sends `COMMAND DOCS` before it shows its prompt.
-    pub(super) fn notice_prompt(&mut self) {
+    pub(super) fn note_interactive_cli(&mut self) {
         if self.setup.library().is_empty() {
             self.evidence.declared.get_or_insert(ClientKind::Plain);
         }

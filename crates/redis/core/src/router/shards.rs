@@ -303,7 +303,9 @@ impl Shards {
                 shard.gateway.step(now, std::mem::take(&mut shard.inbox), &mut actions);
             }
             let is_linked = shard.gateway.replica().is_some();
-            shard.unlinked_since = shard.unlinked_since.filter(|_| is_wanted && !is_linked);
+            if is_linked || !is_wanted {
+                shard.unlinked_since = None;
+            }
             self.linked = match is_linked {
                 true => self.linked | ShardSet::of(number),
                 false => self.linked - ShardSet::of(number),

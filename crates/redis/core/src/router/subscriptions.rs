@@ -194,7 +194,9 @@ impl Client {
             let session = self.open_session(shard, shards);
             (session.setup, session.is_subscribed) = (setup, true);
             let state = State { is_provisional: false, ..state };
-            shards.gateway(shard).bequeath(session.id, Inheritance { state, subscriptions });
+            shards
+                .gateway(shard)
+                .set_initial_state(session.id, Inheritance { state, subscriptions });
             self.prepare_session(shard, shards);
         }
     }

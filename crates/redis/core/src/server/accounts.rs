@@ -73,10 +73,8 @@ impl Accounts {
         let of_session = self.sessions.as_ref().and_then(|it| it.log_in(password, names_instance));
         let mut verdict = of_session.unwrap_or_else(|| {
             let sha256 = hex(&Sha256::digest(password));
-            let user = self
-                .by_password
-                .get(&sha256)
-                .filter(|_| names_instance || !self.named_only.contains(&sha256));
+            let is_accepted = names_instance || !self.named_only.contains(&sha256);
+            let user = if is_accepted { self.by_password.get(&sha256) } else { None };
             let name = self.outsiders.get(&sha256).cloned().unwrap_or_default();
             let cause = if name.is_empty() { Verdict::WRONG } else { Verdict::NO_GRANT };
             Verdict { user: user.cloned().ok_or(cause), name, subject: String::new() }

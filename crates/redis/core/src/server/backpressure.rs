@@ -111,7 +111,7 @@ impl Turn<'_> {
     }
 
     /// The largest input window that this relayed client may be granted.
-    pub(super) fn promisable_bytes(&self) -> usize {
+    pub(super) fn window_bytes_max(&self) -> usize {
         let sender = self.server.backpressure.senders.get(&self.connection.id);
         let expected_bytes = sender.map_or(0, |it| it.expected_bytes.min(ALLOWANCE_MAX));
         self.server.allowance_of(self.connection).max(expected_bytes)

@@ -128,7 +128,9 @@ impl Waiters {
     fn park(&mut self, now: Time, connection: &Connection, block: Option<Box<Block>>) {
         let id = connection.id;
         let Some(waiter) = self.all.get_mut(&id) else { return };
-        if let Some(block) = block.filter(|_| waiter.keys.is_empty()) {
+        if let Some(block) = block
+            && waiter.keys.is_empty()
+        {
             waiter.deadline = deadline_of(&block, now);
             waiter.keys = block.keys.into_iter().map(|key| (connection.db, key)).collect();
             waiter.group = block.group;

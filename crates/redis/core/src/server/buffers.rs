@@ -73,7 +73,11 @@ impl Server {
     }
 
     pub(super) fn allowance_of(&self, connection: &Connection) -> usize {
-        self.buffers.allowance.filter(|_| connection.relay.is_some()).unwrap_or(ALLOWANCE_MAX)
+        if connection.relay.is_some() {
+            self.buffers.allowance.unwrap_or(ALLOWANCE_MAX)
+        } else {
+            ALLOWANCE_MAX
+        }
     }
 
     /// Adapts the allowance to the number of clients. Lowering it is costly, because every relayed client's

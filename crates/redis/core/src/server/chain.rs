@@ -164,7 +164,10 @@ impl Server {
             let at = self.now + Duration::from_millis(delay_ms.cast_unsigned());
             // If a key is already overdue, keep the earlier timer. Otherwise each applied entry
             // would postpone the expiry again.
-            let at = self.chain.expire_at.filter(|_| delay_ms == 1).map_or(at, |old| old.min(at));
+            let at = match self.chain.expire_at {
+                Some(old) if delay_ms == 1 => old.min(at),
+                _ => at,
+            };
             at.max(self.chain.expire_not_before)
         });
     }

@@ -263,8 +263,13 @@ impl Connection {
     }
 
     pub(super) fn finish_barrier(&mut self, until: u64, has_passed: bool, clean_at: Option<u64>) {
-        self.clean_at = clean_at.filter(|_| has_passed);
-        *(if has_passed { &mut self.fresh_until } else { &mut self.reads_refused_until }) = until;
+        if has_passed {
+            self.clean_at = clean_at;
+            self.fresh_until = until;
+        } else {
+            self.clean_at = None;
+            self.reads_refused_until = until;
+        }
         self.resume(Wait::Barrier);
     }
 

@@ -253,7 +253,9 @@ fn replication(turn: &Turn<'_>, fields: &mut Fields) {
     let others = turn.server.replicas_except(turn.server.config.node, turn.store);
     // The offset counts log entries. An entry is applied once every replica has it.
     let offset = turn.server.gateways.backlog.applied.0;
-    if let Some(master) = turn.master_address().filter(|_| turn.shows_as_replica()) {
+    if let Some(master) = turn.master_address()
+        && turn.shows_as_replica()
+    {
         let (host, port) = host_and_port(&master);
         fields.add("role", "slave");
         fields.add("master_host", host);

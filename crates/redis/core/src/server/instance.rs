@@ -102,7 +102,7 @@ impl Server {
 
     /// Proposes an entry after `maxmemory` has changed. The head's limits are replicated in its entries, so
     /// this lets `CONFIG GET` show the new value before the next write.
-    pub(super) fn spread_maxmemory(&mut self, old_bytes: usize, out: &mut super::Outputs) {
+    pub(super) fn propagate_maxmemory(&mut self, old_bytes: usize, out: &mut super::Outputs) {
         let is_named = self.config.instance.name != DEFAULT_INSTANCE;
         let is_head = self.chain.head == Some(self.config.node);
         if is_named && is_head && self.config.limits.memory_bytes != old_bytes {

@@ -284,7 +284,8 @@ impl Turn<'_> {
                 accounts.log_in(user, password, names_instance)
             }
             _ => {
-                let known = str::from_utf8(user).ok().filter(|_| is_valid).map(str::to_owned);
+                let known =
+                    if is_valid { str::from_utf8(user).ok().map(str::to_owned) } else { None };
                 Verdict {
                     user: known.ok_or(Verdict::WRONG),
                     name: String::new(),

@@ -280,7 +280,7 @@ impl Server {
             Request::Tune { replicas_min, limits } => {
                 self.config.replicas_min = replicas_min;
                 let old = std::mem::replace(&mut self.config.limits, *limits);
-                self.spread_maxmemory(old.memory_bytes, out);
+                self.propagate_maxmemory(old.memory_bytes, out);
             }
             Request::MemoryUsed { percent } => {
                 self.pressure.set(percent, store.keyspace().stats().used_memory as usize);

@@ -210,8 +210,9 @@ impl Pipeline {
         }
         // The origin can be reused while a reply is pending, because the connection cannot switch
         // users during that time.
-        self.open.origin = origin.filter(|_| matches!(pending, Pending::Reply(_)));
-        if let Some(relay) = connection.relay.as_ref().filter(|_| pending.is_request())
+        self.open.origin = if matches!(pending, Pending::Reply(_)) { origin } else { None };
+        if let Some(relay) = connection.relay.as_ref()
+            && pending.is_request()
             && let Some(claim) = relay.claim()
         {
             self.open.push_relay_step(claim, RelayStep::Request(relay.request_end));

@@ -10,16 +10,16 @@ pub const LOW_PERCENT: u64 = 85;
 pub(super) struct Pressure {
     percent: u64,
     /// The size of the data when the pressure began.
-    anchor: Option<usize>,
+    baseline_bytes: Option<usize>,
 }
 
 impl Pressure {
     pub(super) fn set(&mut self, percent: u64, used: usize) {
         self.percent = percent.min(100);
-        self.anchor = match percent {
+        self.baseline_bytes = match percent {
             ..=LOW_PERCENT => None,
-            HIGH_PERCENT.. => self.anchor.or(Some(used)),
-            _ => self.anchor,
+            HIGH_PERCENT.. => self.baseline_bytes.or(Some(used)),
+            _ => self.baseline_bytes,
         };
     }
 
@@ -27,10 +27,11 @@ impl Pressure {
     /// of the data is given up. The result is at least an eighth of `configured`, because so little data
     /// cannot be the cause of the pressure.
     pub(super) fn ceiling(&self, configured: usize) -> usize {
-        let Some(anchor) = self.anchor else { return configured };
+        let Some(baseline_bytes) = self.baseline_bytes else { return configured };
         let over = self.percent.saturating_sub(HIGH_PERCENT);
         let range = 100 - HIGH_PERCENT;
-        (anchor - anchor / 4 / range as usize * over as usize).clamp(configured / 8, configured)
+        (baseline_bytes - baseline_bytes / 4 / range as usize * over as usize)
+            .clamp(configured / 8, configured)
     }
 }
 

@@ -87,7 +87,10 @@ impl RemoteWaiters {
 
     /// Notes that a consumer of any node has found no entry for its group.
     fn note_drained(&mut self, db: usize, block: &Block) {
-        for key in block.keys.iter().filter(|_| block.group.is_some()) {
+        if block.group.is_none() {
+            return;
+        }
+        for key in &block.keys {
             let groups = self.by_key.get_mut(&(db, key.clone()));
             if let Some(queue) = groups.and_then(|groups| groups.get_mut(&block.group)) {
                 queue.fed_in = 0;

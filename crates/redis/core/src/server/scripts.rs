@@ -424,7 +424,9 @@ impl Turn<'_> {
         let mut script =
             keyspace.start_script(engine, &caller, command, args, protocol, seed, limits)?;
         server.trackers.remember_read(connection, command, args);
-        if let Some(text) = script.uncached_text().filter(|_| server.accepts_writes()) {
+        if let Some(text) = script.uncached_text()
+            && server.accepts_writes()
+        {
             let batch = server.pipeline.add(connection, Pending::Confirmation);
             // Mark an object as dirty, so that `EVALSHA_RO` waits for this batch.
             batch.touch_key(b"");

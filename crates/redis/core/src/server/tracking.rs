@@ -44,7 +44,7 @@ pub(super) struct Tracking {
     ignores_own_writes: bool,
     prefixes: BTreeSet<Vec<u8>>,
     /// Whether `CLIENT CACHING` applies to the next command or transaction.
-    has_chosen: bool,
+    has_caching_override: bool,
     /// The keys of the reads that go through the log, with the numbers of their batches.
     in_flight: VecDeque<(u64, Vec<u8>)>,
 }
@@ -67,8 +67,8 @@ impl Tracking {
     fn tracks(&self, command: &Command) -> bool {
         let is_wanted = match self.mode {
             Mode::EveryRead => true,
-            Mode::OptIn => self.has_chosen,
-            Mode::OptOut => !self.has_chosen,
+            Mode::OptIn => self.has_caching_override,
+            Mode::OptOut => !self.has_caching_override,
             Mode::Broadcast => false,
         };
         is_wanted
@@ -262,7 +262,7 @@ impl Turn<'_> {
 
     pub(super) fn end_caching_choice(&mut self) {
         if let Connection { tracking: Some(tracking), transaction: None, .. } = self.connection {
-            tracking.has_chosen = false;
+            tracking.has_caching_override = false;
         }
     }
 
@@ -365,7 +365,7 @@ impl Turn<'_> {
                 "ERR CLIENT CACHING {word} is only valid when tracking is enabled in {name} mode."
             ));
         }
-        tracking.has_chosen = true;
+        tracking.has_caching_override = true;
         self.ok()
     }
 
@@ -376,9 +376,9 @@ impl Turn<'_> {
                 ("on", true),
                 ("bcast", it.mode == Mode::Broadcast),
                 ("optin", it.mode == Mode::OptIn),
-                ("caching-yes", it.mode == Mode::OptIn && it.has_chosen),
+                ("caching-yes", it.mode == Mode::OptIn && it.has_caching_override),
                 ("optout", it.mode == Mode::OptOut),
-                ("caching-no", it.mode == Mode::OptOut && it.has_chosen),
+                ("caching-no", it.mode == Mode::OptOut && it.has_caching_override),
                 ("noloop", it.ignores_own_writes),
                 ("broken_redirect", it.has_broken_redirect),
             ];

@@ -94,7 +94,8 @@ impl Turn<'_> {
         // Without users, only this server knows which names exist.
         let is_name = config.accounts.is_some() || self.store.keyspace().users().exists(&claimed);
         let mut words = known.unwrap_or_default().split(' ');
-        let user = words.next().filter(|_| known.is_some()).or(is_name.then_some(&claimed));
+        let known_name = words.next();
+        let user = if known.is_some() { known_name } else { is_name.then_some(&*claimed) };
         let table = &mut self.server.statistics.usage;
         if table.logins.len() >= LOGINS_MAX {
             table.logins.pop_front();

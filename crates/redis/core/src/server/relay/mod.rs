@@ -178,7 +178,7 @@ impl Turn<'_> {
         let is_last = *is_closing;
         let is_subscribed = self.connection.is_subscribed();
         let is_full = self.is_input_full();
-        let room_max = self.promisable_bytes() as u64;
+        let room_max = self.window_bytes_max() as u64;
         let room = if is_scarce { room_max.min(WINDOW_BYTES / 8) } else { room_max };
         let consumed = requests.consumed();
         let end = requests.end();
@@ -236,7 +236,7 @@ impl Turn<'_> {
             is_watching: connection.is_watching || relay.is_some_and(|it| it.has_lost_watch),
             is_blocked: connection.wait == Wait::Blocked && connection.in_flight == 0,
             is_monitor: self.server.monitors.contains(&connection.id),
-            master: self.server.chain.announced_head.filter(|_| is_sentinel),
+            master: if is_sentinel { self.server.chain.announced_head } else { None },
         }
     }
 

@@ -189,7 +189,12 @@ impl Turn<'_> {
         let is_whole = subscriptions.iter().all(|(kind, name)| {
             let kind = SUBSCRIPTIONS.get(usize::from(*kind));
             let has_room = self.require_room_for_subscriptions(&[name]).is_ok();
-            kind.filter(|_| has_room).map(|kind| self.add_subscription(*kind, name)).is_some()
+            if has_room && let Some(kind) = kind {
+                self.add_subscription(*kind, name);
+                true
+            } else {
+                false
+            }
         }) && match self.connection.peer.port {
             _ if subscriptions.is_empty() => true,
             Port::Data | Port::Mover => self.send_missed_messages(published),
