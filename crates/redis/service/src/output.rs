@@ -26,7 +26,7 @@ const MEASURE_EVERY: usize = 16;
 const REPORT_EVERY: Duration = Duration::from_millis(10);
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 /// A client with less unread output than this is not considered to hold up others.
-const HARMLESS_BYTES: usize = 16 << 10;
+const SMALL_BACKLOG_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct OutputBudget {
@@ -143,7 +143,8 @@ impl OutputBudget {
             earlier.clear();
         }
         let open = sockets.open.borrow();
-        for (id, socket) in open.iter().filter(|(_, it)| it.outbox.backlog() > HARMLESS_BYTES) {
+        for (id, socket) in open.iter().filter(|(_, it)| it.outbox.backlog() > SMALL_BACKLOG_BYTES)
+        {
             let watch = || StallDetector::new(socket.outbox.progress(), STALL_MAX);
             let mut detector = earlier.remove(id).unwrap_or_else(watch);
             if detector.sample_shows_stall() {

@@ -208,12 +208,12 @@ impl Sockets {
         if buffer.capacity() < READ_BYTES {
             buffer.reserve(4 * READ_BYTES);
         }
-        let bytes = match self.small_buffer.borrow_mut().as_mut().filter(|_| !is_link) {
-            Some(small) => {
+        let bytes = match self.small_buffer.borrow_mut().as_mut() {
+            Some(small) if !is_link => {
                 small.clear();
                 channel.try_read(small).inspect(|_| buffer.extend_from_slice(small))?
             }
-            None => channel.try_read(&mut buffer)?,
+            _ => channel.try_read(&mut buffer)?,
         };
         self.received_bytes.update(|sum| sum + bytes);
         self.push(Request::Received(id, buffer.split().freeze()));

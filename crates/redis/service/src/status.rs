@@ -398,7 +398,7 @@ impl ServiceStatus for Status {
     /// Why writes fail. Every replica is `Joining` after it starts, so that state is not reported as an
     /// error.
     fn writes_refused(&self) -> Option<&str> {
-        self.writes_refused.as_deref().filter(|_| self.state != State::Joining)
+        if self.state == State::Joining { None } else { self.writes_refused.as_deref() }
     }
 
     fn add_metrics(&self, metrics: &mut Metrics) {

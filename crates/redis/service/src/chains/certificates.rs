@@ -57,9 +57,14 @@ impl Peers {
 
 /// Copies the files into memory, and checks the copies.
 pub(super) fn copy(peers: Peers, tls: &ClientTls) -> io::Result<Vec<Rc<OwnedFd>>> {
-    let authority = tls.ca.iter().chain(&tls.crl).filter(|_| peers != Peers::AnonymousClients);
-    let paths = [&tls.certificate, &tls.key].into_iter().chain(authority);
-    let copies = paths.map(|path| copy_file(path).map(Rc::new)).collect::<io::Result<Vec<_>>>()?;
+    let mut paths = vec![&tls.certificate, &tls.key];
+    if peers != Peers::AnonymousClients {
+        paths.extend(tls.ca.iter().chain(&tls.crl));
+    }
+    let copies = paths
+        .into_iter()
+        .map(|path| copy_file(path).map(Rc::new))
+        .collect::<io::Result<Vec<_>>>()?;
     peers.settings(&copies).check().map_err(io::Error::other)?;
     Ok(copies)
 }

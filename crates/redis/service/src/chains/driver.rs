@@ -365,7 +365,9 @@ impl ReplicaProcess {
             NodeMessage::Members(addresses) => self.driver.env().members.dial(addresses),
             NodeMessage::Connection(member) => self.listen(member, fds),
             NodeMessage::Gateway => {
-                if let Some(Ok(channel)) = fds.pop().filter(|_| !self.is_drained).map(into_channel)
+                if let Some(fd) = fds.pop()
+                    && !self.is_drained
+                    && let Ok(channel) = into_channel(fd)
                 {
                     self.driver.env_mut().adapter.serve_gateway(channel);
                 }

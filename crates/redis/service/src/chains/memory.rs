@@ -144,7 +144,7 @@ impl Memory {
 #[derive(Default)]
 struct Pacing {
     /// The least waste since the last compaction.
-    lasting: u64,
+    waste_min: u64,
     ended: Time,
     took: Duration,
     pause: Duration,
@@ -153,14 +153,14 @@ struct Pacing {
 impl Pacing {
     /// `least` is the waste that is worth a compaction.
     fn is_due(&mut self, now: Time, waste: u64, least: u64, is_tight: bool) -> bool {
-        self.lasting = self.lasting.min(waste);
+        self.waste_min = self.waste_min.min(waste);
         if waste < least {
             self.pause = PAUSE_MIN;
             return false;
         }
         let pause = match is_tight {
             true => self.took,
-            false if waste >= self.lasting + least => 10 * self.took,
+            false if waste >= self.waste_min + least => 10 * self.took,
             false => self.pause.max(10 * self.took),
         };
         now >= self.ended + pause.max(PAUSE_MIN)
@@ -168,7 +168,7 @@ impl Pacing {
 
     fn end(&mut self, now: Time, took: Duration, waste: u64) {
         let pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-        *self = Self { lasting: waste, ended: now, took, pause };
+        *self = Self { waste_min: waste, ended: now, took, pause };
     }
 }
 

@@ -371,7 +371,8 @@ impl ReplicaSupervisor {
 
     /// The chain's view, if this node follows it. A worker does so only while its replica runs.
     pub(super) fn view(&self) -> Option<View> {
-        self.views.latest(&self.chain).filter(|_| !self.is_worker || self.has_process())
+        let view = self.views.latest(&self.chain)?;
+        if self.is_worker && !self.has_process() { None } else { Some(view) }
     }
 
     /// Adds the service's status, and the process's use of resources to that of the node.
@@ -492,7 +493,7 @@ impl ReplicaSupervisor {
             Reaped(command.arg0("quorate").args(&self.arguments).stdin(theirs).spawn()?);
         // The command holds the child's end of the socket.
         drop(command);
-        self.introduce(link.clone(), memory, child.0.id());
+        self.send_initial_state(link.clone(), memory, child.0.id());
         let mut reason = None;
         let mut has_retired = false;
         while let Some((report, mut fds)) = link.receive().await {
@@ -514,7 +515,7 @@ impl ReplicaSupervisor {
     }
 
     /// Sends a new process its initial settings and state.
-    fn introduce(&self, link: Rc<ChildSocket>, marker: Rc<OwnedFd>, pid: Option<u32>) {
+    fn send_initial_state(&self, link: Rc<ChildSocket>, marker: Rc<OwnedFd>, pid: Option<u32>) {
         let accepts = self.accepts();
         let mut state = self.state.borrow_mut();
         state.is_restart_planned = false;
@@ -555,7 +556,7 @@ impl ReplicaSupervisor {
                 self.observer.receive(&status);
             }
             Report::LongRound { millis, is_working } => {
-                return self.judge_round(Duration::from_millis(millis), is_working);
+                return self.check_long_round(Duration::from_millis(millis), is_working);
             }
             Report::Retired => {}
             Report::PlacedAgain => self.state.borrow_mut().is_restart_planned = true,
@@ -573,7 +574,7 @@ impl ReplicaSupervisor {
     }
 
     /// Returns a reason if the process must end.
-    fn judge_round(&self, length: Duration, is_working: bool) -> Option<String> {
+    fn check_long_round(&self, length: Duration, is_working: bool) -> Option<String> {
         let name = self.name.name;
         let busy_max = self.limits.borrow().busy_max;
         let verdict = Verdict::of(length, is_working, busy_max);

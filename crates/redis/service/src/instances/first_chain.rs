@@ -71,7 +71,10 @@ impl FirstChain {
     /// The password from the node's file, in a cluster without users.
     pub(super) fn password(&self) -> Option<String> {
         let (_, settings) = &*self.state.borrow();
-        let password = settings.password.as_ref().filter(|_| !settings.has_users)?;
+        if settings.has_users {
+            return None;
+        }
+        let password = settings.password.as_ref()?;
         Some(String::from_utf8_lossy(password).into())
     }
 

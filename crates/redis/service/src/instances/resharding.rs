@@ -23,7 +23,7 @@ use crate::gateway::NodeFacts;
 use crate::links::Links;
 
 /// How often a node checks a resharding, and repeats an edit of the records that has failed.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// One attempt to replace the chains with this id.
 #[derive(Clone)]
@@ -66,8 +66,8 @@ pub(crate) async fn run(mut node: NodeFacts, chains: InstanceChains) {
                 busy.borrow_mut().remove(&attempt.name);
             });
         }
-        let patience = if changing.is_empty() { Duration::MAX } else { LOOK_EVERY };
-        if let Ok(Err(_)) = timeout(patience, node.instances.changed()).await {
+        let wait_max = if changing.is_empty() { Duration::MAX } else { CHECK_EVERY };
+        if let Ok(Err(_)) = timeout(wait_max, node.instances.changed()).await {
             return;
         }
     }
@@ -106,7 +106,7 @@ async fn carry_out(duty: Duty, attempt: &Attempt, node: &NodeFacts, chains: &Ins
             is_running
         };
         match (chains.change_readable(end).await, &outcome) {
-            (Err(_), _) => sleep(LOOK_EVERY).await,
+            (Err(_), _) => sleep(CHECK_EVERY).await,
             (Ok(false), _) => return,
             (Ok(true), Ok(())) => {
                 tracing::info!(name, "has moved the keys of a Redis instance to new shards")

@@ -90,10 +90,10 @@ fn describe(instances: &Instances, name: &str) -> Answer<InstanceReply> {
 
 /// Looks up an instance whose record and settings can be read.
 fn find(instances: &Instances, name: &str) -> Result<Instance, ApiError> {
-    let instance =
-        instances.get(name)?.filter(|_| ChainsRole::of(name).1 == ChainsRole::Current).ok_or_else(
-            || ApiError::not_found(missing(name)).with_code(Some(ErrorCode::NoInstance)),
-        )?;
+    let instance = match instances.get(name)? {
+        Some(instance) if ChainsRole::of(name).1 == ChainsRole::Current => instance,
+        _ => return Err(ApiError::not_found(missing(name)).with_code(Some(ErrorCode::NoInstance))),
+    };
     Stored::of(name, instance)?;
     Ok(instance.clone())
 }
