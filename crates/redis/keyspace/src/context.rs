@@ -199,10 +199,9 @@ impl<'a> Context<'a> {
         let emptied = self.close();
         self.keyspace.counters.changes.update(|count| count + 1);
         self.keyspace.watches.invalidate(self.caller.db, key);
-        self.report_change(
-            key,
-            self.keyspace.writer.filter(|_| !matches!(event, "hexpired" | "evicted")),
-        );
+        let writer =
+            if matches!(event, "hexpired" | "evicted") { None } else { self.keyspace.writer };
+        self.report_change(key, writer);
         self.notify(class, event, key);
         if emptied {
             self.notify(Class::Generic, "del", key);

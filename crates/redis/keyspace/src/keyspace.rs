@@ -345,8 +345,8 @@ impl Keyspace {
     pub fn next_expiry_ms(&self) -> Option<i64> {
         let of_key = self.first_to_expire().map(|(at_ms, ..)| at_ms);
         let of_field = self.first_field_to_expire().map(|(at_ms, ..)| at_ms);
-        let first_ms = of_key.into_iter().chain(of_field).min();
-        Some(first_ms.filter(|_| self.settings.expires_actively)?.saturating_add(1))
+        let first_ms = of_key.into_iter().chain(of_field).min()?;
+        if self.settings.expires_actively { Some(first_ms.saturating_add(1)) } else { None }
     }
 
     /// Deletes up to `keys_max` expired keys and as many hash fields, earliest deadline first.

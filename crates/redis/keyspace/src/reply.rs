@@ -7,7 +7,8 @@ use crate::number::{format_double, format_shortest};
 
 /// A command may write this much regardless of the limit, so that errors and counts always get through.
 pub(crate) const SMALL_REPLY_BYTES: usize = 1 << 10;
-/// These words reach a client only in the replay of an older log, in which the write was not undone.
+/// Part of the error for a write whose reply is too large. It is kept only in the replay of an older log, in
+/// which the write was not undone.
 const HAS_RUN: &str = "the command has run, but ";
 
 /// The version of the protocol that a connection speaks.

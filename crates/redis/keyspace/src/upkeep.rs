@@ -45,10 +45,10 @@ impl Keyspace {
         let mut old = Vec::new();
         let mut cost = 0;
         while cost < STEP_BYTES {
-            let Some(database) = self.databases.get_mut(pass.db).filter(|_| self.undo.is_none())
-            else {
+            if self.undo.is_some() {
                 return false;
-            };
+            }
+            let Some(database) = self.databases.get_mut(pass.db) else { return false };
             if pass.position >= database.len() {
                 *pass = Defragmentation { db: pass.db + 1, position: 0, part: 0 };
                 continue;

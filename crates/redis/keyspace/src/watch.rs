@@ -44,7 +44,9 @@ fn invalidate_some(
 ) {
     let invalid: Watchers;
     (invalid, *watchers) = std::mem::take(watchers).into_iter().partition(|it| is_invalid(it.1));
-    if let Some(journal) = journal.as_mut().filter(|_| !invalid.is_empty()) {
+    if let Some(journal) = journal.as_mut()
+        && !invalid.is_empty()
+    {
         journal.push((db, key.to_vec(), invalid));
     }
 }
@@ -97,7 +99,7 @@ impl Watches {
     fn add(&mut self, client: ClientId, db: usize, key: &[u8], existed: Option<bool>) {
         let is_new = self.by_client.entry(client).or_default().insert((db, key.to_vec()));
         self.bytes += if is_new { listener_bytes(1, key.len()) } else { 0 };
-        if let Some(existed) = existed.filter(|_| is_new) {
+        if is_new && let Some(existed) = existed {
             self.intact[db].entry(key.to_vec()).or_default().insert(client, existed);
         }
     }

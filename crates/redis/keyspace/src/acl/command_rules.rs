@@ -84,7 +84,10 @@ impl Target {
         if named(name.as_bytes()).is_some() {
             return Ok(Self::Command);
         }
-        let (command, argument) = name.rsplit_once('|').filter(|_| allows).ok_or(UNKNOWN)?;
+        if !allows {
+            return Err(UNKNOWN);
+        }
+        let (command, argument) = name.rsplit_once('|').ok_or(UNKNOWN)?;
         match named(command.as_bytes()).ok_or(UNKNOWN)? {
             command if command.name.contains('|') => {
                 Err("Allowing first-arg of a subcommand is not supported")

@@ -52,7 +52,10 @@ impl TimeFormat {
     /// Parses a deadline for SET and GETEX, which reject zero and negative times.
     pub(super) fn positive_deadline(self, time: &[u8], now_ms: i64, command: &[u8]) -> Result<i64> {
         let time = integer(time)?;
-        self.deadline(time, now_ms).filter(|_| time > 0).ok_or_else(|| invalid_time(command))
+        if time <= 0 {
+            return Err(invalid_time(command));
+        }
+        self.deadline(time, now_ms).ok_or_else(|| invalid_time(command))
     }
 
     pub(super) fn deadline(self, time: i64, now_ms: i64) -> Option<i64> {

@@ -92,7 +92,8 @@ fn copy(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         return Err(SAME_OBJECT);
     }
     let is_free = !exists_in(context, db, to) || replace;
-    let entry = context.view().entry(from).filter(|_| is_free);
+    let source = context.view().entry(from);
+    let entry = if is_free { source } else { None };
     reply.integer(entry.is_some().into());
     if let Some(entry) = entry {
         context.keyspace.room().check(entry.memory() + to.len())?;

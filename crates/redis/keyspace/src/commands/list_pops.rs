@@ -144,7 +144,8 @@ fn lmove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn blmove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    parse_end(args[3]).and(parse_end(args[4]))?;
+    parse_end(args[3])?;
+    parse_end(args[4])?;
     let timeout_ms = timeout(args[5], context.caller.now_ms)?;
     if context.caller.may_block && !context.view().exists(args[1]) {
         return context.block(&args[1..2], timeout_ms, reply);

@@ -133,7 +133,9 @@ fn spop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     } else if picks.is_empty() {
         reply.null();
     }
-    if let Some(set) = context.get_mut::<Set>(args[1])?.filter(|_| !picks.is_empty()) {
+    if let Some(set) = context.get_mut::<Set>(args[1])?
+        && !picks.is_empty()
+    {
         for position in picks {
             reply.bulk(&set.at(position));
             set.remove_at(position);

@@ -109,7 +109,9 @@ fn reply_while_room<T>(
 ) {
     let start = reply.bytes.len();
     let mut count = 0;
-    while let Some(item) = items.next().filter(|_| !reply.has_overflowed()) {
+    while let Some(item) = items.next()
+        && !reply.has_overflowed()
+    {
         element(item, reply);
         count += 1;
     }

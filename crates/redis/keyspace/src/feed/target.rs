@@ -85,7 +85,8 @@ impl Keyspace {
         }
     }
 
-    /// Checks that the keys fit in this shard. A shard that may evict passes, and evicts once it serves.
+    /// Checks that the keys fit in this shard. A shard that may evict can fill up to the hard stop, because
+    /// it evicts once it serves.
     fn check_fits(&self) -> Result<(), MoveFailure> {
         let bounds = self.bounds;
         let limit = if self.may_evict() { bounds.hard_stop() } else { bounds.memory_bytes };

@@ -83,8 +83,10 @@ impl Run {
     /// Lets the caller pause a sliced script, and renews its budget. Fails if the script must end.
     #[cold]
     pub(super) fn pause(&self) -> Result<()> {
-        let slices = self.slices.as_ref().filter(|_| !self.out_of_memory.get());
-        slices.ok_or_else(limit_error)?.pause()?;
+        if self.out_of_memory.get() {
+            return Err(limit_error());
+        }
+        self.slices.as_ref().ok_or_else(limit_error)?.pause()?;
         self.steps_left.set(STEPS_PER_PAUSE);
         Ok(())
     }

@@ -70,7 +70,10 @@ pub(super) fn ziplist(bytes: &[u8], items_max: usize) -> Option<Items> {
     let mut input = Cursor(bytes);
     let size = input.unsigned(4)?;
     let _last_offset = input.unsigned(4)?;
-    input.items(items_max, ziplist_item).filter(|_| size == bytes.len())
+    if size != bytes.len() {
+        return None;
+    }
+    input.items(items_max, ziplist_item)
 }
 
 fn ziplist_item(input: &mut Cursor) -> Option<Vec<u8>> {

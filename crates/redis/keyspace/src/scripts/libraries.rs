@@ -10,7 +10,7 @@ use crate::lua::deterministic::{Engine, Registration};
 use crate::{Bounds, Dialect};
 
 /// The name of the limit on libraries in error messages.
-const LIMITED: &str = "function libraries";
+const LIMIT_NAME: &str = "function libraries";
 
 /// The loaded libraries. Cloning is cheap, so a command can stage its changes on a copy.
 #[derive(Clone, Default)]
@@ -65,7 +65,7 @@ impl Libraries {
     /// Takes over the staged libraries, unless they take more memory than before and exceed the limit.
     pub(crate) fn replace(&mut self, staged: Self, bounds: Bounds) -> Result {
         if staged.bytes() > self.bytes() {
-            bounds.check_definitions(LIMITED, staged.bytes())?;
+            bounds.check_definitions(LIMIT_NAME, staged.bytes())?;
         }
         *self = staged;
         Ok(())
@@ -94,7 +94,7 @@ impl Library {
         check_name(&name)?;
         let registered = engine.register(script.source(), dialect, bounds);
         if matches!(registered, Err(Failure::OutputTooLarge)) {
-            bounds.check_definitions(LIMITED, usize::MAX)?;
+            bounds.check_definitions(LIMIT_NAME, usize::MAX)?;
         }
         let registered = registered.map_err(|failure| load_failed(failure, &name, bounds))?;
         if registered.is_empty() {
@@ -119,7 +119,7 @@ impl Library {
         let libraries = texts.iter().map(|text| {
             let library = Self::load(text.as_ref(), engine, dialect, bounds)?;
             bytes += library.bytes();
-            bounds.check_definitions(LIMITED, bytes).map(|()| library)
+            bounds.check_definitions(LIMIT_NAME, bytes).map(|()| library)
         });
         libraries.collect()
     }

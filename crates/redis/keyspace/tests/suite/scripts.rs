@@ -88,17 +88,19 @@ impl Run {
         } else if let Some(directive) = line.strip_prefix("@ ") {
             self.directive(directive);
         }
-        self.transcript
-            .extend(self.session.events.drain(..).filter(|_| self.shows_events).map(describe));
+        let events = std::mem::take(&mut self.session.events);
+        if self.shows_events {
+            self.transcript.extend(events.into_iter().map(describe));
+        }
     }
 
     fn command(&mut self, line: &str, words: &[Vec<u8>]) {
         let ours = self.session.call(words);
-        let theirs = self
-            .redis
-            .as_mut()
-            .filter(|_| !ours.starts_with("(blocked)"))
-            .map(|redis| redis.call(words));
+        let theirs = if ours.starts_with("(blocked)") {
+            None
+        } else {
+            self.redis.as_mut().map(|redis| redis.call(words))
+        };
         if let Some(theirs) = theirs.filter(|theirs| line.starts_with('>') && *theirs != ours) {
             let number = self.transcript.len();
             self.differences.push(format!("{number}: {line}\n  Redis: {theirs}\n  ours:  {ours}"));

@@ -64,7 +64,9 @@ impl Session {
             false => script.resume(engine, keyspace, events, &mut || true),
         });
         let output = slices.find_map(|output| output).unwrap();
-        if let Some(text) = script.uncached_text().filter(|_| is_read_only) {
+        if let Some(text) = script.uncached_text()
+            && is_read_only
+        {
             keyspace.cache_script(text);
         }
         self.effects = output.effects;

@@ -87,7 +87,9 @@ impl Add {
         for &(member, given) in members {
             let old = set.score(member);
             new = self.new_score(old, given)?;
-            if let Some(score) = new.filter(|_| new != old) {
+            if let Some(score) = new
+                && new != old
+            {
                 set.insert(member, score, limits);
                 changed += 1;
             }

@@ -49,10 +49,10 @@ pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -
         let mut cursor = pending_from(group, first);
         let mut taken = Claimed::default();
         for _ in 0..count.saturating_mul(SCAN_FACTOR) {
-            let Some(id) = cursor.filter(|_| taken.claimed.len() + taken.deleted.len() < count)
-            else {
+            let Some(id) = cursor else { break };
+            if taken.claimed.len() + taken.deleted.len() >= count {
                 break;
-            };
+            }
             claim.take(entries, group, id, &mut taken);
             cursor = id.next().and_then(|next| pending_from(group, next));
         }

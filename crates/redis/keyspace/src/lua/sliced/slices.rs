@@ -14,8 +14,7 @@ const FAILED_PAUSES_MAX: u8 = 3;
 
 #[derive(Default)]
 pub(in crate::lua) struct Slices {
-    /// Switches to the caller's stack. It is a Lua function because only a scoped function can borrow the
-    /// handle that does so.
+    /// Switches to the caller's stack. Only a scoped Lua function can borrow the handle that does so.
     pub(super) switch: OnceCell<Function>,
     limits: Cell<ScriptLimits>,
     stopped: OnceCell<Failure>,

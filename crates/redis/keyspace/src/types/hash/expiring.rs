@@ -74,11 +74,12 @@ impl Hash {
     }
 
     pub(crate) fn get_live(&self, field: &[u8], now_ms: i64) -> Option<&[u8]> {
-        self.get(field).filter(|_| self.is_live(field, now_ms))
+        let value = self.get(field)?;
+        if self.is_live(field, now_ms) { Some(value) } else { None }
     }
 
     pub(crate) fn iter_live(&self, now_ms: i64) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let deadlines = self.deadlines().filter(|_| self.has_expired_fields(now_ms));
+        let deadlines = if self.has_expired_fields(now_ms) { self.deadlines() } else { None };
         let is_live = move |at| deadlines.and_then(|it| it.at(at)).is_none_or(|it| it >= now_ms);
         self.iter().enumerate().filter(move |(at, _)| is_live(*at)).map(|(_, pair)| pair)
     }

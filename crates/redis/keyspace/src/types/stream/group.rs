@@ -182,7 +182,8 @@ impl Group {
     /// trimmed or deleted.
     fn reliable_count(&self, entries: &Entries) -> Option<i64> {
         let position = self.last_delivered_id;
-        self.entries_read.filter(|_| position >= entries.first_id().max(entries.max_deleted_id))
+        let count = self.entries_read?;
+        if position >= entries.first_id().max(entries.max_deleted_id) { Some(count) } else { None }
     }
 
     /// Removes an entry from the group's list only, and returns the name of its consumer.
