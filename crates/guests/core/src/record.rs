@@ -137,7 +137,7 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     let rule = "a name has up to 64 letters, digits, `-` or `_`, and starts with a letter or digit";
-    is_valid.then_some(()).ok_or(rule)
+    if is_valid { Ok(()) } else { Err(rule) }
 }
 
 /// The replicated metadata of one guest.
@@ -209,7 +209,7 @@ impl Record {
 
     /// The module and the image that a replica needs before it starts.
     pub fn needed_files(&self) -> impl Iterator<Item = Hash> + use<> {
-        let image = self.spec.image().filter(|_| !self.is_durable());
+        let image = if self.is_durable() { None } else { self.spec.image() };
         [self.spec.module].into_iter().chain(image.map(|it| it.0))
     }
 

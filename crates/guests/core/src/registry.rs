@@ -148,7 +148,7 @@ impl Registry {
         let is_finished = record.condition().is_some_and(|it| it.has_finished(id));
         let is_accepted =
             is_finished || record.supervision.upgrade.get_or_insert((id, module)).0 == id;
-        is_accepted.then_some(()).ok_or(Rejection::Upgrading)
+        if is_accepted { Ok(()) } else { Err(Rejection::Upgrading) }
     }
 
     fn create(&mut self, at: LogIndex, name: String, spec: Spec) -> Result<(), Rejection> {
@@ -202,7 +202,7 @@ fn observe(record: &mut Record, new: Observation) -> Result<(), Rejection> {
         return Err(Rejection::Outdated);
     }
     record.spec.module = condition.module;
-    record.ended = condition.last_exit.clone().filter(|_| condition.phase == Phase::Ended);
+    record.ended = if condition.phase == Phase::Ended { condition.last_exit.clone() } else { None };
     supervision.upgrade.take_if(|(id, _)| condition.has_finished(*id));
     supervision.interrupt.take_if(|(number, _)| *number <= condition.interrupts);
     supervision.observed = Some(new);

@@ -61,7 +61,7 @@ impl Feeds {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.ask_at.filter(|_| !self.sent.is_empty())
+        if self.sent.is_empty() { None } else { self.ask_at }
     }
 
     /// Returns the id of a read barrier, if one is due. The id is the term.
@@ -78,9 +78,10 @@ impl Feeds {
 
     /// Returns the changed guest records, grouped by the worker that needs them.
     pub(crate) fn take_excerpts(&mut self, all: &Guests) -> Vec<(NodeId, Excerpt)> {
-        let Some(Term(term)) = self.term.filter(|_| self.ask_at.is_none()) else {
+        let Some(Term(term)) = self.term else { return Vec::new() };
+        if self.ask_at.is_some() {
             return Vec::new();
-        };
+        }
         let mut by_host: BTreeMap<NodeId, Guests> = BTreeMap::new();
         for (name, guest) in all {
             for host in guest.hosts.iter().filter(|host| self.sent.contains_key(host)) {

@@ -186,7 +186,7 @@ impl Member {
 
     fn call(&self, GuestCall(name, call): GuestCall, caller: oneshot::Sender<Reply>) {
         let is_local = matches!(call, Call::Logs(_)) && self.local_guests.guest(&name).is_some();
-        if let Some(outage) = self.shared.outage.get().filter(|_| !is_local) {
+        if !is_local && let Some(outage) = self.shared.outage.get() {
             let error = refusal(503, &outage.to_string()).with_code(outage.code());
             return drop(caller.send(Err(error)));
         }

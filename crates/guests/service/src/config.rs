@@ -72,7 +72,7 @@ impl Config {
             self.program.clone().or(env::var_os("QUORATE_GUEST").map(PathBuf::from))
         {
             let missing = format!("{PROGRAM} is not at {}", named.display());
-            return named.is_file().then_some(named).ok_or(missing);
+            return if named.is_file() { Ok(named) } else { Err(missing) };
         }
         let own = env::current_exe().unwrap_or_default();
         let beside = own.parent().map(Path::to_path_buf);

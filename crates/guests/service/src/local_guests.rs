@@ -162,8 +162,11 @@ impl Guest {
     pub(super) fn status(&self) -> GuestStatus {
         let record = self.record.borrow();
         let stats = self.stats.borrow();
-        let [primary, backup] = [record.primary(), record.backup()]
-            .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node));
+        let [primary, backup] = if record.ended.is_none() {
+            [record.primary(), record.backup()].map(|member| member.map(|it| it.node))
+        } else {
+            [None, None]
+        };
         let condition = record.condition();
         let wanted = record.spec.durability();
         let is_uncapturable =

@@ -49,7 +49,7 @@ pub(super) async fn supervise(local_guests: Rc<LocalGuests>, guest: Rc<Guest>) {
 
 /// Ends a new guest whose primary first reports that it lacks the durability that was asked for. A guest
 /// with an earlier report has been accepted, and may have data.
-fn insist_on_durability(record: &Record, action: Action) -> Action {
+fn enforce_durability(record: &Record, action: Action) -> Action {
     let must_be_durable =
         record.condition().is_none() && record.spec.durability() != Durability::Memory;
     match action {
@@ -153,7 +153,8 @@ impl ProcessSupervisor<'_> {
     fn address(&self) -> io::Result<String> {
         let config = &self.local_guests.config;
         let spec = &self.guest.record.borrow().spec;
-        let ip = config.certificate(spec).map_err(io::Error::other)?.and(config.tls_address);
+        let uses_tls = config.certificate(spec).map_err(io::Error::other)?.is_some();
+        let ip = if uses_tls { config.tls_address } else { None };
         let port = spec.port.checked_add(config.port_offset);
         let address = config
             .listen
@@ -222,7 +223,7 @@ impl ProcessSupervisor<'_> {
                 spawn_local(links::dial(local_guests.clone(), name, process.clone(), node));
             }
             Report::Propose(action) => {
-                let action = insist_on_durability(&guest.record.borrow(), action);
+                let action = enforce_durability(&guest.record.borrow(), action);
                 local_guests.propose(&guest.name, action);
             }
             Report::Figures(stats) => _ = guest.stats.replace(stats),
@@ -260,7 +261,7 @@ mod tests {
             record.spec.options = Some(Options { durability, ..Options::default() }.into());
             record.supervision.observed = (!is_new).then(|| observation(is_durable));
             let action = Action::Observe(observation(is_durable).into());
-            assert_eq!(matches!(insist_on_durability(&record, action), Action::End(..)), must_end);
+            assert_eq!(matches!(enforce_durability(&record, action), Action::End(..)), must_end);
         }
     }
 }
