@@ -6,7 +6,7 @@ use wasmparser::{BinaryReader, BinaryReaderError, Parser, Payload};
 use wasmtime::{Caller, FuncType, Linker, Module, Result, Val, ValType};
 
 use crate::failure::Failure;
-use crate::host::{Host, Traits, host_call};
+use crate::host::{Host, ImportProperties, host_call};
 
 const HEADER_BYTES: usize = 8;
 const CORE_MODULE_SECTION: u8 = 1;
@@ -89,8 +89,10 @@ fn define_function(
         _ => None,
     };
     let signature = FuncType::new(linker.engine(), parameters, result);
-    let traits =
-        Traits { unwinds: WAITS.contains(&function.name), reads_clock: function.name == "now" };
+    let traits = ImportProperties {
+        unwinds: WAITS.contains(&function.name),
+        reads_clock: function.name == "now",
+    };
     let call = move |mut caller: Caller<'_, Host>, values: &[Val], results: &mut [Val]| {
         let mut arguments = [0; Function::PARAMETERS_MAX];
         for (argument, value) in arguments.iter_mut().zip(values) {

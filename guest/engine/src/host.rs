@@ -38,14 +38,14 @@ pub(crate) struct Host {
 
 /// The properties of an import that matter to the engine.
 #[derive(Clone, Copy)]
-pub(crate) struct Traits {
+pub(crate) struct ImportProperties {
     pub(crate) unwinds: bool,
     pub(crate) reads_clock: bool,
 }
 
 pub(crate) fn host_call(
     caller: &mut Caller<'_, Host>,
-    Traits { unwinds, reads_clock }: Traits,
+    ImportProperties { unwinds, reads_clock }: ImportProperties,
     attempt: impl Fn(&mut Kernel, &mut [u8]) -> Step,
 ) -> Result<u64> {
     match caller.data().phase {

@@ -6,7 +6,7 @@ use quorate_kernel::{CALLS, Call};
 use wasmtime::{Caller, InstancePre, Linker, Module, Result};
 
 use crate::component;
-use crate::host::{Host, Traits, host_call};
+use crate::host::{Host, ImportProperties, host_call};
 
 const WASI: &str = "wasi_snapshot_preview1";
 
@@ -31,14 +31,14 @@ pub(crate) fn link(module: &Module, capture_calls: &[&str]) -> Result<InstancePr
 fn serve(
     caller: &mut Caller<'_, Host>,
     call: &Call,
-    traits: Traits,
+    traits: ImportProperties,
     arguments: &[u64],
 ) -> Result<u32> {
     Ok(host_call(caller, traits, |kernel, memory| call.attempt(kernel, memory, arguments))? as u32)
 }
 
 fn define(linker: &mut Linker<Host>, call: &'static Call, unwinds: bool) -> Result<()> {
-    let traits = Traits { unwinds, reads_clock: call.name == "clock_time_get" };
+    let traits = ImportProperties { unwinds, reads_clock: call.name == "clock_time_get" };
     macro_rules! typed {
         ($($name:ident: $ty:ty),*) => {
             linker.func_wrap(WASI, call.name, move |mut caller: Caller<'_, Host>, $($name: $ty),*| {

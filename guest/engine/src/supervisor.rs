@@ -115,9 +115,9 @@ impl ProgramSupervisor<'_> {
         let shared = &mut *relay.0.borrow_mut();
         shared.outputs.extend(outputs);
         let has_crashed = self.stop(shared, &mut kernel, result)?;
-        if let Some(path) = self
-            .recording
-            .filter(|_| has_crashed && shared.lifecycle.condition.phase != Phase::Ended)
+        if let Some(path) = self.recording
+            && has_crashed
+            && shared.lifecycle.condition.phase != Phase::Ended
         {
             _ = std::fs::rename(path, path.with_file_name("crash"));
         }

@@ -78,7 +78,7 @@ impl Host {
         let cpu_seconds = spec.cpu_seconds;
         std::thread::Builder::new().name("links".into()).spawn(move || {
             second.serve_until_primary(&poller);
-            second.stand_in(cpu_seconds)
+            second.watch_long_turns(cpu_seconds)
         })?;
         Ok((host, spec, modules))
     }
@@ -165,7 +165,7 @@ impl Host {
     }
 
     /// Keeps the links alive during a long turn, and ends a guest that exceeds its CPU limit.
-    fn stand_in(&self, cpu_seconds: u64) -> ! {
+    fn watch_long_turns(&self, cpu_seconds: u64) -> ! {
         let mut busy_since = read_clock(ClockId::ProcessCPUTime);
         loop {
             std::thread::sleep(LONG_TURN_CHECK_INTERVAL);

@@ -113,9 +113,9 @@ impl ReplicaIo {
                 }
                 Mail::Compiled(module, code) => {
                     let [is_current, is_next] = self.modules.map(|it| it == Some(module));
-                    code.iter()
-                        .filter(|_| is_current)
-                        .for_each(|code| self.replica.compiled(*code));
+                    if is_current && let Ok(code) = &code {
+                        self.replica.compiled(*code);
+                    }
                     if is_next {
                         self.replica.prepared(module, code);
                     }

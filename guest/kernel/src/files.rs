@@ -184,7 +184,9 @@ impl Files {
         if follows {
             place = self.follow(place, walk)?;
         }
-        if let Some(inode) = place.inode.filter(|_| path.ends_with(b"/")) {
+        if let Some(inode) = place.inode
+            && path.ends_with(b"/")
+        {
             self.entries(inode)?;
         }
         Ok(place)

@@ -27,7 +27,7 @@ impl Control {
     fn check(&self) -> Result<(), &'static str> {
         let mismatch =
             "quorate and quorate-guest are of different versions; install both from one release";
-        (self.control == CONTROL_VERSION).then_some(()).ok_or(mismatch)
+        if self.control == CONTROL_VERSION { Ok(()) } else { Err(mismatch) }
     }
 }
 

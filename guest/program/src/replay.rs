@@ -100,10 +100,16 @@ struct Player {
 impl Hypervisor for Player {
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next {
         self.watchdog.note_progress();
-        let shown = pause.outputs.drain(..).filter(|_| self.events >= self.from);
-        shown.for_each(|output| self.transcript.output(&output));
+        for output in pause.outputs.drain(..) {
+            if self.events >= self.from {
+                self.transcript.output(&output);
+            }
+        }
         let is_done = self.events >= self.until && pause.idle_until_ns > 0;
-        let Some(next) = self.turns.next().filter(|_| !is_done) else { return Next::Halt };
+        let Some(next) = self.turns.next() else { return Next::Halt };
+        if is_done {
+            return Next::Halt;
+        }
         for event in &next.events {
             self.events += 1;
             if self.events >= self.from {

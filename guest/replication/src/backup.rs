@@ -158,7 +158,7 @@ impl Backup {
         let durable = cx.journal.durable(self.ack.received);
         let ack = Ack {
             received: durable.unwrap_or(self.transfer.turns),
-            lag_us: durable.and(self.ack.lag_us),
+            lag_us: if durable.is_some() { self.ack.lag_us } else { None },
             queued_bytes: self.ack.queued_bytes.max(cx.journal.buffered_bytes()),
             ..self.ack
         };

@@ -88,7 +88,10 @@ impl Stored {
             let mut known = known.ok_or(Malformed("the log has a gap"))?;
             let mut input = WireReader::new(&batch.entries);
             while !input.is_empty() {
-                entries.extend(Some(Entry::decode(&mut input)?).filter(|_| known == 0));
+                let entry = Entry::decode(&mut input)?;
+                if known == 0 {
+                    entries.push(entry);
+                }
                 known = known.saturating_sub(1);
             }
         }

@@ -109,6 +109,7 @@ impl Hypervisor for Shared {
     fn captured(&mut self, state: Result<Bytes, String>) {
         let mut script = self.0.borrow_mut();
         script.captured = true;
-        script.moving = Some(state.unwrap()).filter(|_| script.treatment == Treatment::Moved);
+        let state = state.unwrap();
+        script.moving = if script.treatment == Treatment::Moved { Some(state) } else { None };
     }
 }

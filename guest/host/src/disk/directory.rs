@@ -26,7 +26,7 @@ impl Directory {
         DirBuilder::new()
             .mode(0o700)
             .create(&path)
-            .or_else(|error| path.is_dir().then_some(()).ok_or(error))?;
+            .or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })?;
         let handle = File::open(&path)?;
         handle.lock()?;
         Ok(Self { path, handle })

@@ -99,7 +99,7 @@ pub(super) fn read_head(mut file: impl io::Read) -> io::Result<Checkpoint> {
 
 fn decode_head(file: &[u8]) -> io::Result<(Checkpoint, usize)> {
     let mut at = MAGIC.len();
-    let head = read_frame(file, &mut at).filter(|_| file.starts_with(MAGIC));
+    let head = if file.starts_with(MAGIC) { read_frame(file, &mut at) } else { None };
     let head = head.ok_or(damaged("the checkpoint is damaged, or comes from a newer version"))?;
     Ok((Checkpoint::from_slice(head).map_err(damaged)?, at))
 }

@@ -177,8 +177,8 @@ impl Sockets {
         client: Option<Ends>,
         register: impl FnOnce(&Poller, Token) -> io::Result<Stream>,
     ) -> Option<Socket> {
-        let peer = client.filter(|_| self.tells_addresses).map(|ends| ends.0.into());
-        let header = client.filter(|_| self.proxy_protocol).map(proxy_header);
+        let peer = if self.tells_addresses { client.map(|ends| ends.0.into()) } else { None };
+        let header = if self.proxy_protocol { client.map(proxy_header) } else { None };
         let socket =
             (self.streams.len() < CONNECTIONS_MAX).then(|| edge.open(client.is_none(), peer))?;
         let stream = register(&self.poller, Token::Socket(socket))

@@ -96,7 +96,8 @@ pub(super) fn read<const BLOCKS: bool>(
             let available = match connection.readable() {
                 None if BLOCKS => return Err(Stop::Wait(u64::MAX)),
                 Some(ready) if ready.hung_up => {
-                    connection.peek(0, &mut [0]).and(Err(Errno::BrokenPipe))?
+                    connection.peek(0, &mut [0])?;
+                    return Err(Errno::BrokenPipe.into());
                 }
                 ready => ready.unwrap_or_default().bytes,
             };

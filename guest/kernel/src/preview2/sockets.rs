@@ -169,7 +169,8 @@ fn open_streams(kernel: &mut Kernel, fd: u64, id: u64) -> Result<[u64; 2], Errno
 
 pub(super) fn accept(kernel: &mut Kernel, memory: &mut Memory, [handle, out]: [u64; 2]) -> Outcome {
     let listener = socket_in(kernel, handle, &[State::Listening])?.clone();
-    let fd = kernel.handles.check_room(3).and(kernel.descriptors.lowest_free())?;
+    kernel.handles.check_room(3)?;
+    let fd = kernel.descriptors.lowest_free()?;
     let id = kernel.network.accept_client().ok_or(Errno::Again)?;
     let socket =
         Socket { state: State::Connected(fd), remote: kernel.network.peer(id), ..listener };
@@ -206,7 +207,8 @@ pub(super) fn finish_connect(
 ) -> Outcome {
     socket_in(kernel, handle, &[State::Connecting])?;
     require(!is_queued(kernel, handle), Errno::Again)?;
-    let fd = kernel.handles.check_room(2).and(kernel.descriptors.lowest_free())?;
+    kernel.handles.check_room(2)?;
+    let fd = kernel.descriptors.lowest_free()?;
     let id = kernel.network.accept_upstream().ok_or(Errno::Again)?;
     kernel.handles.socket(handle)?.state = State::Connected(fd);
     memory.put_u32s(out, open_streams(kernel, fd, id)?)

@@ -102,7 +102,9 @@ fn compile(arguments: &Arguments) -> Result<Program, Box<dyn std::error::Error>>
         true => Program::compile_plain(&module, cache.as_deref())?,
         false => Program::compile(&module, Abi::V2, cache.as_deref())?,
     };
-    if let Some(obstacle) = program.capture_obstacle().filter(|_| !arguments.plain) {
+    if !arguments.plain
+        && let Some(obstacle) = program.capture_obstacle()
+    {
         eprintln!(
             "warning: this guest cannot be durable, and a new backup must replay it from the start, because {obstacle}"
         );

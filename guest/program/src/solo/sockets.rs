@@ -108,10 +108,10 @@ impl Sockets {
     }
 
     fn dial(&mut self) {
-        let Some(address) = self.next_dial.take_if(|due| *due <= Instant::now()).and(self.upstream)
-        else {
+        if self.next_dial.take_if(|due| *due <= Instant::now()).is_none() {
             return;
-        };
+        }
+        let Some(address) = self.upstream else { return };
         match TcpStream::connect_timeout(&address, DIAL_INTERVAL) {
             Ok(socket) => self.add(socket, Event::Dialled),
             Err(_) => self.next_dial = Some(Instant::now() + DIAL_INTERVAL),

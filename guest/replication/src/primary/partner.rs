@@ -149,7 +149,9 @@ impl Partner {
 
     /// The fallback for a guest that cannot be captured: the new backup replays it from the start.
     pub(super) fn offer_history(&mut self, cx: &mut Context) {
-        if let Some(history) = cx.history.as_ref().filter(|_| self.needs_state()) {
+        if let Some(history) = cx.history.as_ref()
+            && self.needs_state()
+        {
             let parts =
                 [WireFormat::<Leb128>::encoded(&cx.streams.turns).into(), history.clone().into()];
             self.transfer(cx, parts, true);

@@ -212,7 +212,9 @@ impl World {
             Ok(()) => {}
             Err(Exit::Killed) => self.kill(node, self.kills_cut_power),
             Err(Exit::Halted(fault)) => {
-                self.faults.extend(fault.filter(|_| now_ms >= disk.hangs_until_ms));
+                if now_ms >= disk.hangs_until_ms {
+                    self.faults.extend(fault);
+                }
                 disk.crash(&mut network.random);
                 self.processes.remove(&node);
                 network.remove(node, false);
