@@ -1,4 +1,4 @@
-"""Draws docs/internals/memory-ageing.svg from the samples of test_capacity.py."""
+"""Draws target/ageing.svg from the samples of test_capacity.py."""
 
 from bench import charts
 

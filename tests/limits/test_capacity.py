@@ -1,5 +1,5 @@
 """Services fill, fragment and replace their data on three capped nodes. The data must match the clients' models, no process may end by
-itself, and no node may use more than its memory. With `-s`, the tests print the figures of docs/internals/memory.md."""
+itself, and no node may use more than its memory. With `-s`, the tests print what each service holds."""
 
 import random
 import threading
