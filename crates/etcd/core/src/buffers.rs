@@ -96,7 +96,9 @@ impl Held {
 
     /// Changes the amount, even beyond the limit.
     pub fn resize(&mut self, bytes: usize) {
-        if let Some(Buffers(counts)) = self.buffers.as_ref().filter(|_| bytes != self.bytes) {
+        if let Some(Buffers(counts)) = &self.buffers
+            && bytes != self.bytes
+        {
             counts.used.fetch_add((bytes as u64).wrapping_sub(self.bytes as u64), Relaxed);
             self.bytes = bytes;
         }

@@ -194,8 +194,10 @@ pub fn unescape(text: &str) -> String {
 /// Parses a client id from metadata.
 pub fn parse_client_id(text: &str) -> Result<ClientId, Refusal> {
     let is_plain = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let id = u128::from_str_radix(text, 16).ok().filter(|_| is_plain);
-    id.map(ClientId).ok_or(Refusal::BadTag)
+    if !is_plain {
+        return Err(Refusal::BadTag);
+    }
+    u128::from_str_radix(text, 16).map(ClientId).map_err(|_| Refusal::BadTag)
 }
 
 /// Parses a client id and sequence number from metadata. Returns `None` if both are absent.

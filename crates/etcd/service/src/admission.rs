@@ -182,7 +182,9 @@ impl Admission {
     /// Records the success or failure of an `Authenticate` call. A failure is ignored if the client has a
     /// certificate, because the client may be logging in as one of etcd's own users.
     pub(super) fn note_login(&self, method: &str, message: Option<&Bytes>) {
-        let message = message.filter(|_| method == AUTHENTICATE);
+        if method != AUTHENTICATE {
+            return;
+        }
         let request = message.and_then(|message| decode_request(method, message.clone()));
         let Some(Ok(Request::Authenticate(request))) = request else { return };
         match self.users.by_password(&request.name, &request.password) {

@@ -78,7 +78,7 @@ pub(crate) async fn accept(
 async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool, lobby: Option<Lobby>) {
     let peer = accepted.peer;
     let Some((stream, _slot)) = accepted.into_stream().await else { return };
-    let name = stream.peer_certificate().filter(|_| names_users).and_then(common_name);
+    let name = if names_users { stream.peer_certificate().and_then(common_name) } else { None };
     let name = name.map(|name| CertifiedUser(name.into()));
     let progress = Progress::of(stream.socket());
     let Some(users) = &api.info.users else {

@@ -29,9 +29,12 @@ pub(super) fn refusal(outage: Outage) -> Refusal {
 
 /// The error message for the client. If the replica is parked, its `Unhealthy` error includes the reason.
 pub(super) fn explain(status: &Status) -> Cow<'_, str> {
-    let is_unhealthy = status.message == Refusal::Unhealthy.text();
-    match is_unhealthy.then(|| *lock(&OUTAGE)) {
-        Some(Some(outage @ Outage::Parked(_))) => format!("{}: {outage}", status.message).into(),
+    if status.message != Refusal::Unhealthy.text() {
+        return Cow::Borrowed(&status.message);
+    }
+    let outage = *lock(&OUTAGE);
+    match outage {
+        Some(outage @ Outage::Parked(_)) => format!("{}: {outage}", status.message).into(),
         _ => Cow::Borrowed(&status.message),
     }
 }

@@ -126,7 +126,7 @@ impl NodeService for Config {
     }
 
     fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
-        let port = own.port(PORT).and(published(own));
+        let port = if own.port(PORT).is_some() { published(own) } else { None };
         vec![(PORT, port.map(|address| ClientPort { address, tls: self.tls.is_some() }))]
     }
 

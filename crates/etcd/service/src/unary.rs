@@ -65,7 +65,7 @@ impl Api {
         }
         let reply = Reply::from(&*response);
         let is_large = reply.framed.len() > PIECE_BYTES;
-        Ok(Reply { place: place.filter(|_| is_large), ..reply })
+        Ok(Reply { place: if is_large { place } else { None }, ..reply })
     }
 
     /// Reserves memory for a request, waiting if necessary.

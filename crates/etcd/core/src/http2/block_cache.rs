@@ -42,11 +42,13 @@ impl BlockCache {
     /// Looks up a block's fields in the cache. An entry is used only if it was validated for the
     /// same role and the dynamic table has not changed since.
     pub(crate) fn find(&self, role: Role, packed: &[u8], changes: u64) -> Option<Arc<Fields>> {
+        if self.changes != changes {
+            return None;
+        }
         let same = |known: &&DecodedBlock| {
             known.role == role && known.packed[..known.length.into()] == *packed
         };
-        let found = self.blocks.iter().filter(|_| self.changes == changes).find(same);
-        found.map(|known| known.fields.clone())
+        self.blocks.iter().find(same).map(|known| known.fields.clone())
     }
 
     /// Caches a validated block. Do not call this for a block that changed the dynamic table.

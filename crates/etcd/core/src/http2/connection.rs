@@ -545,12 +545,12 @@ impl Connection {
         if head.stream == CONNECTION {
             return Err(protocol("a priority of no stream"));
         }
-        match payload.first_chunk::<5>().filter(|_| payload.len() == 5) {
-            None => self.refuse(head.stream, ErrorCode::FRAME_SIZE_ERROR),
-            Some(priority) if depends_on(priority, head.stream) => {
+        match <&[u8; 5]>::try_from(payload) {
+            Err(_) => self.refuse(head.stream, ErrorCode::FRAME_SIZE_ERROR),
+            Ok(priority) if depends_on(priority, head.stream) => {
                 self.refuse(head.stream, ErrorCode::PROTOCOL_ERROR)
             }
-            Some(_) => Ok(()),
+            Ok(_) => Ok(()),
         }
     }
 

@@ -38,9 +38,10 @@ pub(crate) fn are_trailers(fields: &Fields) -> bool {
 /// Parses `content-length`, if present.
 pub(crate) fn content_length(fields: &Fields) -> Result<Option<u64>, ()> {
     let Some(text) = fields.get("content-length") else { return Ok(None) };
-    let digits = text.iter().all(u8::is_ascii_digit);
-    let number =
-        std::str::from_utf8(text).ok().filter(|_| digits).and_then(|text| text.parse().ok());
+    if !text.iter().all(u8::is_ascii_digit) {
+        return Err(());
+    }
+    let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     number.map(Some).ok_or(())
 }
 

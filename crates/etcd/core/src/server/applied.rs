@@ -37,7 +37,9 @@ impl Server {
                     self.answer_load(id, Some(reply), step);
                 }
                 Event::Probed(receiver) => {
-                    if let Some(probe) = id.filter(|_| *receiver == self.numbering.id) {
+                    if let Some(probe) = id
+                        && *receiver == self.numbering.id
+                    {
                         self.probe_applied(probe, step);
                     }
                 }

@@ -218,7 +218,7 @@ impl Server {
                     id,
                     ttl,
                     granted_ttl: granted,
-                    keys: attached.filter(|_| keys).collect(),
+                    keys: if keys { attached.collect() } else { Vec::new() },
                 };
                 step.answer(call, Ok(Response::LeaseTimeToLive(response)));
             }

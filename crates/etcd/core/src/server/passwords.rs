@@ -92,8 +92,10 @@ impl Passwords {
         auth_revision: u64,
     ) -> Option<pb::AuthenticateRequest> {
         let (asked, _) = self.issuing.get(&call)?;
-        let is_overtaken = asked.auth_revision != auth_revision;
-        is_overtaken.then(|| self.issuing.remove(&call)).flatten().map(|(asked, _)| asked.request)
+        if asked.auth_revision == auth_revision {
+            return None;
+        }
+        self.issuing.remove(&call).map(|(asked, _)| asked.request)
     }
 
     /// Removes expired tokens. Also returns the calls that timed out while a password was being

@@ -187,11 +187,12 @@ impl Server {
         if !self.leads() {
             return;
         }
-        let Some(expiry_term) =
-            self.clock.expiry_term.filter(|_| step.store.expiry_term() == self.term)
-        else {
-            self.propose_own(Body::TakeOverExpiry(self.term), step.out);
-            return;
+        let expiry_term = match self.clock.expiry_term {
+            Some(term) if step.store.expiry_term() == self.term => term,
+            _ => {
+                self.propose_own(Body::TakeOverExpiry(self.term), step.out);
+                return;
+            }
         };
         let expired = self.clock.leases.expired(self.clock.steady).into_iter();
         for lease in expired.filter(|lease| !step.store.is_lease_fenced(*lease)) {

@@ -126,7 +126,9 @@ impl Pages {
     }
 
     pub(super) fn store(&mut self, PageBuilder { number, data, records }: PageBuilder) {
-        if let Some(archive) = self.archive.as_ref().filter(|_| !records.is_empty()) {
+        if let Some(archive) = &self.archive
+            && !records.is_empty()
+        {
             let page = archive.store(data.into());
             let live = records.len();
             self.stored.insert(number, StoredPage { page, records: records.into(), live });

@@ -327,7 +327,10 @@ impl Auth {
     /// The work, in keys, of one permission check for a caller. It is part of a command's cost, so
     /// it must never change.
     pub(super) fn check_work(&self, caller: Option<&Caller>) -> u64 {
-        let user = caller.filter(|_| self.enabled).and_then(|it| self.users.get(&it.user));
+        if !self.enabled {
+            return 0;
+        }
+        let user = caller.and_then(|it| self.users.get(&it.user));
         let Some(user) = user.filter(|user| !user.roles.contains(ROOT)) else { return 0 };
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
         roles.map(|permissions| 1 + permissions.len() as u64 / 4).sum()

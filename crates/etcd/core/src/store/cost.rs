@@ -99,7 +99,7 @@ impl Store {
             || history.versions * VERSION_BYTES > limits.data_memory_bytes / 32;
         let is_urgent = self.exceeds(88, limits, 0, 0);
         let revision = if is_urgent { self.revision() } else { self.mvcc.first_quarter_end() };
-        Some(revision).filter(|it| helps && *it > self.compacted())
+        if helps && revision > self.compacted() { Some(revision) } else { None }
     }
 
     /// Estimates the memory of the duplicate table.
@@ -284,7 +284,7 @@ impl<'a> Cost<'a> {
     fn put(&mut self, put: &pb::PutRequest) -> Result<usize, Refusal> {
         let mvcc = &self.store.mvcc;
         let uses_old = put.prev_kv || put.ignore_value || self.puts.len() >= FEW_PUTS;
-        let old = uses_old.then(|| mvcc.newest(&put.key)).flatten();
+        let old = if uses_old { mvcc.newest(&put.key) } else { None };
         let old = old.map_or(0, |id| mvcc.versions.size(id));
         let bytes = put.key.len() + if put.ignore_value { old } else { put.value.len() };
         self.add_work(WRITE_WORK + (bytes + old) as u64 / BYTES_PER_WORK)?;
@@ -412,9 +412,10 @@ impl<'a> Cost<'a> {
     fn count(&mut self, keys: KeyRange<'_>, revision: Option<Revision>) -> Checked {
         self.add_work(WRITE_WORK)?;
         let mvcc = &self.store.mvcc;
-        let Some(revision) = revision.filter(|_| keys.end != RangeEnd::Single) else {
+        let Some(revision) = revision else { return Ok(()) };
+        if keys.end == RangeEnd::Single {
             return Ok(());
-        };
+        }
         let changes = (mvcc.written_since(revision.next()).len() + self.puts.len()) as u64;
         if changes <= mvcc.count(keys, None) {
             return self.add_work(changes);

@@ -5,8 +5,8 @@
 //! `create_revision` and `version`. An import ends with a compaction, because a watch that resumes
 //! at one of the source's revisions would otherwise miss deletions.
 //!
-//! Until the import ends, clients cannot use its leases, and they do not expire. This also applies to a
-//! lease that is attached to keys outside the imported prefix as well.
+//! Until the import ends, clients cannot use its leases, and they do not expire. This includes a lease
+//! that is also attached to keys outside the imported prefix.
 
 use std::ops::{Bound, ControlFlow};
 

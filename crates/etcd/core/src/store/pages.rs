@@ -82,7 +82,11 @@ impl Store {
         let work = self.unfinished.as_ref().map(|it| &it.0.work);
         let is_ending = matches!(work, Some(Work::EndLease { lease: it, .. }) if *it == lease);
         let has_ended = lease != LeaseId::NONE && (is_replaced || is_ending);
-        let ttl = self.lease(lease).map(|it| it.ttl).or(has_ended.then_some(LEASE_TTL_MIN));
+        let ttl = match self.lease(lease) {
+            Some(found) => Some(found.ttl),
+            None if has_ended => Some(LEASE_TTL_MIN),
+            None => None,
+        };
         Item { key_bytes: encoded.key_bytes, data: encoded.data.into_owned().into(), ttl }
     }
 

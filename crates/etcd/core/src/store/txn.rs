@@ -211,11 +211,11 @@ impl<'a> Transaction<'a> {
 
     fn perform_put(&mut self, put: &pb::PutRequest) -> pb::PutResponse {
         let uses_old = put.prev_kv || put.ignore_value || put.ignore_lease;
-        let before = uses_old.then(|| self.mvcc.newest(&put.key)).flatten();
-        let prev_kv = before.filter(|_| put.prev_kv).map(|id| self.mvcc.key_value(id));
+        let before = if uses_old { self.mvcc.newest(&put.key) } else { None };
+        let prev_kv = if put.prev_kv { before.map(|id| self.mvcc.key_value(id)) } else { None };
         let old = before.map(|id| self.mvcc.get(id));
         let old_value =
-            old.filter(|_| put.ignore_value).map(|old| Bytes::copy_from_slice(old.value));
+            if put.ignore_value { old.map(|old| Bytes::copy_from_slice(old.value)) } else { None };
         let value = old_value.as_ref().unwrap_or(&put.value);
         let lease = match put.ignore_lease {
             true => old.map_or(LeaseId::NONE, |old| old.lease),

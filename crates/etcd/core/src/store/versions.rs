@@ -372,7 +372,10 @@ impl Versions {
         revision: Revision,
         first: usize,
     ) -> impl ExactSizeIterator<Item = Option<&[u8]>> {
-        let chains = self.chains.get(first..).filter(|_| self.chains() > 0).unwrap_or_default();
+        let chains = match self.chains.get(first..) {
+            Some(chains) if self.chains() > 0 => chains,
+            _ => &[],
+        };
         chains.iter().map(move |Chain { newest, older }| {
             let successors = std::iter::once(newest).chain(older.iter().rev());
             let pairs = older.iter().rev().zip(successors);

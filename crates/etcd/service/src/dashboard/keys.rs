@@ -96,7 +96,7 @@ fn read(store: &Store, request: &RangeRequest, at: ReadContext) -> Value {
         Ok(found) => found,
         Err(refusal) => return json!({ "error": refusal.to_string() }),
     };
-    let last = found.kvs.last().filter(|_| found.more);
+    let last = if found.more { found.kvs.last() } else { None };
     // The next page starts at the smallest possible key after the last key on this page.
     let next = last.map(|last| CURSOR.encode([&last.key[..], b"\0"].concat()));
     json!({

@@ -68,7 +68,10 @@ impl Server {
     /// Ends the streams that watch keys of an unfinished import. Clients reconnect after a stream ends,
     /// whereas they would not retry a cancelled watch.
     pub(in crate::server) fn end_fenced_watches(&mut self, step: &mut Step<'_>) {
-        let streams = self.watch_registry.streams.iter().filter(|_| step.store.fence().is_some());
+        if step.store.fence().is_none() {
+            return;
+        }
+        let streams = self.watch_registry.streams.iter();
         let is_fenced = |watch: &Watch| step.store.is_fenced(watch.keys());
         let fenced = streams.filter(|(_, stream)| stream.watches.values().any(is_fenced));
         for stream in fenced.map(|(id, _)| *id).collect::<Vec<_>>() {

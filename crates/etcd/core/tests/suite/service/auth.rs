@@ -29,7 +29,7 @@ impl Fixture {
                     let secret =
                         std::array::from_fn(|at| *caller.user.as_bytes().get(at).unwrap_or(&7));
                     let token =
-                        right.then_some(NewToken::Secret(secret)).ok_or(Refusal::AuthFailed);
+                        if right { Ok(NewToken::Secret(secret)) } else { Err(Refusal::AuthFailed) };
                     self.submit(ClientRequest::PasswordChecked { call, token });
                 }
                 other => self.replies.push(other),
