@@ -313,8 +313,10 @@ impl NewConnection {
                 switch.changed.notified().await;
             }
             let needs_room = large.is_none() || buffer.len() == buffer.capacity();
-            let awaited = Framer::awaited_bytes(&buffer).filter(|_| needs_room);
-            if let Some(bytes) = awaited.filter(|bytes| *bytes > LARGE_PACKET_BYTES) {
+            if needs_room
+                && let Some(bytes) = Framer::awaited_bytes(&buffer)
+                && bytes > LARGE_PACKET_BYTES
+            {
                 if self.user.as_ref().is_some_and(|visitor| visitor.is_anonymous())
                     || !Box::pin(self.make_room(bytes, &mut buffer, &mut large)).await
                 {

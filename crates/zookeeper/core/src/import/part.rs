@@ -27,7 +27,7 @@ impl ImportedTree {
         let [from, to] = [from, to].map(|top| top.trim_end_matches('/'));
         let item = |(path, znode): (&String, _)| {
             let moved = format!("{to}{}", &path.trim_end_matches('/')[from.len()..]);
-            encode_item(moved.as_str().max("/"), znode)
+            encode_item(if moved.is_empty() { "/" } else { &moved }, znode)
         };
         self.znodes.iter().map(item).collect()
     }

@@ -120,7 +120,7 @@ impl Server {
             Body::CreateSession { .. } => {
                 let fits = tree.sessions().len() as u64 + in_flight.sessions < limits.sessions;
                 let charge = Charge { new_sessions: 1, ..Charge::default() };
-                fits.then_some(charge).ok_or(Limit::Sessions)
+                if fits { Ok(charge) } else { Err(Limit::Sessions) }
             }
             // If a request to close a session is refused, the connection is closed and the session expires
             // later.
@@ -153,10 +153,8 @@ impl Server {
                 let used = tree.occupied_bytes() + in_flight.bytes;
                 let charge =
                     Charge { cost: Cost { bytes, ..Cost::default() }, ..Charge::default() };
-                step.action
-                    .has_room(bytes, used, limits.data_bytes)
-                    .then_some(charge)
-                    .ok_or(Limit::Data)
+                let fits = step.action.has_room(bytes, used, limits.data_bytes);
+                if fits { Ok(charge) } else { Err(Limit::Data) }
             }
             Body::Attach { .. } | Body::Reap { .. } | Body::Publish { .. } | Body::JumpZxid => {
                 Ok(Charge::default())

@@ -384,8 +384,10 @@ impl Connection {
     /// Withdraws a write and frees its sequence number. This is possible only if no other server
     /// has seen the write and no other request is queued.
     pub(super) fn take_back(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
-        let alone = self.waiting.len() == 1 && !self.is_probing();
-        let Some(Waiting::Write(write)) = self.waiting.front().filter(|_| alone) else {
+        if self.waiting.len() != 1 || self.is_probing() {
+            return None;
+        }
+        let Some(Waiting::Write(write)) = self.waiting.front() else {
             return None;
         };
         if write.again || write.proposal.id() != id {

@@ -339,14 +339,15 @@ impl Server {
                 return Err(ErrorCode::Marshalling);
             }
             Request::CheckWatches { path, kind } => {
-                self.watches
-                    .has(connection, path, *kind)
-                    .then_some(())
-                    .ok_or(ErrorCode::NoWatcher)?;
+                if !self.watches.has(connection, path, *kind) {
+                    return Err(ErrorCode::NoWatcher);
+                }
             }
             Request::RemoveWatches { path, kind } => {
                 let removed = self.watches.remove(connection, path, *kind);
-                removed.then_some(()).ok_or(ErrorCode::NoWatcher)?;
+                if !removed {
+                    return Err(ErrorCode::NoWatcher);
+                }
             }
             Request::SetWatches(_) => {}
             Request::BadMulti | Request::Malformed => return Err(ErrorCode::Marshalling),

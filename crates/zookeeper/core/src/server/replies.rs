@@ -96,10 +96,13 @@ impl Server {
 
     /// The limit that has been reached, if any.
     pub(super) fn exhausted(&self) -> Option<Limit> {
-        let exceeds_work_limit = self.replies.ns > self.config.limits.work_ns();
-        self.unread_exceeds(1)
-            .then_some(Limit::Replies)
-            .or(exceeds_work_limit.then_some(Limit::Work))
+        if self.unread_exceeds(1) {
+            Some(Limit::Replies)
+        } else if self.replies.ns > self.config.limits.work_ns() {
+            Some(Limit::Work)
+        } else {
+            None
+        }
     }
 
     /// Sends a packet. A client that stops reading is disconnected when its backlog exceeds the limit.
@@ -116,7 +119,9 @@ impl Server {
             return self.close(connection, step);
         }
         let behind = known.asked_about.map_or(0, |asked| known.unread_bytes - asked) + bytes.len();
-        if let Some(limit) = exhausted.filter(|_| behind > 4 * SMALL) {
+        if let Some(limit) = exhausted
+            && behind > 4 * SMALL
+        {
             self.count_refusal(limit);
             return self.close(connection, step);
         }

@@ -269,10 +269,13 @@ impl Server {
             _ => None,
         };
         let held: usize = self.identities(connection).iter().map(|known| known.id.len()).sum();
-        let Some(identity) = proven.filter(|_| held + data.len() <= IDENTITY_BYTES_MAX) else {
-            self.statistics.auth_failed += 1;
-            self.reply_error(connection, header, ErrorCode::AuthFailed, step);
-            return self.close(connection, step);
+        let identity = match proven {
+            Some(identity) if held + data.len() <= IDENTITY_BYTES_MAX => identity,
+            _ => {
+                self.statistics.auth_failed += 1;
+                self.reply_error(connection, header, ErrorCode::AuthFailed, step);
+                return self.close(connection, step);
+            }
         };
         let is_super = identity.is_some()
             && identity.as_ref().map(|known| &known.id) == self.config.super_digest.as_ref();

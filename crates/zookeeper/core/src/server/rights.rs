@@ -204,7 +204,8 @@ impl Server {
     ) {
         let rights = self.rights(connection);
         let harmless = rights.and_then(|rights| rights.harmless_error(request, step.tree));
-        if let Some(what) = rights.filter(|_| harmless.is_none()).and_then(|it| it.explain(request))
+        if harmless.is_none()
+            && let Some(what) = rights.and_then(|it| it.explain(request))
         {
             step.reply(ClientReply::Refused { connection, what: Box::new(what) });
         }

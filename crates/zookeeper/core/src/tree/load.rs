@@ -172,8 +172,10 @@ impl Loader<'_> {
 
     /// Checks that a znode can be created, and returns its parent.
     fn check_new<'p>(&self, path: &'p str, data: Option<&[u8]>) -> Result<&'p str, String> {
-        let parent = path::parent(path).filter(|_| self.tree.nodes.find(path).is_none());
-        let parent = parent.ok_or_else(|| format!("{path} exists"))?;
+        let parent = match path::parent(path) {
+            Some(parent) if self.tree.nodes.find(path).is_none() => parent,
+            _ => return Err(format!("{path} exists")),
+        };
         match self.tree.nodes.get(parent).map(|node| node.kind()) {
             None => return Err(format!("{parent} does not exist")),
             Some(Kind::Ephemeral(_)) => return Err(format!("{parent} is ephemeral")),
@@ -183,8 +185,10 @@ impl Loader<'_> {
     }
 
     fn check_zxids(&self, path: &str, stat: &Stat) -> Result<(), String> {
-        let is_past = stat.czxid.max(stat.mzxid).max(stat.pzxid) <= self.at.zxid;
-        is_past.then_some(()).ok_or_else(|| format!("{path} has a zxid above that of its source"))
+        if stat.czxid.max(stat.mzxid).max(stat.pzxid) > self.at.zxid {
+            return Err(format!("{path} has a zxid above that of its source"));
+        }
+        Ok(())
     }
 
     /// Adds a znode with its own Stat, and returns its parent.
@@ -228,7 +232,9 @@ impl Destination for Loader<'_> {
     fn begin(&mut self, root: &str, above: u64) -> Result<bool, String> {
         check_path(root)?;
         let is_missing = self.tree.nodes.find(root).is_none();
-        is_missing.then(|| self.check_new(root, None)).transpose()?;
+        if is_missing {
+            self.check_new(root, None)?;
+        }
         self.raise_zxid(above)?;
         if is_missing {
             let acl = AclList::from([AclEntry { perms: perms::ALL, identity: anyone() }]);
@@ -242,9 +248,9 @@ impl Destination for Loader<'_> {
     fn add(&mut self, root: &str, items: &[Bytes]) -> Result<(), String> {
         items.iter().try_for_each(|item| {
             let (path, znode) = read_item(item)?;
-            is_below(path, root)
-                .then_some(())
-                .ok_or_else(|| format!("{path} is outside {root}"))?;
+            if !is_below(path, root) {
+                return Err(format!("{path} is outside {root}"));
+            }
             self.check_zxids(path, &znode.stat)?;
             self.insert(path, &znode).map(drop)
         })

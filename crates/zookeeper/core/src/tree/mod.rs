@@ -357,8 +357,10 @@ impl StateMachine for Tree {
             }
             self.unfinished = Some(Unfinished { outcome, digest });
         }
-        let is_done = self.continue_session_end(events);
-        self.unfinished.take_if(|_| is_done).map(|it| it.outcome)
+        if !self.continue_session_end(events) {
+            return None;
+        }
+        self.unfinished.take().map(|it| it.outcome)
     }
 
     fn digest(&self) -> u64 {

@@ -39,7 +39,7 @@ impl Tree {
         let mut page = Page { position: self.last_zxid.0 as u64, ..Page::default() };
         let mut cost = 0;
         for path in [root, &format!("{}{root}", quota::ROOT)].into_iter().skip(at.top.into()) {
-            let top = self.nodes.find(path).filter(|_| path != "/zookeeper");
+            let top = if path == "/zookeeper" { None } else { self.nodes.find(path) };
             let mut next = match at.next.take().map(|it| self.nodes.find(&it)) {
                 Some(None) => return changed(),
                 Some(found) => found,

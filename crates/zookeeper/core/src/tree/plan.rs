@@ -67,9 +67,11 @@ fn validate(path: &str) -> Result<(), ErrorCode> {
 /// Returns the part of the path before the last slash. The result does not have to be validated,
 /// because a malformed parent path is never found in the tree.
 fn parent_of(path: &str) -> Result<&str, ErrorCode> {
-    let nul = path.contains('\0');
-    let parent = path.rsplit_once('/').filter(|_| !nul).map(|(parent, _)| parent);
-    parent.map(|p| if p.is_empty() { "/" } else { p }).ok_or(ErrorCode::BadArguments)
+    if path.contains('\0') {
+        return Err(ErrorCode::BadArguments);
+    }
+    let (parent, _) = path.rsplit_once('/').ok_or(ErrorCode::BadArguments)?;
+    Ok(if parent.is_empty() { "/" } else { parent })
 }
 
 /// Increments a version, skipping -1 because it means "any" (ZOOKEEPER-4743).

@@ -92,7 +92,10 @@ pub(super) fn describes_quota(path: &str) -> bool {
 fn value(data: &[u8], key: &str) -> i64 {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let mut pairs = text.split([',', ';']).map(|pair| pair.split('='));
-    let found = pairs.find_map(|mut pair| pair.next().filter(|k| k.trim() == key).and(pair.next()));
+    let found = pairs.find_map(|mut pair| {
+        let name = pair.next()?;
+        if name.trim() == key { pair.next() } else { None }
+    });
     found.and_then(|value| value.trim().parse().ok()).unwrap_or(-1)
 }
 

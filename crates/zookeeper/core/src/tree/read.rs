@@ -73,7 +73,9 @@ impl<'t> Znode<'t> {
             "/" => format!("/{name}"),
             path => format!("{path}/{name}"),
         };
-        tree.nodes.get(&child).filter(|_| !name.contains('/'))?;
+        if name.contains('/') || tree.nodes.get(&child).is_none() {
+            return None;
+        }
         let older = tree.nodes.older_siblings(tree.slot(&child));
         Some(older.map(|child| crate::path::name(child.path())))
     }

@@ -81,9 +81,11 @@ impl Tree {
         czxid: Zxid,
         events: &mut Vec<Event>,
     ) -> bool {
-        let may_go = self.nodes.get(path).filter(|_| !self.is_fenced(path)).is_some_and(|node| {
-            node.czxid == czxid && (is_spent(node) || due(node).is_some_and(|due| due < at.unix_ms))
-        });
+        let may_go = !self.is_fenced(path)
+            && self.nodes.get(path).is_some_and(|node| {
+                node.czxid == czxid
+                    && (is_spent(node) || due(node).is_some_and(|due| due < at.unix_ms))
+            });
         if may_go {
             self.perform_delete(at, path, events);
         }

@@ -166,7 +166,8 @@ fn decode_node(input: &mut WireReader<'_>) -> Result<Option<Node>, Malformed> {
     }
     let path = input.str()?;
     let has_data = input.bool()?;
-    let data = Some(input.bytes()?).filter(|_| has_data);
+    let bytes = input.bytes()?;
+    let data = if has_data { Some(bytes) } else { None };
     let acl = AclId(input.u32()?);
     let kind = match (input.u8()?, input.u64()?) {
         (0, _) => Kind::Persistent,
