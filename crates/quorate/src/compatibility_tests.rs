@@ -65,7 +65,9 @@ fn add(found: &mut BTreeSet<String>, verb: &str, command: &Command) {
 }
 
 fn add_argument(found: &mut BTreeSet<String>, name: &str, arg: &Arg) {
-    let words = arg.get_possible_values().into_iter().filter(|_| arg.get_action().takes_values());
-    found.extend(words.map(|word| format!("{name}={}", word.get_name())));
+    if arg.get_action().takes_values() {
+        let words = arg.get_possible_values().into_iter();
+        found.extend(words.map(|word| format!("{name}={}", word.get_name())));
+    }
     found.insert(name.to_owned());
 }

@@ -82,7 +82,9 @@ fn supervise(command: u32, signals: &sigset_t) -> ExitCode {
             (libc::sigwaitinfo(signals, &raw mut info), info.si_code)
         };
         // A terminal sends Ctrl-C to both processes, and the command must get it only once.
-        if let Some(signal) = Signal::from_named_raw(signal).filter(|_| origin == libc::SI_USER) {
+        if origin == libc::SI_USER
+            && let Some(signal) = Signal::from_named_raw(signal)
+        {
             send(command, signal);
         }
     }

@@ -56,10 +56,10 @@ impl Client {
                 .map(|(_, value)| value)
                 .next()
         };
-        let body = match field("content-length").filter(|_| has_body) {
-            Some(length) => self.bytes(length.parse().unwrap()),
-            None if field("transfer-encoding").is_some() => self.piece(),
-            None => String::new(),
+        let body = match field("content-length") {
+            Some(length) if has_body => self.bytes(length.parse().unwrap()),
+            _ if field("transfer-encoding").is_some() => self.piece(),
+            _ => String::new(),
         };
         Answer { code, head, body }
     }
