@@ -20,7 +20,7 @@ pub const RECORD_BYTES_MAX: u32 = CHUNK_BYTES_MAX / 4;
 pub struct Config {
     /// The node's failure domain. Each chunk is spread over two racks where possible.
     pub rack: String,
-    /// What warnings call each disk. A disk without a name is called by its position.
+    /// The name of each disk in warnings. A disk without a name is identified by its position.
     pub disk_names: Vec<String>,
     /// The size at which a chunk is closed, at most [`CHUNK_BYTES_MAX`].
     pub chunk_bytes: u32,
@@ -65,23 +65,25 @@ pub struct Config {
     /// The rate at which one chunkserver receives chunks that only even out disk usage, in bytes per
     /// second. With 0, no chunks are moved for that reason. The leader's value applies.
     pub balance_rate: u64,
-    /// The cluster's level.
+    /// The cluster level, which says which formats all nodes can read.
     pub level: u32,
-    /// Which chunks become stripes. Without it, the namespace's default applies.
+    /// The erasure coding setting. If it is `None`, the namespace's default applies.
     pub coding: Option<Coding>,
-    /// A chunk is coded at this age, and a new layout applies once it has been the right one for this long.
+    /// The age at which a chunk is erasure-coded. After the target layout has changed, conversions also wait
+    /// this long.
     pub code_after: Duration,
-    /// Shorter chunks are not coded, because the fragments' headers would take what coding saves.
+    /// Shorter chunks are not erasure-coded, because the fragments' headers would cancel out the savings.
     pub coded_bytes_min: u32,
-    /// The time within which deleted bytes leave the disks.
+    /// The deadline for physically erasing deleted data from the disks.
     pub erase_within: Duration,
     /// The time within which a chunkserver verifies all its chunks.
     pub scrub_period: Duration,
-    /// A fixed rate for that, in bytes per second, instead of the one that the period requires.
+    /// A fixed scrub rate in bytes per second. It overrides the rate that `scrub_period` requires.
     pub scrub_rate: Option<u64>,
-    /// A fixed pause between two passes, instead of the rest of the period.
+    /// A fixed pause between two scrub passes. By default, the scrub pauses for the rest of the period.
     pub scrub_pause: Option<Duration>,
-    /// The masters examine chunks again in blocks of this many ids, if one of them has changed.
+    /// The sweep groups chunks into blocks of this many ids. If one chunk changes, its whole block is
+    /// examined again.
     pub sweep_block_ids: u64,
     /// A data connection is closed after it has carried nothing for this long.
     pub idle_after: Duration,
@@ -105,7 +107,7 @@ pub struct Tuning {
 }
 
 impl Config {
-    /// Takes up new values.
+    /// Applies new values to the tunable settings.
     pub fn tune(&mut self, tuning: Tuning) {
         self.min_replicas = tuning.min_replicas;
         self.dead_after = tuning.dead_after;
@@ -137,7 +139,7 @@ impl Config {
         }
     }
 
-    /// Whether all nodes know stripes, moves of many extents and notes of dead bytes.
+    /// Whether all nodes support stripes, moving many extents in one command, and the tracking of dead bytes.
     pub(crate) fn has_level_15(&self) -> bool {
         Feature::SixthRelease.is_on(self.level)
     }

@@ -16,13 +16,13 @@ use crate::topology::Topology;
 /// Messages to a node are dropped once this many bytes are queued for it.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
-/// With more outgoing connections than this, one counts as idle after a tenth of a heartbeat.
+/// With more outgoing connections than this, the idle timeout drops to a tenth of the heartbeat interval.
 const WRITERS_MAX: usize = 32;
 
 struct Outgoing<W> {
     writer: W,
     used: Time,
-    /// Whether the last message was a goodbye, so that the connection's end is no failure.
+    /// Whether the last message was a `Goodbye`. If so, the closing of the connection is not a failure.
     is_ending: bool,
 }
 
@@ -33,7 +33,8 @@ pub(crate) struct Connections<I: DataIo> {
     /// Each incoming connection, with the time of its last message.
     readers: BTreeMap<NodeId, (I::Reader, Option<Time>)>,
     writers: BTreeMap<NodeId, Outgoing<I::Writer>>,
-    /// The end of the pause after a failed connection, or `None` until a round starts the pause.
+    /// When the reconnect backoff for each failed connection ends, or `None` until a round starts the
+    /// backoff.
     pauses: BTreeMap<NodeId, Option<Time>>,
     scanned: Time,
 }
@@ -88,7 +89,8 @@ impl<I: DataIo> Connections<I> {
         has_failed
     }
 
-    /// Starts the pause if a connection has just failed, and returns what is left of it.
+    /// Starts the reconnect backoff if the connection to `node` has just failed, and returns the remaining
+    /// delay.
     pub(crate) fn pause(&mut self, now: Time, node: NodeId) -> Duration {
         let end = self.pauses.get_mut(&node).map(|end| *end.get_or_insert(now + REDIAL_PAUSE));
         end.map_or(Duration::ZERO, |end| end.since(now))
@@ -111,7 +113,8 @@ impl<I: DataIo> Connections<I> {
         true
     }
 
-    /// Opens a connection and ends it, which starts the data path of the other node.
+    /// Connects to `node` and sends only a `Goodbye`. The incoming connection makes that node start its data
+    /// path.
     pub(crate) fn greet(&mut self, now: Time, node: NodeId, io: &mut I) {
         if !self.writers.contains_key(&node) {
             self.send(now, node, goodbye(), io);
@@ -122,7 +125,8 @@ impl<I: DataIo> Connections<I> {
         self.writers.len() > WRITERS_MAX
     }
 
-    /// The time of the next scan. A node that is not crowded scans along with its heartbeats.
+    /// The time of the next scan for idle connections. A node with at most `WRITERS_MAX` outgoing connections
+    /// needs no timer, because it scans when it wakes for its heartbeats.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.is_crowded().then_some(self.scanned + self.tick)
     }
@@ -134,7 +138,8 @@ impl<I: DataIo> Connections<I> {
         }
         self.scanned = now;
         self.pauses.retain(|_, end| end.is_none_or(|end| now < end));
-        // The other node has vanished, or it would have said goodbye.
+        // A live peer sends `Goodbye` on an idle connection, so a peer that stays silent for this long is
+        // gone.
         self.readers.retain(|_, (_, heard)| now < *heard.get_or_insert(now) + self.idle_after * 3);
         let idle_after = if self.is_crowded() { self.tick } else { self.idle_after };
         self.writers.retain(|_, it| !it.is_ending || now < it.used + self.idle_after);

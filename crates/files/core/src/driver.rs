@@ -69,7 +69,7 @@ pub struct DataDriver<I: DataIo> {
     remote: RemoteMaster,
     /// The nodes that receive reports.
     masters: Vec<NodeId>,
-    /// The learners whose data path has yet to be started.
+    /// The learners that this node must still connect to, so that they start their data path.
     ungreeted: Vec<NodeId>,
     from_voters: Vec<(NodeId, FromVoter)>,
 }
@@ -131,7 +131,7 @@ impl<I: DataIo> DataDriver<I> {
         self.remote.leader
     }
 
-    /// On a worker, the voters' explanation while their group is parked.
+    /// On a worker, the explanation that the voters send while their Raft group is parked.
     pub fn parked(&self) -> Option<&str> {
         self.remote.parked.as_ref().map(|(explanation, _)| explanation.as_str())
     }
@@ -174,7 +174,7 @@ impl<I: DataIo> DataDriver<I> {
         self.requests.push(request(self.last_id));
     }
 
-    /// Passes a reply to whoever waits for it.
+    /// Delivers a reply from the master to the caller or component that sent the request.
     pub fn master_replied(&mut self, reply: Reply, io: &mut I) {
         if let Reply::Data(message) = reply {
             self.input(Input::Master(message));
@@ -273,9 +273,9 @@ impl<I: DataIo> DataDriver<I> {
             .min()
     }
 
-    /// Passes the queued inputs to the node before it is woken, so that they share messages and
-    /// syncs. Then sends all requests to the master in one batch. Inputs that arise during the round
-    /// wait for the next one, so that the sockets get their turn.
+    /// Passes the queued inputs to the node before it is woken, so that they share messages and syncs. Then
+    /// sends all requests to the master in one batch. Inputs that arise during the round wait for the next
+    /// one, so that socket I/O is not starved.
     pub fn round(&mut self, now: Time, io: &mut I) {
         for (voter, FromVoter(message)) in std::mem::take(&mut self.from_voters) {
             self.receive_from_voter(now, voter, message, io);
@@ -325,7 +325,7 @@ impl<I: DataIo> DataDriver<I> {
         }
     }
 
-    /// Takes the requests that this node has no master for, and sends them to the voters.
+    /// Removes the queued requests that no local master can handle, and sends them to the voters.
     fn ask_voters(&mut self, now: Time, io: &mut I) {
         let is_passive = self.topology().is_passive(self.node.id());
         if self.is_worker || is_passive {

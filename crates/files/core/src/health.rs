@@ -27,39 +27,39 @@ pub struct Health {
     pub space: Option<SpaceHealth>,
 }
 
-/// The work that saves or evens out space.
+/// The status of erasure coding, rebalancing and the erasure of deleted data.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SpaceHealth {
-    /// The setting that applies.
+    /// The erasure coding setting in effect.
     pub coding: Coding,
     /// The layout for the replication factor 3, or `None` for copies.
     pub layout: Option<Layout>,
-    /// What that would be if all hosts were in one rack.
+    /// The layout that would be used if all hosts were in one rack.
     pub layout_without_racks: Option<Layout>,
     /// The result of the latest pass over all chunks.
     pub census: CodingCensus,
-    /// What holds the backlog of coding up.
+    /// The reason why the coding backlog is not being processed.
     pub obstacle: Option<Obstacle>,
-    /// The estimated time until that backlog is gone.
+    /// The estimated time until the coding backlog is empty.
     pub coding_left_ms: Option<u64>,
     /// The bytes that must move to even out the disks.
     pub rebalance_bytes: u64,
-    /// The estimated time for that.
+    /// The estimated time until rebalancing finishes.
     pub rebalance_left_ms: Option<u64>,
     /// The age of the oldest deleted bytes that share a chunk with live ones.
     pub unerased_ms: Option<u64>,
-    /// The first of the chunks in which those are past their deadline.
+    /// The first few chunks whose deleted bytes have missed the erasure deadline.
     pub overdue: Vec<ChunkId>,
-    /// The servers that have been away for so long that they may hold such bytes.
+    /// The servers that have been unreachable for so long that they may hold deleted bytes past the deadline.
     pub absent: Vec<NodeId>,
 }
 
-/// Why chunks that differ from their layout are not converted.
+/// Why chunks are not being converted to their target layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Obstacle {
-    /// The layout is new, and applies after this many milliseconds.
+    /// The target layout has changed recently. Conversions start after this many milliseconds.
     NewLayout(u64),
-    /// A voter is away or behind, and so the old forms could not be deleted.
+    /// A voter is down or lagging, so the old replicas could not be deleted after a conversion.
     Voter,
     /// Too few servers are up and have room, or too many of them share a rack.
     Servers,
@@ -72,13 +72,14 @@ pub enum Obstacle {
 pub struct CodingCensus {
     /// The chunks that are stripes.
     pub stripes: u64,
-    /// The chunks that differ from their layout.
+    /// The number of chunks that are not in their target layout.
     pub backlog: u64,
-    /// Their total size.
+    /// The total size of the chunks in the backlog.
     pub backlog_bytes: u64,
-    /// Those of them that will take more space than now.
+    /// The number of chunks in the backlog that will take more space after their conversion.
     pub growing: u64,
-    /// The space that the others will free. While coding is off, the space that it would free.
+    /// The space that converting the rest of the backlog will free. While coding is off, this is the space
+    /// that turning it on would free.
     pub savings_bytes: u64,
     /// The total size of the chunks that are too short to be coded.
     pub tiny_bytes: u64,
@@ -93,7 +94,8 @@ pub struct Census {
     pub chunks: u64,
     /// The total size of all chunks, not counting replication.
     pub bytes: u64,
-    /// Chunks that can lose fewer live servers than their replication factor promises. This count includes `missing`.
+    /// Chunks that tolerate fewer server failures than their replication factor requires. This count includes
+    /// `missing`.
     pub under_replicated: u64,
     /// Chunks without an intact replica, or enough intact fragments, on live servers.
     pub missing: u64,
@@ -133,7 +135,7 @@ impl ServerHealth {
         self.disks.iter().filter(|disk| !disk.failed).map(|disk| disk.used).sum()
     }
 
-    /// The space that chunks may still take there.
+    /// The space that is available for chunks on the working disks.
     pub fn free(&self) -> u64 {
         self.disks.iter().filter(|disk| !disk.failed).map(|disk| disk.free).sum()
     }
@@ -180,7 +182,8 @@ pub struct Replicas {
     pub damaged: Vec<NodeId>,
     /// The unresponsive servers that had a replica when they last reported.
     pub unreachable: Vec<NodeId>,
-    /// The stripe, if that is the chunk's best form. Each server in `intact` then has another fragment.
+    /// The stripe, if the chunk is best read from one. Each server in `intact` then holds a different
+    /// fragment.
     pub stripe: Option<StripeMap>,
 }
 

@@ -43,13 +43,14 @@ pub(crate) struct Heartbeat {
     pub(crate) changes: Vec<(ChunkId, Option<Holding>)>,
     /// Whether `changes` includes all pending changes.
     pub(crate) complete: bool,
-    /// The open chunks and stripes that this node writes, and then the chunks that its clients are reading.
+    /// The open chunks and stripes that this node is writing, followed by the chunks that its clients are
+    /// reading.
     pub(crate) leases: Vec<ChunkId>,
-    /// The subjects of the orders that the node is carrying out.
+    /// The chunks and fragments for which the node is executing a [`WorkOrder`].
     pub(crate) copying: Vec<ChunkId>,
 }
 
-/// In `leases`, this follows the chunks that the node writes. No chunk has this id.
+/// In `leases`, this separates the chunks being written from those being read. No chunk has this id.
 const END_OF_WRITTEN: ChunkId = ChunkId(0);
 
 impl Heartbeat {
@@ -59,7 +60,8 @@ impl Heartbeat {
         written
     }
 
-    /// Only readers keep a freed chunk. An idle writer would delay the erasure of one that the leader has sealed.
+    /// The leases that delay the deletion of a freed chunk. Writers' leases do not count, because an idle
+    /// writer would then delay the erasure of a chunk that the leader has sealed.
     pub(crate) fn leases_of_readers(&self) -> &[ChunkId] {
         self.leases.rsplit(|chunk| *chunk == END_OF_WRITTEN).next().unwrap_or_default()
     }
@@ -78,7 +80,7 @@ pub(crate) struct Orders {
     pub(crate) live: Vec<NodeId>,
 }
 
-/// Work that takes one of a chunkserver's slots for copies.
+/// A background job for a chunkserver. It counts towards the server's limit on concurrent copies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum WorkOrder {
     Copy(CopyOrder),
@@ -107,7 +109,7 @@ pub(crate) struct EncodeOrder {
 }
 
 impl WorkOrder {
-    /// The chunk or the fragment that the node reports until it has finished.
+    /// The id that the node lists in its heartbeats while it executes this order.
     pub(crate) fn subject(&self) -> ChunkId {
         match self {
             Self::Copy(CopyOrder { chunk, .. })
@@ -142,7 +144,8 @@ wire_format!(struct CopyOrder { chunk, length, sources });
 wire_format!(struct RestoreOrder { chunk, source, hashes });
 wire_format!(struct EncodeOrder { chunk, length, layout, hosts });
 
-/// Level 14 knows only copies, which have no tag. The other orders begin with the id 0, which no chunk has.
+/// Level 14 has only copy orders, which are encoded without a tag. All other orders start with the chunk id 0
+/// as a marker, because no chunk has that id.
 const TAGGED: u64 = 0;
 const RESTORE: u8 = 1;
 const ENCODE: u8 = 2;
@@ -174,7 +177,7 @@ impl WireFormat for WorkOrder {
     }
 }
 
-/// The last byte of a [`DiskHealth`].
+/// The disk states, as encoded in the last byte of a [`DiskHealth`].
 const WORKS: u8 = 0;
 const FAILED: u8 = 1;
 const HANGS: u8 = 2;

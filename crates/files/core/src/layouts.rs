@@ -15,12 +15,13 @@ const AUTO_DATA_MAX: u8 = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Coding {
-    /// Chunks are copies.
+    /// No erasure coding: chunks are fully replicated.
     #[default]
     Off,
     /// The widest layout that leaves one host spare.
     Auto,
-    /// This layout, as long as the hosts can hold it and it gives a file's factor. Otherwise as `Auto`.
+    /// This layout, if the hosts can hold it and it tolerates as many failures as the file's replication
+    /// factor does. Otherwise, the same as `Auto`.
     Fixed(Layout),
 }
 
@@ -84,7 +85,7 @@ impl Coding {
         }
     }
 
-    /// Says why the setting would not give what the default replication factor promises.
+    /// Fails with an explanation if the setting tolerates fewer failures than the default replication factor.
     pub fn check_factor(self, replication: u16) -> Result<(), String> {
         match self {
             Self::Fixed(layout) if u16::from(layout.parity) + 1 < replication => Err(format!(
@@ -94,7 +95,7 @@ impl Coding {
         }
     }
 
-    /// Says why these hosts cannot hold the layout of the setting.
+    /// Fails with an explanation if these hosts cannot hold the configured layout.
     pub fn check_hosts(self, hosts: &Hosts) -> Result<(), String> {
         let Self::Fixed(layout) = self else { return Ok(()) };
         let width = layout.width();

@@ -57,6 +57,6 @@ pub(crate) enum Job {
     /// A record that another node has forwarded.
     Record(NodeId, u64),
     Compaction(u64),
-    /// No upload, but the commands of a conversion into a stripe.
+    /// Not an upload: identifies the commands that convert a chunk into a stripe.
     Conversion(u64),
 }

@@ -73,7 +73,8 @@ pub(crate) enum Head {
     Orders {
         orders: Orders,
     },
-    /// The last message on an idle connection. Only builds with workers read this and the next two.
+    /// The last message on an idle connection. Only builds that support workers can decode this variant and
+    /// the next two.
     Goodbye,
     /// A learner's message for a voter's master.
     ToVoter {

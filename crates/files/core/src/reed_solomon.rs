@@ -1,7 +1,7 @@
 //! Computes parity and restores fragments, a range at a time. All *shards* of one call are the same range of different
 //! fragments. That range must be aligned to [`FRAGMENT_ALIGNMENT`].
 //!
-//! Wrong input decodes without an error, so whatever is stored afterwards passes a [`HashCheck`].
+//! Decoding does not detect wrong input, so decoded bytes must pass a [`HashCheck`] before they are stored.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -40,7 +40,8 @@ impl Codec {
         encoder.encode().expect(VALID).recovery_iter().map(Bytes::copy_from_slice).collect()
     }
 
-    /// Returns the data shards, given at least as many shards by their positions.
+    /// Returns the data shards. `shards` maps positions to shards, and must have at least as many as there
+    /// are data shards.
     pub(crate) fn decode(&mut self, layout: Layout, shards: &BTreeMap<usize, Bytes>) -> Vec<Bytes> {
         let (originals, parities, length) = shape(layout, shards.values().next().expect(VALID));
         if shards.range(..originals).count() == originals {
@@ -63,7 +64,7 @@ impl Codec {
         (0..originals).map(shard).collect()
     }
 
-    /// Returns one shard of either kind.
+    /// Reconstructs one data shard or parity shard.
     pub(crate) fn restore(
         &mut self,
         layout: Layout,

@@ -1,4 +1,4 @@
-//! What the file system tells the controller before a node stops or leaves.
+//! The file system's answers to the controller's safety checks, which run before a node stops or is removed.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,15 @@ use crate::master::GROWTH_FULLNESS_MAX;
 pub struct Removal {
     /// The nodes that leave.
     pub leaving: BTreeSet<NodeId>,
-    /// The running nodes that stay. Any other could be removed at the same time, so its replicas do not count.
+    /// The running nodes that stay. Any other node could be removed at the same time, so its replicas do not
+    /// count.
     pub staying: BTreeSet<NodeId>,
 }
 
 wire_format!(struct Removal { leaving, staying });
 
-/// What a draining node has to give up, as counted by [`Master::holdings`](crate::Master::holdings).
+/// The name of the unit that [`Master::holdings`](crate::Master::holdings) counts, for messages about a
+/// draining node.
 pub const HOLDINGS: &str = "chunks";
 
 const SOME_FILES: &str = "some files (`quorate fs fsck /` lists those without a running replica)";
@@ -41,8 +43,8 @@ pub fn describe_shortfall(missing: u64, under_replicated: u64) -> Option<String>
     (count > 0).then(|| format!("{count} chunks lack replicas"))
 }
 
-/// Says why the other servers have no room for what a drain would move. The estimate assumes the replication
-/// factor 3. With fewer servers left than that, nothing moves.
+/// Returns an explanation if the other servers lack the space for the chunks that a drain would move. The
+/// estimate assumes the replication factor 3. If fewer servers than that remain, no chunks move.
 pub fn describe_lack_of_room(health: &Health, node: NodeId) -> Option<String> {
     let stays =
         |it: &&ServerHealth| it.node != node && !it.draining && it.liveness != Liveness::Dead;

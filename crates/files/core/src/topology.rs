@@ -23,20 +23,20 @@ pub struct NodeInfo {
     pub address: String,
     /// The node's failure domain, or an empty string.
     pub rack: String,
-    /// What the node holds.
+    /// The node's role, which determines the state that it stores.
     pub role: Role,
     /// Whether all services must leave the node.
     pub is_draining: bool,
 }
 
-/// What a node holds.
+/// A node's role, which determines the state that it stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// The namespace and the locations of all chunks.
+    /// Stores the namespace, and knows the locations of all chunks.
     Voter,
-    /// The namespace.
+    /// Stores the namespace, but does not track the locations of chunks.
     Learner,
-    /// Only chunks.
+    /// Stores only chunks.
     Worker,
 }
 

@@ -67,7 +67,8 @@ impl Namespace {
         self.store.memory_bytes(DATA_TABLES)
     }
 
-    /// The same with all tables. Clients do not control the stripes either, so no limit counts those.
+    /// Like [`Self::memory_bytes`], but for all tables. This includes the stripes, which no limit counts
+    /// because clients do not control them.
     pub fn total_bytes(&self) -> u64 {
         self.store.memory_bytes(usize::MAX)
     }
@@ -86,7 +87,8 @@ impl Namespace {
         })
     }
 
-    /// The outcome of an edit whose effect is already there.
+    /// If an edit repeats one that has already taken effect, returns its outcome. This covers an existing
+    /// directory and a duplicate record.
     fn repetition(&self, edit: &Edit) -> Option<Outcome> {
         let trail = self.trail(&edit.caller, &edit.path).ok()?;
         match edit.change {
@@ -136,7 +138,8 @@ impl Command {
     pub fn frees_space(&self) -> bool {
         match self {
             Self::Edit(edit) | Self::Step(edit) => deletes(&edit.change),
-            // A node's first deletion waits for `Protect`.
+            // `Protect` must be accepted, because a node applies it before its first edit, which may be a
+            // deletion.
             Self::Seal { .. } | Self::Collect { .. } | Self::Protect { .. } => true,
             _ => false,
         }

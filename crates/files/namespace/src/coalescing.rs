@@ -7,7 +7,7 @@ use crate::extent::Extent;
 use crate::schema;
 use crate::state::Namespace;
 
-/// The most extents that one command looks at.
+/// The maximum number of extents that one command examines.
 pub const COALESCED_EXTENTS_MAX: usize = 256;
 
 impl Place {
@@ -36,7 +36,8 @@ impl Namespace {
             place.precedes(*next_place, next.length) && extent.is_followed_by(*next)
         }) {
             let [(_, first), .., (last_place, last)] = *adjacent else { continue };
-            // The new extent comes first. Otherwise a sealed chunk could be freed in between.
+            // Add the new extent before removing the old ones. Otherwise a sealed chunk could be freed in
+            // between.
             self.put_extent(last_place, Extent { length: last.end() - first.offset, ..first }, 0);
             self.remove_use(last_place, last);
             for &(place, extent) in &adjacent[..adjacent.len() - 1] {

@@ -67,27 +67,30 @@ pub enum Command {
     Lease { backup: u64, until_ms: i64, below: ChunkId },
     /// Records that a backup has taken its snapshot.
     Mark { backup: u64 },
-    /// Joins those of `count` extents from `first` on that follow each other both in their list and
-    /// in their chunk.
+    /// Examines `count` extents, starting at `first`, and joins those that are adjacent both in their file
+    /// and in their chunk.
     Coalesce { first: Place, count: u16 },
-    /// From now on, edits record arrivals and gaps in the history of keys, and a new directory in the
-    /// root blocks public ACLs. Chunks with dead bytes are noted, and a namespace without data is coded by
-    /// default. A repetition has no effect. This and all later commands need cluster level 15.
+    /// Enables the features of cluster level 15. After this command, edits record arrival times and gaps in
+    /// the history of keys, and a new directory in the root blocks public ACLs. Chunks with dead bytes are
+    /// tracked, and a namespace without data is erasure-coded by default. Repeating the command has no
+    /// effect. This variant and all that follow it need cluster level 15.
     Protect { unix_ms: i64 },
     /// Reserves the ids of a sealed chunk's fragments. The result is the first, as [`Done::Chunk`].
     BeginStripe { chunk: ChunkId, layout: Layout },
-    /// Makes an open stripe the form of its chunk. Its fragments must be durable and verified.
+    /// Switches a chunk to an open stripe, which becomes its current form. The fragments must be durable and
+    /// verified.
     CommitStripe { first: ChunkId, hashes: Vec<FragmentHash> },
-    /// Makes copies the form of a current stripe's chunk.
+    /// Switches a chunk from its current stripe back to replicas.
     RetireStripe { first: ChunkId },
     /// Forgets a stripe that has been replaced, or that outlives its chunk.
     DropStripe { first: ChunkId },
     /// Points a bounded number of the extents that start in `ranges` at `extents`, which must be in open chunks
     /// and hold a copy of those ranges. An extent that goes beyond its range is split.
     Move { ranges: Vec<Extent>, extents: Vec<Extent> },
-    /// Notes that a chunk has dead bytes that no removal of an extent has shown.
+    /// Records that a chunk has dead bytes. This is for dead bytes that were not recorded when an extent was
+    /// removed.
     NoteDeadBytes { chunk: ChunkId },
-    /// Forgets a chunk's note of dead bytes, if extents cover all of it.
+    /// Clears the record that a chunk has dead bytes, if extents cover the whole chunk.
     RecheckDeadBytes { chunk: ChunkId },
 }
 wire_format!(Ordered: enum Command {
@@ -164,7 +167,8 @@ pub enum Change {
     Concat { sources: Vec<String> },
     /// Shortens a file.
     Truncate { length: u64 },
-    /// Like `Copy`, but the copy of a private S3 object follows its bucket. Only old logs hold it.
+    /// Like `Copy`, but the copy of a private S3 object gets the access of its bucket. It occurs only in old
+    /// logs.
     Clone { destination: String },
     /// Sets a file's number of replicas. Returns false for a directory.
     SetReplication { replication: u16 },
@@ -201,7 +205,7 @@ pub enum Change {
     /// Copies a file by sharing its chunks. The source may be in a snapshot. The copy of a private S3
     /// object is private.
     Copy { destination: String },
-    /// Like `Object`, on certain terms.
+    /// Like `Object`, with additional preconditions and options.
     ObjectWith { change: Box<ObjectChange>, terms: Box<Terms> },
 }
 wire_format!(Ordered: enum Change {
@@ -217,7 +221,8 @@ wire_format!(Ordered: enum Change {
 });
 
 impl Change {
-    /// A change in a bucket, in the oldest form that can express it.
+    /// Wraps a change in a bucket. It uses the oldest variant that can express it, so that older releases can
+    /// read the entry.
     pub fn of_object(change: ObjectChange, terms: Terms) -> Self {
         match terms == Terms::default() {
             true => Self::Object(change.into()),

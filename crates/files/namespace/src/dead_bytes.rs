@@ -1,8 +1,10 @@
-//! Remembers since when a chunk that is still in use has had *dead bytes*, which no extent refers to. The leader
-//! empties such a chunk in time, so that deleted data leaves the disks.
+//! Tracks the chunks that are still in use but contain *dead bytes*, which no extent refers to. Each such
+//! chunk has a *note* with the time at which the bytes died. The leader compacts the chunk before a deadline,
+//! so that deleted data is erased from the disks.
 //!
-//! Most commands carry no time. So a chunk is first noted without one, and the next `Collect` adds it. A note may be
-//! wrong, because only a scan of all extents shows whether others still cover the bytes.
+//! Most commands carry no time. A note is therefore created without a time, and the next `Collect` adds it. A
+//! note may be a false positive, because only a scan of all extents shows whether other extents still cover
+//! the bytes.
 
 use crate::contents::COPIED_EXTENTS_MAX;
 use crate::extent::{ChunkId, Extent};
@@ -12,8 +14,8 @@ use crate::state::Namespace;
 const UNDATED: u64 = 0;
 
 impl Namespace {
-    /// Iterates over the chunks that may have dead bytes, each with the Unix time in milliseconds since when. The
-    /// oldest comes first.
+    /// Iterates over the chunks that may have dead bytes, oldest note first. Each comes with the time of its
+    /// note, in Unix milliseconds.
     pub fn chunks_with_dead_bytes(&self) -> impl Iterator<Item = (ChunkId, i64)> {
         let dated = crate::codec::encoded(&(UNDATED + 1));
         self.store.scan(schema::dead_bytes_by_age(), &dated).map(|row| {
@@ -71,7 +73,8 @@ impl Namespace {
         Some(self.store.first(schema::dead_bytes_by_age().number(UNDATED))?.key())
     }
 
-    /// Gives one note its time. Returns `None` if there is none, or the time is not known.
+    /// Sets the time of one undated note. Returns `None` if there is no such note, or if `unix_ms` is
+    /// unknown.
     pub(crate) fn date_dead_bytes(&mut self, unix_ms: i64) -> Option<()> {
         if unix_ms <= 0 {
             return None;

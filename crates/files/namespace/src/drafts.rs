@@ -27,7 +27,8 @@ pub(crate) struct Draft {
     expires_ms: i64,
     /// The extent list that is being built.
     content: u64,
-    /// The extent list of each source that was begun, and how many of its bytes are done.
+    /// For each source file that has been started, its extent list and the number of its bytes that have been
+    /// processed.
     sources: Vec<(u64, u64)>,
 }
 wire_format!(Ordered: struct Draft { expires_ms, content, sources });

@@ -14,7 +14,8 @@ impl Namespace {
         let waiting = self.store.count(&schema::garbage()) > 0;
         let expiries = [self.next_expiry(), self.next_draft_expiry(), self.next_lease_expiry()];
         let expiries = expiries.into_iter().flatten();
-        // A note of dead bytes needs a time, and 0 stands for an unknown one.
+        // An undated note of dead bytes needs a `Collect` with a real time. Return 1, because 0 means that
+        // the time is unknown.
         let undated = self.next_undated_chunk().map(|_| 1);
         let due = expiries.map(|(expires_ms, _)| expires_ms).chain(undated);
         if waiting { Some(0) } else { due.min() }

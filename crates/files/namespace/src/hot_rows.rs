@@ -1,5 +1,5 @@
-//! Copies of a few rows that were written recently. Each edit reads all directories on its path
-//! several times, so these save most searches.
+//! A small cache of recently written rows. Each edit reads all directories on its path several times, so the
+//! cache saves most searches in the table.
 
 use crate::store::hash;
 

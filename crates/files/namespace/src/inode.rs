@@ -33,7 +33,7 @@ pub struct Inode {
     pub xattrs: Xattrs,
 }
 
-/// Stands in place of the kind's tag if extended attributes precede the kind.
+/// A marker that replaces the kind's tag in the encoding if extended attributes precede the kind.
 const XATTRS_TAG: u8 = 3;
 
 impl WireFormat<Ordered> for Inode {

@@ -33,7 +33,8 @@ impl Namespace {
         let is_copy = Extent::total(ranges) == Extent::total(copy) && ranges.iter().all(is_apart);
         ensure!(is_copy, InvalidArgument, "A move needs an equal length in other chunks");
         let count = self.point_at(ranges, copy);
-        // Bytes that were deleted during the copy must leave the disks in time as well.
+        // Bytes that were deleted while they were being copied are dead in the new chunk, and must also be
+        // erased in time.
         for &to in copy {
             self.update_chunk(to.chunk, |chunk| chunk.length = chunk.length.max(to.end()));
             let used = self.live_extents(to.chunk, to.offset).take_while(|it| it.offset < to.end());

@@ -9,7 +9,7 @@ use crate::resolve::steps;
 use crate::schema;
 use crate::state::Namespace;
 
-/// The later extents of a file are mostly in the same pages.
+/// The number of a file's extents to prefetch. Its later extents are mostly in the same pages.
 const EXTENTS_MAX: usize = 2;
 
 impl Namespace {
@@ -49,7 +49,7 @@ impl Namespace {
     }
 }
 
-/// The key of the changes that come in large numbers.
+/// The key of a change, if it is of a kind that clients send in large numbers.
 fn key_of(change: &ObjectChange) -> Option<&str> {
     match change {
         ObjectChange::Write(write) => Some(&write.key),

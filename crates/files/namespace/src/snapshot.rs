@@ -29,9 +29,9 @@ const CHECKPOINT: u32 = 2;
 const FRAME_BYTES: usize = 2 << 10;
 const FRAME_BYTES_MAX: u32 = 16 << 20;
 
-/// All that precedes the rows or the manifest.
+/// The part of a snapshot that precedes the rows or the manifest.
 struct Header {
-    /// The bytes of the larger snapshot.
+    /// The bytes that the enclosing snapshot puts before the namespace's.
     preamble: Bytes,
     counters: Counters,
     checksum: u64,
@@ -145,7 +145,7 @@ impl Checkpoint for NamespaceCheckpoint {
     }
 }
 
-/// What the namespace is being loaded from, or was.
+/// The kind and the checksum of the snapshot that is being loaded, or was loaded last.
 #[derive(Clone, Copy)]
 pub(crate) struct Source {
     is_checkpoint: bool,

@@ -14,7 +14,7 @@ use crate::hot_rows::HotRows;
 pub(crate) const TABLES: usize = 20;
 /// Later tables count towards the digest only if they have rows, so older checksums stay valid.
 const FIRST_TABLES: usize = 16;
-/// The table of directory entries, which alone has hot rows.
+/// The table of directory entries. It is the only table whose rows are cached in `HotRows`.
 const HOT_TABLE: usize = 0;
 
 /// The key of a row with a value of type `V`, or a prefix of such keys.
@@ -56,7 +56,8 @@ pub(crate) struct Found<'a, V> {
     value: PhantomData<(&'a Store, V)>,
 }
 
-/// Makes the compiler refuse changes while a row is held, because they would copy its page.
+/// This empty `Drop` extends the borrow, so the compiler rejects writes while a row is held. Such a write
+/// would have to copy the row's page.
 impl<V> Drop for Found<'_, V> {
     fn drop(&mut self) {}
 }

@@ -20,15 +20,16 @@ use crate::extent::ChunkId;
 use crate::schema;
 use crate::state::Namespace;
 
-/// The length of a fragment is a multiple of this. The code gives other parity for ranges that are not aligned to it.
+/// The length of a fragment is a multiple of this. The Reed-Solomon code computes different parity for ranges
+/// that are not aligned to it.
 pub const FRAGMENT_ALIGNMENT: u32 = 64;
 
 /// The numbers of data and parity fragments, written `4+2`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Layout {
-    /// Any this many fragments give the chunk.
+    /// The number of data fragments. Any set of this many fragments is enough to reconstruct the chunk.
     pub data: u8,
-    /// This many fragments may be lost.
+    /// The number of parity fragments, which is also the number of fragments that may be lost.
     pub parity: u8,
 }
 
@@ -38,7 +39,8 @@ impl Layout {
     /// The most parity fragments.
     pub const PARITY_MAX: u8 = 4;
 
-    /// Whether both numbers are in range. Parity must not exceed the data, or the check of a new stripe would skip some.
+    /// Whether both numbers are in range. There must not be more parity than data fragments, because the
+    /// verification of a new stripe would then skip some of the parity.
     pub fn is_valid(self) -> bool {
         (2..=Self::DATA_MAX).contains(&self.data)
             && (1..=Self::PARITY_MAX.min(self.data)).contains(&self.parity)
@@ -61,14 +63,15 @@ impl fmt::Display for Layout {
     }
 }
 
-/// How far a stripe has come.
+/// The stage of a stripe's life cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StripeState {
     /// Its fragments are being written, under a lease.
     Open,
-    /// It is the form that its chunk must have.
+    /// The stripe is its chunk's current form.
     Current,
-    /// Copies or another stripe take its place. It stays until those are whole.
+    /// The chunk has switched to replicas or to another stripe. This stripe is kept until the new form is
+    /// complete.
     Replaced,
 }
 
@@ -83,7 +86,7 @@ pub struct Stripe {
     pub layout: Layout,
     /// The chunk's length.
     pub length: u32,
-    /// How far it has come.
+    /// The stage of the stripe's life cycle.
     pub state: StripeState,
     /// The [serial number](Namespace::last_serial) of the change that gave it this state.
     pub serial: u64,
@@ -193,7 +196,7 @@ impl Namespace {
         Ok(Done::Chunk(first))
     }
 
-    /// This is the switch to the new form. A repetition has no effect.
+    /// Switches the chunk to the stripe. Repeating the command has no effect.
     pub(crate) fn commit_stripe(&mut self, first: ChunkId, hashes: &[FragmentHash]) -> Outcome {
         let stripe = self.stripe_with(first);
         let stripe = stripe.ok_or_else(|| error!(Fenced, "Stripe {first} has been abandoned"))?;
@@ -235,7 +238,8 @@ impl Namespace {
         }
     }
 
-    /// A restored cluster has none of the fragments.
+    /// Drops all stripes after a restore, because the new cluster has none of their fragments, and enables
+    /// coding by default.
     pub(crate) fn restart_coding(&mut self) {
         for stripe in Vec::from_iter(self.stripes_from(ChunkId(0))) {
             self.remove_stripe(stripe);

@@ -1,8 +1,8 @@
-//! Access control lists. Only what they allow everyone is stored, because single users have grants
-//! and policies.
+//! Access control lists. Only their public permissions are stored, because grants and policies control the
+//! access of individual users.
 //!
-//! A bucket's list opens its listing. It also opens the objects without a list of their own if the
-//! bucket became public before cluster level 5, or was created with `bucket_acl_opens_objects`.
+//! A public bucket ACL lets anyone list the bucket. It also makes the objects without their own ACL public if
+//! the bucket became public before cluster level 5, or was created with `bucket_acl_opens_objects`.
 
 use bytes::Bytes;
 use quorate_namespace::objects::Settings;
@@ -14,9 +14,10 @@ use crate::xml::{Element, Xml, malformed};
 
 /// The bucket's setting that holds the name of a canned list.
 pub(crate) const SETTING: &str = "acl";
-/// Follows that name if the list does not apply to objects.
+/// The suffix of the stored name if the ACL does not apply to the bucket's objects.
 const LISTING_ONLY: &str = " listing-only";
-/// The empty setting of a bucket whose lists, also future ones, apply to its objects.
+/// A flag among a bucket's settings. If it is present, the bucket's current and future ACLs also apply to its
+/// objects.
 pub(crate) const OPENS_OBJECTS: &str = "acl-opens-objects";
 const HEADER: &str = "x-amz-acl";
 const ROOT: &str = "AccessControlPolicy";

@@ -1,5 +1,6 @@
-//! Before cluster level 15, no arrivals are recorded, so a lifecycle rule counts an object's age from its
-//! modification time. An old file must therefore not come under such a rule.
+//! Protects files from premature expiry during an upgrade. Below cluster level 15, arrival times are not
+//! recorded, so a lifecycle rule counts an object's age from its modification time. An old file that was
+//! moved under such a rule would expire at once, so the move is refused.
 
 use quorate_namespace::objects::{Settings, is_bucket_name, key_at, key_start};
 use quorate_namespace::{Change, Edit, Inode};
@@ -44,7 +45,7 @@ impl AgeRules {
         }
     }
 
-    /// For a directory whose files cannot be listed.
+    /// Checks a directory whose files cannot be listed. Fails if any rule could apply to a file below `to`.
     fn check_all_below(&self, to: &str) -> Result<()> {
         let rest = rest_of(to);
         let start = key_start(&rest);

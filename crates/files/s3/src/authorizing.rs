@@ -1,4 +1,4 @@
-//! Brings a request and its bucket's rules to [`Rules::decide`].
+//! Authorizes requests: loads the bucket's rules, and passes them to [`Rules::decide`].
 //!
 //! Most requests read the bucket first. To save that round trip, a download is judged by the settings
 //! that come with its object. Other common requests that a grant allows are judged by the cached
@@ -62,7 +62,7 @@ impl<E: Exchange> Call<'_, E> {
         }
     }
 
-    /// Refuses the request, unless its operation does so itself once it knows enough.
+    /// Authorizes the request. Some operations need more information first, and authorize themselves later.
     pub(crate) async fn authorize(&mut self, operation: Operation) -> Result<()> {
         match (operation, operation.action()) {
             (GetObject | HeadObject | PostObject, _) => {}
@@ -149,7 +149,8 @@ impl<E: Exchange> Call<'_, E> {
         }
     }
 
-    /// A client that nothing could allow must not make the node read a body.
+    /// Refuses a client early if neither a grant nor a policy could allow its request, so that it cannot make
+    /// the node read a body.
     fn check_before_body(&self, action: Action) -> Result<()> {
         let has_grant =
             self.identity.key.as_ref().is_some_and(|key| key.reaches(&self.request.bucket));
@@ -232,7 +233,8 @@ impl<E: Exchange> Call<'_, E> {
         let is_insider = key.reaches(bucket);
         let cause = match denial {
             Denial::Ungranted => None,
-            // No grant would change that.
+            // An additional grant would not help, because the session's policy would still refuse the
+            // request.
             Denial::Narrowed => {
                 return error!(
                     AccessDenied,
@@ -245,7 +247,7 @@ impl<E: Exchange> Call<'_, E> {
             }
             Denial::Blocked => Some("the bucket blocks public access".into()),
         };
-        // A key learns nothing about a bucket outside its grants.
+        // Do not reveal a bucket's rules to a key that has no grant in that bucket.
         let cause = cause.filter(|_| is_insider || matches!(denial, Denial::Blocked));
         self.exchange.note_refusal(Refusal {
             operation: self.operation,

@@ -1,4 +1,4 @@
-//! The course of a request: parse, authenticate, authorize, execute.
+//! The stages of a request: parse, authenticate, authorize, execute.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -156,7 +156,8 @@ impl<E: Exchange> Call<'_, E> {
         self.headers.borrow_mut().push((name, value.to_string()));
     }
 
-    /// Whether a call on an assumed policy must be repeated. If so, authorizes the request again.
+    /// Whether a call to the namespace failed because the cached policy was stale. If so, this authorizes the
+    /// request again, and the caller must repeat the call.
     pub(crate) async fn must_repeat<T>(&self, result: &Result<T>) -> Result<bool> {
         match result {
             Err(error) if error.code == Code::OperationAborted => {

@@ -15,7 +15,8 @@ pub(crate) fn header_value(stored: &[u8]) -> String {
         .map_or_else(|_| stored.iter().copied().map(char::from).collect(), str::to_owned);
     let is_plain = |text: &str| text.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
     match decode(&text) {
-        // A client must not decode it a second time, or lose its outer spaces.
+        // Return it unencoded only if a client would neither decode it a second time nor strip spaces from
+        // its ends.
         Some(it) if is_plain(&it) && !it.contains("=?") && it.trim() == it => it,
         Some(decoded) => encode(&decoded),
         None if is_plain(&text) => text,

@@ -51,9 +51,9 @@ codes! {
 /// Why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
-    /// What programs match on.
+    /// The machine-readable error code.
     pub code: Code,
-    /// What people read.
+    /// The human-readable message.
     pub message: String,
 }
 

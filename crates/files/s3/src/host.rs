@@ -1,4 +1,4 @@
-//! What the protocol needs from the node that runs it.
+//! The interface between the S3 protocol and the node that runs it.
 #![expect(async_fn_in_trait, reason = "a request stays on one thread")]
 
 use std::net::IpAddr;
@@ -35,7 +35,7 @@ pub struct Settings {
     pub signing_keys: SigningKeys,
 }
 
-/// What an access key's id stands for.
+/// An access key: its secret, its user and its permissions.
 #[derive(Clone)]
 pub struct AccessKey {
     /// The secret that requests are signed with.
@@ -44,7 +44,8 @@ pub struct AccessKey {
     pub user: String,
     /// What the key may do.
     pub grants: Vec<KeyGrant>,
-    /// What narrows those grants, and all else that could allow a request, if the key is a session's.
+    /// If this is a session's key, the session's policy. It restricts the grants, and also the access that
+    /// policies and ACLs give.
     pub policy: Option<SessionPolicy>,
 }
 
@@ -119,11 +120,11 @@ pub trait Exchange: ObjectStore {
     fn has(&self, feature: Feature) -> bool;
     /// Whether the connection is encrypted.
     fn has_tls(&self) -> bool;
-    /// Hears that the request's key, whose signature is right, has been refused.
+    /// Reports that a correctly signed request was denied.
     fn note_refusal(&self, refusal: Refusal<'_>);
-    /// Hears what the request is, before it runs and again once it has.
+    /// Reports the request for the access log. This is called before the request runs, and again afterwards.
     fn note_request(&self, _: Step<'_>) {}
-    /// Hears of a further object that the request has read or deleted.
+    /// Reports an additional object that the request has read or deleted, for the access log.
     fn note_part(&self, _: Step<'_>) {}
     /// A random number.
     fn random(&self) -> u64;

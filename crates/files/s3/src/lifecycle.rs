@@ -1,5 +1,5 @@
-//! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. A
-//! search of its own advances the steady clocks of the buckets with object lock.
+//! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. A separate
+//! pass advances the steady clocks of the buckets with object lock.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -62,13 +62,15 @@ fn parsed(bucket: &str, stored: &[u8]) -> Rc<[Rule]> {
     })
 }
 
-/// Deletes the objects and uploads that have expired, in all buckets. A failure holds up no other
-/// object, rule or bucket. The error names each bucket's first one, and the rules that are not applied.
+/// Deletes the objects and uploads that have expired, in all buckets. A failure does not stop the work on
+/// other objects, rules or buckets. The error names each bucket's first failure, and the rules that are not
+/// applied.
 pub async fn expire(store: &impl ObjectStore) -> Result<()> {
     in_buckets(store, SETTING, async |sweep| sweep.run().await).await
 }
 
-/// Advances the steady clocks. They would take a day without this call for a jump of the time.
+/// Advances the steady clocks of object lock. This must run at least once a day, because a longer interval
+/// counts as a clock jump.
 pub async fn advance_clocks(store: &impl ObjectStore) -> Result<()> {
     in_buckets(store, LockSettings::SETTING, async |sweep| sweep.change(ObjectChange::Tick).await)
         .await
@@ -321,7 +323,8 @@ impl VersionWalk {
         let lock = version.stamp.lock;
         let is_locked =
             lock.legal_hold == Some(true) || lock.retention.is_some_and(|it| it.until_ms > unix_ms);
-        // It is the latest if its successor has been deleted since the previous page.
+        // An old version can turn out to be the latest, if its successor was deleted after the previous page
+        // was listed.
         (due_ms? <= unix_ms && !is_locked && !version.is_latest).then_some((key, version))
     }
 }

@@ -1,5 +1,5 @@
-//! Keeps objects closed that are restored, moved or copied as files. Their ACLs go with them, but the
-//! policy and the block that have overridden those ACLs stay behind.
+//! Keeps private objects from becoming public when they are restored, moved or copied as files. An object's
+//! ACL moves with it, but the bucket policy or the block on public access that overrode the ACL does not.
 
 use std::rc::Rc;
 
@@ -33,14 +33,15 @@ pub fn bucket_of(path: &str) -> &str {
 #[derive(Default)]
 pub struct PublicAccess(BucketRules);
 
-/// What opens an object at its new path for clients that cannot read it at the old one.
+/// The ways in which an object at its new path would be readable by clients that cannot read it at the old
+/// path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Exposure {
-    /// Whether its own ACL or that of its new bucket does.
+    /// Whether the object's own ACL or the ACL of its new bucket exposes it.
     pub by_acl: bool,
-    /// Whether that is because a policy or a block has stayed behind.
+    /// Whether that ACL takes effect because the old bucket's policy or block no longer overrides it.
     pub by_lost_rule: bool,
-    /// Whether the policy of its new bucket does.
+    /// Whether the policy of the new bucket exposes it.
     pub by_policy: bool,
 }
 
@@ -124,7 +125,7 @@ pub async fn check_move(store: &impl ObjectStore, edit: &Edit) -> Result<()> {
         return Ok(());
     }
     let source = PublicAccess::ask(store, &from).await?;
-    // A bucket in the trash has taken its rules there.
+    // A deleted bucket keeps its own rules in the trash.
     let has_own_rules = trashed.as_ref().map(Inode::settings).is_some_and(|it| {
         it.contains_key(POLICY_SETTING) || Block::of(&it).is_some_and(|it| it.ignores_acls)
     });

@@ -17,8 +17,8 @@ pub(crate) const ROOT: &str = "LifecycleConfiguration";
 pub(crate) const MINIMUM_SIZE: &str = "all_storage_classes_128K";
 /// The stored element that holds any other value. Clients never see it.
 const OTHER_MINIMUM_SIZE: &str = "TransitionDefaultMinimumObjectSize";
-/// The stored element that says that the rules were stored when buckets could have versions. Before
-/// that, actions on old versions were accepted and had no effect, so nobody may have checked them.
+/// A marker element, which says that the rules were stored by a release that supports versioning. Earlier
+/// releases accepted actions on old versions but ignored them, so users may never have checked those actions.
 const KNOWS_VERSIONS: &str = "KnowsVersions";
 const RULES_MAX: usize = 1_000;
 
@@ -195,7 +195,7 @@ impl Rule {
         due_ms.filter(|_| newer >= self.noncurrent_kept && self.selects(key, object))
     }
 
-    /// When a delete marker expires that hides nothing.
+    /// The expiry time of a delete marker that has no older versions behind it.
     pub(crate) fn marker_due_ms(&self, key: &str, marker: &Object) -> Option<i64> {
         let by_age =
             self.days.and_then(|_| self.due_ms(key, marker)).filter(|_| self.tags.is_empty());

@@ -22,7 +22,8 @@ pub(crate) fn sandboxed(response: Response) -> Response {
     response.with("x-content-type-options", "nosniff").with_some("content-security-policy", policy)
 }
 
-/// Of several types in one header, browsers use the last. So a second slash is never passive.
+/// Whether browsers never run this type as a page. If a header lists several types, browsers use the last, so
+/// a value with a second slash does not count as passive.
 fn is_passive(content_type: &str) -> bool {
     let content_type = content_type.to_ascii_lowercase();
     let [kind, rest] = Vec::from_iter(content_type.split('/'))[..] else { return false };

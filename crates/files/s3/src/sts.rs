@@ -19,7 +19,8 @@ const ACCOUNT: &str = "000000000000";
 const BODY_BYTES_MAX: usize = 48 << 10;
 const SECONDS: std::ops::RangeInclusive<u64> = 900..=43_200;
 const SECONDS_DEFAULT: u64 = 3_600;
-/// Ignoring any other parameter, such as `PolicyArns`, could give a session more than its client means to.
+/// The supported parameters. Others, such as `PolicyArns`, are refused, because ignoring them could give a
+/// session more permissions than the client intends.
 const PARAMETERS: [&str; 9] = [
     "Action",
     "Version",

@@ -133,8 +133,8 @@ impl Element {
         self.text(name).map(parse).transpose()
     }
 
-    /// Refuses everything in this element that its reader would ignore: text, other children, a
-    /// repetition, and elements in place of text.
+    /// Validates the element against the `allowed` children. It refuses everything that would otherwise be
+    /// ignored: stray text, unknown or repeated children, and elements in place of text.
     pub(crate) fn only(&self, allowed: &[Child]) -> Result<&Self> {
         let parent = &self.name;
         if !self.text.trim().is_empty() {

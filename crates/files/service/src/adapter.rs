@@ -34,7 +34,7 @@ pub(super) const GROUP: GroupId = GroupId(5);
 
 /// The tickets of [`CatchUp`] lie between those of the data path and those of other nodes.
 const FIRST_TICKET: Ticket = 2 << 62;
-/// Listing the buckets for each status would delay the master.
+/// The interval for listing the buckets. Listing them for every status request would delay the master.
 const BUCKETS_EVERY_S: u64 = 3;
 
 pub(super) struct MasterAdapter {
@@ -131,7 +131,8 @@ impl ClientAdapter<Master> for MasterAdapter {
         self.shared.set_outage(outage.map(|it| it.to_string()));
         if outage.is_some() {
             self.shared.activity().leader = None;
-            // The data thread must tell clients, and serve its replicas to other nodes.
+            // Start the data thread even without a master, because it must report the outage to clients and
+            // serve its replicas to other nodes.
             self.shared.needed.notify_one();
             self.unanswered.fail_all().for_each(|reply| self.deliver(reply));
         }

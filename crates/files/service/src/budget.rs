@@ -32,10 +32,12 @@ pub(crate) struct Limits {
     /// The size limit for a request's headers, and for each read of its body.
     pub(crate) connection_bytes: usize,
     pub(crate) send_buffer_bytes: Option<usize>,
-    /// The descriptors that clients cannot take.
+    /// The descriptors that are reserved for chunk files and data connections, so that clients cannot use
+    /// them up.
     chunk_descriptors: u64,
     connections: u64,
-    /// The tasks of jobs have a port of their own, which clients cannot fill.
+    /// The connection limit for the tasks of jobs. They have their own port, so that clients cannot crowd
+    /// them out.
     task_connections: u64,
 }
 

@@ -99,7 +99,7 @@ impl ChunkDirectory {
         self.node.service_dir.exists() || !lock(&self.node.known).is_empty()
     }
 
-    /// This never waits, and so may wrongly say no.
+    /// Whether the directory is claimed. This does not wait for the lock, so it can return a false negative.
     pub(super) fn is_claimed(&self) -> bool {
         self.claim.try_lock().is_ok_and(|claim| claim.is_some())
     }

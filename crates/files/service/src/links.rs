@@ -1,5 +1,6 @@
-//! The tasks that read and write data connections between members. The data driver decides when a
-//! connection is opened or closed. Beside small requests, bulk threads read and write the large frames.
+//! The tasks that read and write data connections between members. The data driver decides when a connection
+//! is opened or closed. While the node also serves small requests, bulk threads read and write the large
+//! frames.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;

@@ -1,4 +1,5 @@
-//! The data thread's way to this node's master. It stays bounded while the master's thread is stalled.
+//! The queue of requests from the data thread to this node's master. It stays bounded while the master's
+//! thread is stalled.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

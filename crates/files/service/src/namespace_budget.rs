@@ -25,7 +25,8 @@ pub(crate) struct NamespaceBudget {
     pub(crate) meter: Meter,
     demand: DemandGauge,
     budgets: Budgets,
-    /// The most cached data that counts as demand. With its room to grow, it stays within the share.
+    /// The maximum amount of cached data that is reported as demand for memory. Together with the headroom
+    /// for growth, it stays within the service's share.
     claimed_bytes_max: u64,
 }
 

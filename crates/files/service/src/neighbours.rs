@@ -1,5 +1,6 @@
-//! Decides whether large transfers leave the data thread. The changes of thread cost a transfer about a
-//! sixth of its speed, so they happen only while small requests gain from them.
+//! Decides whether large transfers are offloaded from the data thread to bulk threads. Switching threads
+//! costs a transfer about a sixth of its speed, so it is done only while there are small requests that
+//! benefit.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -11,9 +12,9 @@ use quorate_runtime::threads::bulk::BULK_BYTES;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(5);
 
-/// The small requests of this node.
+/// Tracks whether this node has recently served small, latency-sensitive requests.
 pub(super) struct Neighbours {
-    /// The gate of its disk knows those of the other services.
+    /// The data directory. Its disk's gate shows whether other services have such requests.
     data_dir: Arc<File>,
     last_request: Cell<Option<Instant>>,
 }

@@ -21,7 +21,8 @@ use rustix::fs::statvfs;
 use crate::page_cache;
 
 const DIRECTORY: &str = "namespace";
-/// Opening a file takes far less time than reading from the disk, so few stay open.
+/// The maximum number of open page files. It is low because opening a file is much faster than reading from
+/// the disk.
 const OPEN_FILES_MAX: usize = 4;
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -85,7 +86,8 @@ impl PageFiles {
         Ok(())
     }
 
-    /// The group's thread must not wait at the disk's gate.
+    /// Starts the write-back on the background thread, because the group's thread must not wait at the disk's
+    /// gate.
     fn write_behind(&self, segment: SegmentId, appended: Range<u64>) {
         if quorate_bulk::completed_steps(appended.clone()).is_empty() {
             return;

@@ -16,7 +16,7 @@ use crate::adapter::GROUP;
 use crate::bucket_usage::BucketUsage;
 use crate::file_system::FileSystem;
 
-/// The counts of the other services wait for this one.
+/// This timeout is short, because the other services' counts are delayed until this one arrives.
 const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(500);
 const GUARD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -71,12 +71,12 @@ async fn health(inbox: &Inbox) -> Option<Health> {
     timeout(GUARD_TIMEOUT, inbox.query(GROUP, HealthRequest)).await.ok()?
 }
 
-/// Objects if the other chunkservers have no room for a node's chunks.
+/// Returns an objection if the other chunkservers lack the space for a node's chunks.
 pub(super) async fn lack_of_room(inbox: &Inbox, node: NodeId) -> Option<String> {
     describe_lack_of_room(&health(inbox).await?, node)
 }
 
-/// Objects to a layout that the hosts cannot hold. Until the chunkservers have reported, every node
+/// Returns an objection if the hosts cannot hold a layout. Until the chunkservers have reported, every node
 /// that has the service counts as one.
 pub(super) async fn lack_of_hosts(
     inbox: &Inbox,
@@ -91,7 +91,7 @@ pub(super) async fn lack_of_hosts(
     coding.check_hosts(&Hosts::from_iter(hosts.map(|(_, info)| info.rack.as_str()))).err()
 }
 
-/// Objects if the leaving nodes hold the only replica of a chunk, or may hold one.
+/// Returns an objection if the leaving nodes hold, or may hold, the only replica of a chunk.
 pub(super) async fn check_removal(
     inbox: &Inbox,
     file_system: &FileSystem,

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::http::s3::{GRANT, READ_GRANT, WRITE_GRANT};
 
 const SECRET_BYTES_MIN: usize = 8;
-/// Valid names of buckets, with which people try to limit a key. Hyphens are left out here.
+/// Words that look like permissions, but would be read as bucket names in a key's scope. They are compared
+/// without hyphens and underscores.
 const MISLEADING: [&str; 7] =
     ["read", "readonly", "write", "writeonly", "readwrite", "getonly", "admin"];
 
@@ -92,7 +93,8 @@ fn grant_of_word(word: &str) -> Grant {
     if is_grant { word.into() } else { Grant { name: GRANT.name.into(), scope: Some(word.into()) } }
 }
 
-/// A word after the secret that looks like a limit, and is none.
+/// Finds a word after the secret that looks like a restriction on the key, but would not be interpreted as
+/// one.
 fn misleading_word<'a>(words: &[&'a str]) -> Option<&'a str> {
     let looks_like_limit =
         |word: &str| MISLEADING.contains(&&*word.to_ascii_lowercase().replace(['-', '_'], ""));

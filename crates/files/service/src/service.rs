@@ -255,7 +255,7 @@ struct RunningFiles {
     shared: Arc<Shared>,
     inbox: Inbox,
     file_system: FileSystem,
-    /// The same, if this node serves clients.
+    /// The same handle as `file_system`, or `None` if this node serves no clients.
     files: Option<FileSystem>,
     scrub_file: Arc<ScrubFile>,
     namespace: Option<NamespaceBudget>,

@@ -1,5 +1,5 @@
-//! How much room the files take, and the work that changes that. `quorate status`, `quorate fs health`
-//! and the dashboard show the same sentences.
+//! Reports the disk usage of the file system, and the background work that changes it. `quorate status`,
+//! `quorate fs health` and the dashboard all show the same text.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 pub struct Space {
     /// The size of all chunks, each counted once.
     pub stored_bytes: u64,
-    /// What their copies and fragments take on the disks.
+    /// The disk space that their replicas and fragments use.
     pub used_bytes: u64,
-    /// What chunks may still take.
+    /// The disk space that is available for chunks.
     pub free_bytes: u64,
     /// The setting `files.coding` that applies. It is absent until every node can code.
     pub coding: Option<Coding>,
@@ -26,25 +26,27 @@ pub struct Space {
     pub layout_without_racks: Option<String>,
     /// The number of chunks that are stripes.
     pub stripes: u64,
-    /// The size of the chunks that differ from their layout.
+    /// The total size of the chunks that are not in their target layout.
     pub coding_bytes: u64,
     /// The estimated time until they are converted.
     pub coding_seconds_left: Option<u64>,
-    /// What that waits for.
+    /// The reason why the conversions are waiting, if they are.
     pub coding_waits_for: Option<String>,
     /// Whether the conversions need more space than the disks can give.
     pub coding_lacks_room: bool,
-    /// The space that they will free. While coding is off, the space that it would free.
+    /// The space that the conversions will free. While coding is off, the space that turning it on would
+    /// free.
     pub saving_bytes: u64,
     /// The bytes that must move to even out the disks.
     pub rebalance_bytes: u64,
-    /// The estimated time for that.
+    /// The estimated time until rebalancing finishes.
     pub rebalance_seconds_left: Option<u64>,
     /// The age of the oldest deleted bytes that share a chunk with live ones.
     pub unerased_seconds: Option<u64>,
     /// Up to 20 chunks that still hold deleted bytes after `erase_within_ms`.
     pub overdue_chunks: Vec<u64>,
-    /// The chunkservers that have been away for so long that they may hold such bytes.
+    /// The chunkservers that have been unreachable for so long that they may hold deleted bytes past the
+    /// deadline.
     pub absent_nodes: Vec<NodeId>,
 }
 
@@ -75,7 +77,7 @@ impl Space {
         }
     }
 
-    /// Returns a line for each topic that has something to say.
+    /// Returns one line for each topic with something to report.
     pub fn describe(&self) -> Vec<String> {
         if self.stored_bytes == 0 {
             return Vec::new();

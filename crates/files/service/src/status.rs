@@ -50,9 +50,9 @@ pub struct Status {
     pub restored_from: Option<String>,
     /// The number of bytes that must still be copied to repair chunks.
     pub repair_bytes: u64,
-    /// The estimated time for that.
+    /// The estimated time until the repair finishes.
     pub repair_seconds_left: Option<u64>,
-    /// The room that all files take, and the work that changes it.
+    /// The disk usage of all files, and the background work that changes it.
     pub space: Space,
     /// The first of the buckets that have used 80 % of a quota.
     pub full_buckets: Vec<String>,
@@ -62,9 +62,9 @@ pub struct Status {
     pub live_chunkservers: u64,
     /// The number of chunk replicas on this node.
     pub replicas: u64,
-    /// What they take on its working disks.
+    /// The space that those replicas use on this node's working disks.
     pub used_bytes: u64,
-    /// What chunks may still take there.
+    /// The space that is available for chunks on this node's working disks.
     pub free_bytes: u64,
     /// The number of disks on this node that have no space for new chunks.
     pub full_disks: u64,

@@ -23,7 +23,7 @@ const WRITE_BACK_BYTES: u64 = 256 << 10;
 /// are cheaper to cache, and more likely to be read soon.
 const DIRECT_BYTES_MIN: usize = 512 << 10;
 
-/// Gives every shortage of descriptors or memory the kind by which a [`Volume`] reports it.
+/// Converts any shortage of descriptors or memory to the error kind that [`Volume`] specifies for shortages.
 pub(super) fn classified(error: io::Error) -> io::Error {
     if is_shortage(&error) { io::Error::new(ErrorKind::OutOfMemory, error) } else { error }
 }

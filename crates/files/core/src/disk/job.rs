@@ -124,7 +124,8 @@ impl DiskJob {
         matches!(self.work, Work::Read { range, purpose: Purpose::Serve { .. }, .. } if range.length <= BLOCK_BYTES)
     }
 
-    /// Whether the job moves at least so many bytes, or no client waits for it.
+    /// Whether the job is bulk work: it transfers at least `bytes_min` bytes for a client, or it is
+    /// background work other than a scan or a probe.
     pub fn is_bulk(&self, bytes_min: usize) -> bool {
         match &self.work {
             Work::Scan | Work::Probe { .. } => false,
@@ -140,7 +141,8 @@ impl DiskJob {
         }
     }
 
-    /// Runs a read on a volume that may refuse it. After any error, the job can run on another.
+    /// Runs a read on a volume that may refuse it. If the read fails for any reason, the job can be run again
+    /// on another volume.
     #[expect(
         clippy::result_large_err,
         reason = "it returns the job, which a box would allocate for each read"

@@ -1,7 +1,8 @@
-//! Decides whether an upload gets a new chunk now, and on which servers.
+//! Admission control: decides whether an upload gets a new chunk immediately, and on which servers.
 //!
-//! Uploads write copies, and coding needs room for the fragments before it frees those. If uploads took the last
-//! room, no conversion could start. So on nearly full servers, uploads wait until coding has caught up.
+//! Uploads write full replicas. Erasure coding needs space for the fragments before it can free those
+//! replicas, so no conversion could start if uploads used up the remaining space. On nearly full servers,
+//! uploads therefore wait until coding has caught up.
 
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::Layout;
@@ -40,7 +41,8 @@ impl ChunkManager {
         Ok(chain)
     }
 
-    /// Whether an upload must wait for coding, instead of getting this chain or this error.
+    /// Whether an upload must wait for erasure coding to free space. `chain` is the result that it would get
+    /// otherwise.
     fn must_wait(&self, now: Time, state: &State, chain: &Result<Vec<NodeId>, Error>) -> bool {
         let Servers { summary, conversion, .. } = &self.servers;
         let Some(layout) = conversion.usual_target() else { return false };
@@ -53,18 +55,20 @@ impl ChunkManager {
             Err(_) => None,
         };
         let Some(room) = room else { return false };
-        // An id that the sweep has not counted stands for a whole chunk.
+        // Assume that each id that the sweep has not counted yet is a full chunk.
         let uncounted = self.sweep.uncounted_ids(state.namespace());
         let mut savings = uncounted * u64::from(self.config.chunk_bytes);
         if self.is_converting(now, layout) {
-            // Without a backlog, the last conversions have yet to delete their copies.
+            // Count at least one byte: even if the backlog is empty, the last conversions still have replicas
+            // to delete.
             savings += self.sweep.found.counts.coding.savings_bytes.max(1);
         }
         // The fragments take about as much room as the conversions will free.
         room < 2 * savings
     }
 
-    /// If the chain has a nearly full server, returns the cluster's free space if all servers were as full.
+    /// If the chain has a nearly full server, returns a pessimistic estimate of the cluster's free space,
+    /// which assumes that all servers are as full as that one.
     fn scarce_room(&self, chain: &[NodeId]) -> Option<u64> {
         let chunk_bytes = self.config.chunk_bytes;
         let is_crowded = |it: &&Server| it.fullness_with(chunk_bytes) > CROWDED_FULLNESS;

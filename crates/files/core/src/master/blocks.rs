@@ -13,7 +13,7 @@ use quorate_namespace::ChunkId;
 
 use crate::health::{Census, CodingCensus};
 
-/// All that a pass counts.
+/// The statistics that a pass collects.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) census: Census,
@@ -36,7 +36,7 @@ pub(super) struct Blocks {
     next_pass: Selection,
     /// The block that the pass has examined last.
     current: Option<u64>,
-    /// The block that had its turn last.
+    /// The last block that was examined by the round-robin scan.
     turn: u64,
     backlog_turn: u64,
 }
@@ -50,7 +50,8 @@ impl Blocks {
         self.next_pass.has_all = true;
     }
 
-    /// Has the next blocks in turn examined, until they have this many chunks that differ from their layout.
+    /// Selects blocks with pending conversions for the next pass, in round-robin order, until they contain
+    /// `chunks` chunks to convert.
     pub(super) fn note_backlog(&mut self, mut chunks: u64) {
         if self.total.coding.backlog == 0 {
             return;
@@ -67,7 +68,7 @@ impl Blocks {
         }
     }
 
-    /// Has the blocks examined that have chunks which are too short to be coded.
+    /// Selects for the next pass all blocks with chunks that are too short to be erasure-coded.
     pub(super) fn note_tiny_chunks(&mut self) {
         let tiny = self.counts.iter().filter(|(_, it)| it.coding.tiny_bytes > 0);
         self.next_pass.numbers.extend(tiny.map(|(number, _)| *number));
@@ -102,7 +103,8 @@ impl Blocks {
         Some(ChunkId(start)..ChunkId(start.saturating_add(block_ids)))
     }
 
-    /// Records the count of the block that [`Self::next`] has returned, or that it has no chunks.
+    /// Records the counts of the block that [`Self::next`] has returned. `counts` is `None` if the block has
+    /// no chunks.
     pub(super) fn record(&mut self, counts: Option<Counts>, is_settled: bool) {
         let Some(number) = self.current else { return };
         let old = match counts {

@@ -111,9 +111,9 @@ impl<'a> ChunkHealth<'a> {
         self.complete().filter(|server| server.is_live())
     }
 
-    /// Whether a drain waits for the chunk to be sealed, and sealing harms no upload. Only a chunk
-    /// that small uploads share has committed bytes while it is written, and they are written again if
-    /// necessary. A large upload commits at its end, and would fail.
+    /// Whether an open chunk blocks a drain, and can be sealed without failing an upload. Only a chunk shared
+    /// by small uploads has committed bytes while it is open, and small uploads are rewritten if necessary. A
+    /// large upload commits only at its end, so sealing its chunk would make it fail.
     pub(super) fn is_open_on_draining_server(&self) -> bool {
         !self.chunk.sealed && self.chunk.length > 0 && self.holders().any(|it| it.draining)
     }
@@ -178,7 +178,7 @@ impl<'a> ChunkHealth<'a> {
         has_surplus && includes(&sure, node) && victim(&sure, |_| 0.0).is_some_and(keeps_racks)
     }
 
-    /// The servers that should delete their replicas. Of the complete ones, that is at most one.
+    /// The servers that should delete their replicas. At most one of them has a complete replica.
     pub(super) fn surplus(&self, usage: impl Fn(&Server) -> f64) -> Vec<&'a Server> {
         let mut found = Vec::from_iter(self.leaving.iter().chain(&self.short).copied());
         if self.good.len() > self.chunk.replication.into() {

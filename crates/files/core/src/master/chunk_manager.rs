@@ -27,9 +27,10 @@ use crate::places::Places;
 use crate::state::{Item, State};
 use crate::topology::Topology;
 
-/// A worker gets the list of primaries when it changes, and with every heartbeat of this many.
+/// A worker gets the list of primaries when the list changes, and also once in this many heartbeats.
 const PRIMARIES_EVERY: u64 = 8;
-/// Stripes give way to copies only while fewer repairs than this wait, and so not faster than they are copied.
+/// Stripes are converted back to replicas only while fewer repairs than this are queued. This keeps the
+/// leader from retiring stripes faster than the servers can copy them.
 const RETIRED_MAX: usize = 256;
 
 pub(super) struct ChunkManager {
@@ -39,11 +40,12 @@ pub(super) struct ChunkManager {
     pub(super) servers: Servers,
     pub(super) sweep: Sweep,
     pub(super) estimates: Estimates,
-    /// See [`Request::ExpiryTime`](crate::Request::ExpiryTime). Nothing has expired by 0.
+    /// See [`Request::ExpiryTime`](crate::Request::ExpiryTime). With the value 0, nothing expires.
     pub(super) expiry_ms: i64,
     /// The fencing token of the latest orders, or `None` if this master is not the leader.
     leading: Option<Fence>,
-    /// The last serial number of the masters that this one has replaced. It may lead in their term.
+    /// The last fencing serial number used by earlier masters on this node. This master may lead in the same
+    /// term, so it continues from that number.
     inherited_serial: u64,
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
@@ -76,7 +78,7 @@ impl ChunkManager {
 
     pub(super) fn tune(&mut self, tuning: Tuning) {
         if tuning.balance_rate != self.config.balance_rate {
-            // A pause at the old rate can last for many minutes.
+            // Reset the rate limiters, because a delay computed from the old rate can last for many minutes.
             self.servers.by_id.values_mut().for_each(|server| server.balance_at = Time::ZERO);
         }
         self.config.tune(tuning);
@@ -123,7 +125,7 @@ impl ChunkManager {
         }
     }
 
-    /// Has these chunks examined again.
+    /// Marks these chunks as changed, so that the sweep examines them again.
     pub(super) fn note_changes(&mut self, chunks: impl Iterator<Item = ChunkId>) {
         self.sweep.blocks.note_changes(chunks, self.config.sweep_block_ids);
     }
@@ -160,11 +162,13 @@ impl ChunkManager {
     ) -> Option<Notice> {
         let Heartbeat { boot, sequence, .. } = heartbeat;
         self.sweep.renew(now, &heartbeat);
-        // A deletion that the server has not obeyed leaves no change.
+        // Also re-examine the pending deletions, because the heartbeat reports no change if the server has
+        // skipped one.
         let pending_deletions =
             self.servers.by_id.get(&from).into_iter().flat_map(|it| it.pending_deletions.keys());
         let changed = heartbeat.changes.iter().map(|(chunk, _)| chunk).chain(pending_deletions);
-        // A fragment is examined with its chunk. After a server's first report, all chunks are.
+        // A fragment is examined together with its chunk. After a server's first report, all chunks are
+        // examined.
         let is_loaded = self.servers.by_id.get(&from).is_some_and(|it| it.loaded);
         let stripe = |id: &ChunkId| is_loaded.then(|| state.namespace().stripe_with(*id)).flatten();
         let changed = changed.map(|id| stripe(id).map_or(*id, |stripe| stripe.chunk));
@@ -288,7 +292,8 @@ impl ChunkManager {
         }
         let mut commands = Vec::new();
         for forms in to_retire.into_iter().filter_map(|id| cluster.forms(id)) {
-            // A retirement takes effect at once, but its copies take their space only later.
+            // Retiring a stripe takes effect immediately, but its replicas are written later, so count their
+            // space in advance.
             let waiting = self.sweep.work.repairs.len() + commands.len();
             let promised =
                 (waiting * forms.copies.wanted) as f64 * f64::from(forms.copies.chunk.length);
@@ -300,7 +305,8 @@ impl ChunkManager {
                 commands.push(Command::RetireStripe { first });
             }
         }
-        // Any fragment that the masters do not know of becomes an orphan.
+        // If a fragment exists that the masters do not know of, it becomes an orphan once its stripe is
+        // dropped.
         let is_unneeded = |first: &ChunkId| {
             let forms = cluster.forms(cluster.chunk_of(*first));
             forms.is_none_or(|it| it.is_switch_final(|server| repair::is_fenced(server, term)))

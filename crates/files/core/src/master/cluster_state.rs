@@ -1,4 +1,4 @@
-//! The namespace and the servers' reports together, as the leader's decisions see them.
+//! A combined view of the namespace and the chunkservers' reports, on which the leader bases its decisions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +23,7 @@ impl<'a> ClusterState<'a> {
         Some(Forms::of(id, self.names.chunk(id)?, self.names.stripes_of(id), self.servers))
     }
 
-    /// The chunk that a file belongs to, whether it is a copy or a fragment.
+    /// The chunk that a replica or a fragment belongs to.
     pub(super) fn chunk_of(&self, file: ChunkId) -> ChunkId {
         self.names.stripe_with(file).map_or(file, |stripe| stripe.chunk)
     }
@@ -34,13 +34,14 @@ impl<'a> ClusterState<'a> {
         file < self.names.next_chunk_id() && self.names.chunk(self.chunk_of(file)).is_none()
     }
 
-    /// The chunkservers that have reported all their replicas, or 0 while more are expected.
+    /// The number of chunkservers that have reported all their replicas, or 0 while more reports are
+    /// expected.
     pub(super) fn complete_reports(&self) -> usize {
         let loaded = self.servers.all().filter(|server| server.loaded && server.is_chunkserver());
         if self.servers.are_loading(self.now) { 0 } else { loaded.count() }
     }
 
-    /// The first id from `first` on that the namespace or a server has.
+    /// The lowest id at or after `first` that the namespace contains or a server has reported.
     pub(super) fn next_chunk(&self, first: ChunkId) -> Option<ChunkId> {
         let known = self.names.chunks_from(first).map(|(id, _)| id).next();
         let coded = self.names.stripes_from(first).map(|stripe| stripe.chunk).next();
@@ -48,8 +49,9 @@ impl<'a> ClusterState<'a> {
         [known, coded, held].into_iter().flatten().min()
     }
 
-    /// The chunks in a range that the namespace or a server has. Only the first have a row. Fragments
-    /// are left out, because they are examined with their chunk. Also returns the number of their stripes.
+    /// Returns the chunks in a range that the namespace contains or a server has reported. The value is
+    /// `None` if the namespace lacks the chunk. Fragments are left out, because they are examined together
+    /// with their chunk. The second result is the number of stripes with fragments in the range.
     pub(super) fn chunks(&self, ids: &Range<ChunkId>) -> (BTreeMap<ChunkId, Option<Chunk>>, usize) {
         let known = self.names.chunks_from(ids.start).take_while(|(id, _)| ids.contains(id));
         let mut chunks: BTreeMap<_, _> = known.map(|(id, chunk)| (id, Some(chunk))).collect();

@@ -1,6 +1,6 @@
-//! Hands out the steps of compaction: those that empty sparse chunks, and those that merge the extents
-//! of appended files. A node runs one step at a time. A worker that has the chunk is preferred, so
-//! that the bytes do not pass through the leader.
+//! Assigns compaction steps to nodes. A step either empties a sparse chunk or merges the extents of an
+//! appended file. A node runs one step at a time. A worker that has the chunk is preferred, so that the bytes
+//! do not pass through the leader.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,13 @@ use crate::config::RECORD_BYTES_MAX;
 use crate::link::{FromMaster, Notice};
 use crate::remote::Down;
 
-/// The most steps in the cluster at a time.
+/// The maximum number of concurrent steps in the cluster.
 const STEPS_MAX: usize = 32;
-/// The most extents that one step moves out of a chunk. Below level 15, each takes a command in the log.
+/// The maximum number of extents that one step moves out of a chunk. Below level 15, each extent needs its
+/// own command in the log.
 const EXTENTS_MAX: usize = 2_048;
 const SINGLE_EXTENTS_MAX: usize = 256;
-/// The most sparse chunks that are passed over because their nodes are busy.
+/// The maximum number of sparse chunks that are skipped because their nodes are busy.
 const PASSED_MAX: usize = 64;
 
 pub(super) struct Compaction {
@@ -29,7 +30,7 @@ pub(super) struct Compaction {
     /// when it is empty, so neither newer chunks nor one that fails can hold up the others.
     sparse: Vec<ChunkId>,
     merging: Merging,
-    /// Whether the last step was a merge. The two kinds take turns.
+    /// Whether the last step was a merge. Merges alternate with the steps that empty sparse chunks.
     has_merged: bool,
     steps: BTreeMap<NodeId, Step>,
 }
@@ -188,7 +189,8 @@ impl Compaction {
         None
     }
 
-    /// The node that should read a chunk, unless it is busy.
+    /// Chooses an idle node to compact a chunk: a live worker that stores the chunk, or this node if there is
+    /// no such worker. Returns `None` if all candidates are busy.
     fn free_node(
         &self,
         cluster: &ClusterState<'_>,

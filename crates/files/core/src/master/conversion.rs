@@ -1,8 +1,9 @@
-//! Decides which form each chunk should have, and when it changes to that form.
+//! Decides whether each chunk should be stored as replicas or as a stripe, and when to convert it.
 //!
-//! Growing and shrinking are one operation: a chunk that differs from its *target* is coded again, or copied. The
-//! target follows the servers that are not draining, up or down. Only if too few of them are left alive for its
-//! fragments does it follow the living ones. Either way, a new target waits for `code_after`.
+//! A growing and a shrinking cluster are handled alike: a chunk that is not in its *target* layout is
+//! re-encoded or replicated. The target is computed from all servers that are not draining, whether they are
+//! up or down. If too few of them are alive to hold all fragments, it is computed from the live servers
+//! instead. In both cases, a new target takes effect only after `code_after`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,12 +25,13 @@ const URGENT_FULLNESS: f64 = 0.7;
 pub(crate) const GROWTH_FULLNESS_MAX: f64 = 0.8;
 /// Uploads avoid a server that is fuller than this, which leaves room for fragments.
 pub(super) const CROWDED_FULLNESS: f64 = 0.9;
-/// Chunks that are too short to be coded are packed once they add up to this many of the shortest that is not.
+/// Chunks that are too short to be coded are packed together once their total size reaches this multiple of
+/// `coded_bytes_min`.
 const PACKED_CHUNKS: u64 = 16;
-/// The ages of chunks are known to this fraction of `code_after`.
+/// Chunk ages are tracked with a resolution of `code_after` divided by this number.
 const AGE_STEPS: u32 = 64;
 
-/// How far the voters have stored the log. The leader's driver reports it about once a second.
+/// The replication progress of the log on all voters. The leader's driver reports it about once a second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VoterProgress {
     /// The last entry that this master has applied.
@@ -45,7 +47,7 @@ pub struct VoterProgress {
 pub(super) enum Step {
     /// A narrower layout is accepted if the conversion is urgent.
     Encode { layout: Layout, is_urgent: bool },
-    /// The stripe with this first fragment gives way to copies.
+    /// Convert the stripe with this first fragment back to replicas.
     Retire(ChunkId),
 }
 
@@ -54,17 +56,17 @@ type Layouts = [Option<Layout>; 2];
 
 #[derive(Default)]
 pub(super) struct Conversion {
-    /// The setting that applies, or `None` below level 15.
+    /// The erasure coding setting in effect, or `None` below level 15.
     pub(super) coding: Option<Coding>,
     targets: Layouts,
     /// What the targets would be if coding were on.
     offers: Layouts,
     targets_since: Option<Time>,
-    /// The next chunk id at some recent times.
+    /// Recent samples of the next chunk id. Ids only grow, so the samples give each chunk's approximate age.
     ages: VecDeque<(Time, ChunkId)>,
-    /// The chunks below this id are old enough.
+    /// The chunks below this id are at least `code_after` old.
     old_below: ChunkId,
-    /// The report that waits until every voter has its last entry, and since when.
+    /// The oldest report whose `applied` entry is not yet on all voters, and the time at which it arrived.
     awaited: Option<(VoterProgress, Time)>,
     stored_serial: u64,
 }
@@ -89,7 +91,8 @@ pub(super) fn savings(forms: &Forms<'_>, target: Option<Layout>) -> Option<u64> 
 }
 
 impl Conversion {
-    /// Follows the setting and the servers. Returns whether a target has changed.
+    /// Recomputes the target layouts from the setting and the servers. Returns whether the setting or a
+    /// layout has changed.
     pub(super) fn refresh(
         &mut self,
         now: Time,
@@ -170,7 +173,7 @@ impl Conversion {
         for_chunk(self.targets, chunk)
     }
 
-    /// Whether a chunk would be coded if it were longer.
+    /// Whether a chunk is too short to be erasure-coded, but would qualify otherwise.
     pub(super) fn is_tiny(&self, chunk: Chunk, config: &Config) -> bool {
         chunk.sealed
             && chunk.length < config.coded_bytes_min
@@ -187,13 +190,14 @@ impl Conversion {
         config.code_after.saturating_sub(now.since(self.targets_since.unwrap_or(now)))
     }
 
-    /// Whether a voter is away or behind, so that a conversion would only add a form.
+    /// Whether conversions are paused because a voter is down or lagging. The old form could not be deleted,
+    /// so a conversion would only use more space.
     pub(super) fn is_paused(&self, now: Time, summary: &Summary, config: &Config) -> bool {
         summary.lacks_voter
             || self.awaited.is_some_and(|(_, since)| now.since(since) >= config.stale_after)
     }
 
-    /// Counts a sealed chunk.
+    /// Adds a sealed chunk to the coding statistics.
     pub(super) fn count(&self, forms: &Forms<'_>, config: &Config, census: &mut CodingCensus) {
         let chunk = forms.copies.chunk;
         let layout = forms.current().map(|it| it.stripe.layout);
@@ -233,7 +237,8 @@ impl Conversion {
         let current = forms.current();
         let target = self.target(forms.copies.chunk, config);
         let retire = current.map(|it| Step::Retire(it.stripe.first));
-        // A stripe can be beyond repair while an old form is left, or after a recovery from a voter that lagged.
+        // A stripe can be unrecoverable while an older form is still readable, or after the cluster was
+        // recovered from a lagging voter.
         if current.is_some_and(|it| it.spare_hosts(|_| true) < 0) {
             return if forms.is_readable() { retire } else { None };
         }
@@ -254,7 +259,8 @@ impl Conversion {
         target.map(|layout| Step::Encode { layout, is_urgent }).or(retire)
     }
 
-    /// What holds the backlog up. `can_place` says whether the servers could take a new stripe.
+    /// Returns the reason why the backlog is not being processed. `can_place` says whether the servers could
+    /// store a new stripe.
     pub(super) fn obstacle(
         &self,
         now: Time,

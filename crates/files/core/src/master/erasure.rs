@@ -1,18 +1,20 @@
-//! Makes deleted bytes leave the disks within `erase_within`. A freed chunk goes by itself. One that is still in use
-//! is emptied when half of that time is over, which leaves the other half for failures.
+//! Ensures that deleted bytes are removed from the disks within `erase_within`. A freed chunk is deleted by
+//! the ordinary sweep. A chunk that still has live bytes is compacted after half of that time, which leaves
+//! the other half for failures.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{Chunk, ChunkId, Command};
 
 use super::cluster_state::ClusterState;
 
-/// The most chunks that a pass takes up, and the most of which it scans the extents.
+/// The maximum number of due chunks that one pass handles. It scans the extents of at most `SCANNED_MAX` of
+/// them.
 const DUE_MAX: usize = 4_096;
 const SCANNED_MAX: usize = 8;
-/// The most overdue chunks that health names.
+/// The maximum number of overdue chunks in a health report.
 const NAMED_MAX: usize = 20;
 
-/// What the leader does about the chunks that are due.
+/// The leader's planned actions for the chunks whose dead bytes are due for erasure.
 #[derive(Default)]
 pub(super) struct Erasures {
     pub(super) to_seal: Vec<ChunkId>,
@@ -20,8 +22,9 @@ pub(super) struct Erasures {
     pub(super) commands: Vec<Command>,
 }
 
-/// Whether a sealed chunk has bytes that no extent has ever referred to, or that went before level 15. A failed write
-/// leaves them after the chunk's end, and its repetition elsewhere may be deleted later.
+/// Whether the lengths alone show that a sealed chunk has dead bytes. This finds bytes that no extent has
+/// ever referred to, and bytes that were deleted before level 15. For example, a failed write leaves bytes
+/// after the chunk's end. The write is retried in another chunk, and its data may be deleted later.
 pub(super) fn has_visible_dead_bytes(
     cluster: &ClusterState<'_>,
     id: ChunkId,
@@ -36,7 +39,7 @@ pub(super) fn has_visible_dead_bytes(
 
 pub(super) fn plan(cluster: &ClusterState<'_>, unix_ms: i64) -> Erasures {
     let ClusterState { names, config, .. } = *cluster;
-    // The emptied chunk is kept for its readers.
+    // Subtract `collect_after`, because the emptied chunk stays on disk for that long in case it has readers.
     let wait_ms = (config.erase_within.saturating_sub(config.collect_after) / 2).as_millis() as i64;
     let due =
         names.chunks_with_dead_bytes().take_while(|(_, since_ms)| unix_ms - since_ms >= wait_ms);
@@ -74,8 +77,8 @@ pub(super) fn overdue(cluster: &ClusterState<'_>, unix_ms: i64) -> Vec<ChunkId> 
         .collect()
 }
 
-/// The servers that have missed a deadline, if something was deleted just before they went away. Such bytes can have
-/// used up half of their time by then.
+/// The servers that have been silent for more than half of `erase_within`. They may have missed an erasure
+/// deadline, because bytes that were deleted before they went down can already have used up the other half.
 pub(super) fn absent_servers(cluster: &ClusterState<'_>) -> Vec<NodeId> {
     let servers =
         cluster.servers.all().filter(|it| it.is_chunkserver() && (it.chunks > 0 || !it.loaded));

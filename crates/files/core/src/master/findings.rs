@@ -1,4 +1,5 @@
-//! What a pass finds out about one chunk that holds data: its counts, and the work that it needs.
+//! Examines one chunk that holds data during a pass: updates the statistics, and lists the work that the
+//! chunk needs.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +20,13 @@ const LIST_MAX: usize = 4096;
 /// The result of a pass.
 #[derive(Default)]
 pub(super) struct Findings {
-    /// The count of all chunks. During a pass, that of the block that is being examined.
+    /// The statistics of all chunks. During a pass, they cover only the block that is being examined.
     pub(super) counts: Counts,
     /// When the pass began, or `None` before the first one.
     pub(super) began: Option<Time>,
     pub(super) to_delete: BTreeMap<NodeId, Vec<ChunkId>>,
-    /// The bytes of the surplus files among those. They count as gone when the next victim is chosen.
+    /// For each server, the bytes of the surplus files in `to_delete`. They count as freed when the next
+    /// replica to delete is chosen.
     deleted_bytes: BTreeMap<NodeId, f64>,
     pub(super) to_seal: Vec<ChunkId>,
     /// Sealed chunks that are mostly garbage, or too short to be coded.
@@ -41,7 +43,7 @@ pub(super) struct Findings {
     pub(super) unsettled: bool,
 }
 
-/// Returns false if the list is full.
+/// Appends `id` to a work list. Returns false if the list is full.
 pub(super) fn list(list: &mut Vec<ChunkId>, id: ChunkId) -> bool {
     let has_room = list.len() < LIST_MAX;
     if has_room {
@@ -130,7 +132,7 @@ impl Findings {
         }
     }
 
-    /// Plans to empty a chunk that is sparse or tiny, or else to give it the form of its target.
+    /// Plans the compaction of a sparse or tiny chunk, or else the chunk's conversion to its target layout.
     pub(super) fn plan_rewrite(
         &mut self,
         cluster: &ClusterState<'_>,
@@ -157,7 +159,8 @@ impl Findings {
             list(&mut self.sparse, id);
             return;
         }
-        // A chunk that does not fit in a list has its turn later.
+        // The chunk's block stays marked while it has work, so a later pass handles a chunk that did not fit
+        // in a list.
         self.unsettled |= match servers.conversion.step(now, forms, &servers.summary, config) {
             Some(Step::Encode { .. }) => work.add_conversion(id),
             Some(Step::Retire(_)) => list(&mut self.to_retire, id),

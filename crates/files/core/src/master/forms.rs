@@ -41,8 +41,9 @@ impl<'a> Forms<'a> {
         self.stripes.iter().find(|it| it.stripe.state == StripeState::Current)
     }
 
-    /// How many more hosts the chunk can lose, if only these count. The result is -1 if they cannot give it even now.
-    /// The order of repairs, `fsck`, health and the controller's guard all go by this.
+    /// The number of further host failures that the chunk can survive, considering only the servers for which
+    /// `counts` is true. The result is -1 if those servers cannot supply the chunk at all. Repair priorities,
+    /// `fsck`, health reports and the controller's guard are all based on this number.
     pub(super) fn spare_hosts(&self, counts: impl Fn(&Server) -> bool) -> isize {
         let of_stripes = self.stripes.iter().map(|it| it.spare_hosts(&counts));
         of_stripes.fold(self.spare_copies(&counts), isize::max)
@@ -52,7 +53,7 @@ impl<'a> Forms<'a> {
         self.copies.complete().filter(|it| counts(it)).count().cast_signed() - 1
     }
 
-    /// What [`Self::spare_hosts`] should be.
+    /// The value of [`Self::spare_hosts`] that the replication factor requires.
     pub(super) fn promised_hosts(&self) -> isize {
         self.copies.wanted.cast_signed() - 1
     }
@@ -65,7 +66,8 @@ impl<'a> Forms<'a> {
         self.spare_hosts(Server::is_live_and_stays) < self.promised_hosts()
     }
 
-    /// Whether the current stripe has less parity than the replication factor promises, which has been raised since.
+    /// Whether the current stripe has less parity than the replication factor requires. This happens if the
+    /// factor was raised after the chunk was coded.
     pub(super) fn is_weak(&self) -> bool {
         self.current()
             .is_some_and(|it| isize::from(it.stripe.layout.parity) < self.promised_hosts())
@@ -76,13 +78,14 @@ impl<'a> Forms<'a> {
         self.stripes.iter().flat_map(|it| &it.fragments).chain([&self.copies])
     }
 
-    /// The same, without the wanted form.
+    /// Like [`Self::files`], but without the files of the wanted form.
     pub(super) fn old_files(&self) -> impl Iterator<Item = &ChunkHealth<'a>> {
         let replaced = self.stripes.iter().filter(|it| it.stripe.state == StripeState::Replaced);
         replaced.flat_map(|it| &it.fragments).chain(self.current().map(|_| &self.copies))
     }
 
-    /// Whether the wanted form is whole on `trusted` servers, and keeps the factor's promise.
+    /// Whether the wanted form is complete on `trusted` servers, and is as redundant as the replication
+    /// factor requires.
     pub(super) fn is_whole(&self, trusted: impl Fn(&Server) -> bool) -> bool {
         let is_sure = |server: &Server| server.stays() && trusted(server);
         match self.current() {
@@ -91,8 +94,8 @@ impl<'a> Forms<'a> {
         }
     }
 
-    /// Whether the old forms can go. Every voter must have stored the last switch, because a recovery from one that
-    /// lags would otherwise forget the only form of old data.
+    /// Whether the old forms can be deleted. Every voter must have stored the last switch, because a recovery
+    /// from one that lags would otherwise forget the only form of old data.
     pub(super) fn is_switch_final(&self, trusted: impl Fn(&Server) -> bool) -> bool {
         let stored = self.servers.conversion.stored_serial();
         self.stripes.iter().all(|it| it.stripe.serial <= stored) && self.is_whole(trusted)
@@ -159,7 +162,8 @@ impl<'a> Forms<'a> {
         servers.any(|server| self.file_for(server, need, chunk_bytes).is_some())
     }
 
-    /// The stripe to read, unless the copies are better. Of equal forms, the wanted one lasts longer.
+    /// Returns the stripe to read, or `None` if the replicas are better. Ties go to the wanted form, because
+    /// the other forms will be deleted.
     pub(super) fn best_stripe(&self) -> Option<&StripeHealth<'a>> {
         let rank = |it: &StripeHealth<'_>| {
             let has_files = it.fragments.iter().any(|it| it.holders().next().is_some());

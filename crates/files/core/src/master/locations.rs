@@ -1,5 +1,5 @@
-//! The replicas of all chunks, by chunk id, in 8 bytes each. So the cost of a question about one
-//! chunk does not depend on the number of chunkservers.
+//! An index of all replicas by chunk id, with 8 bytes per replica. The cost of looking up one chunk does not
+//! depend on the number of chunkservers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,8 +12,8 @@ const PAGE_IDS: u64 = 64;
 const LENGTH_BITS: u32 = 27;
 const SLOT_BITS: u32 = 30;
 
-/// Stands for one session of one chunkserver. When the session ends, all its rows are obsolete at
-/// once, and the sweep removes them later.
+/// Identifies one session of one chunkserver. When the session ends, all its rows are obsolete at once, and
+/// the sweep removes them later.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(super) struct Slot(u32);
 
@@ -23,7 +23,8 @@ impl Slot {
     }
 }
 
-/// From the highest bit: the chunk's place in its page, the slot, the `growing` flag and the length.
+/// One replica, packed into bit fields. From the highest bit down: the chunk's position in its page, the
+/// slot, the `growing` flag and the length.
 #[derive(Clone, Copy)]
 struct Row(u64);
 

@@ -1,4 +1,5 @@
-//! Finds files that consist of many short extents, as appends leave them, and has them merged.
+//! Finds files that consist of many short extents, which is typical after appends, and schedules their
+//! merging.
 //!
 //! The leader scans the extents slowly. A step of compaction copies a *run* of them in the file's
 //! order, so that they lie next to each other, and a [`Command::Coalesce`] then joins them. Clones of
@@ -13,13 +14,14 @@ use quorate_namespace::{COALESCED_EXTENTS_MAX, ChunkId, Command, Extent, Namespa
 use super::cluster_state::ClusterState;
 use crate::config::BLOCK_BYTES;
 
-/// The extents that the leader looks at for each heartbeat, or before each step.
+/// The number of extents that the leader scans per heartbeat, or before each step.
 const SCANNED_EXTENTS: usize = 8_192;
 /// Fewer extents are not worth merging.
 const RUN_EXTENTS_MIN: usize = 4;
 /// The most extents in one step.
 const STEP_EXTENTS_MAX: usize = COALESCED_EXTENTS_MAX;
-/// An extent that more files share stays in place, because its move would rewrite all of them at once.
+/// An extent that is shared by more files than this is not moved, because the move would rewrite all of them
+/// at once.
 const USERS_MAX: usize = 16;
 /// After a step has failed, its chunks are left alone for this many lease periods.
 const LEASES_AFTER_FAILURE: u32 = 5;
@@ -57,9 +59,9 @@ pub(super) struct Merging {
     /// Where and when the scan continues.
     next: Place,
     scan_at: Time,
-    /// The step that waits for a node.
+    /// The planned step, until a node is free to run it.
     pub(super) planned: Option<Merge>,
-    /// The open chunks to which steps have copied. An extent cannot move within its chunk.
+    /// The open chunks into which earlier steps have copied extents. An extent cannot move within its chunk.
     targets: BTreeSet<ChunkId>,
     /// The chunks of failed steps, and when to try them again.
     failed: BTreeMap<ChunkId, Time>,
@@ -69,8 +71,8 @@ fn are_adjacent(extents: &[Extent]) -> bool {
     extents.is_sorted_by(|extent, next| extent.is_followed_by(*next))
 }
 
-/// Leaves out each first extent that is longer than the rest. An extent is then copied only into one
-/// of twice its length, so a growing file is not copied again and again.
+/// Drops leading extents for as long as the first is longer than all the others together. Each copy then at
+/// least doubles an extent's length, so a growing file is not copied again and again.
 fn without_long_start(mut rows: &[Row]) -> &[Row] {
     let mut bytes: u64 = rows.iter().map(|(_, extent)| u64::from(extent.length)).sum();
     while let [(_, first), rest @ ..] = rows
@@ -90,7 +92,8 @@ fn can_move(names: &Namespace, extents: &[Extent]) -> bool {
         && !extents.iter().any(|extent| names.has_more_users(*extent, USERS_MAX))
 }
 
-/// The most replicas that these extents' chunks should have, if all can be read.
+/// The highest replication factor among the chunks of these extents, or `None` if one of the chunks is
+/// unreadable.
 fn replication(cluster: &ClusterState<'_>, extents: &[Extent]) -> Option<u16> {
     let chunks: BTreeSet<ChunkId> = extents.iter().map(|extent| extent.chunk).collect();
     chunks.into_iter().try_fold(0, |most, id| {

@@ -89,18 +89,20 @@ impl Master {
         self.chunk_manager.health(now, state)
     }
 
-    /// How many chunkservers may fail before writes with this replication do, if that is known. It is
-    /// negative while they fail.
+    /// How many chunkservers can fail before writes with this replication factor are refused, or `None` if
+    /// that is not known yet. The number is negative if writes are already refused.
     pub fn spare_servers(&self, replication: u8) -> Option<isize> {
         self.chunk_manager.spare_servers(replication.into())
     }
 
-    /// Whether this master leaves the chunkservers to the voters, and so knows nothing about them.
+    /// Whether this master is on a learner. Such a master gets no reports, and so knows nothing about the
+    /// chunkservers.
     pub fn is_passive(&self) -> bool {
         self.chunk_manager.is_passive()
     }
 
-    /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.
+    /// The number of replicas that must leave a node before it can be removed, or `None` if that is not known
+    /// yet.
     pub fn holdings(&self, now: Time, state: &State, node: NodeId) -> Option<u64> {
         self.chunk_manager.holdings(now, state, node)
     }
@@ -234,8 +236,8 @@ impl Master {
         }
         if self.has_garbage && self.collect_at <= now {
             self.collect_at = now + self.config.heartbeat / 20;
-            // On large rows or cold pages, a collection outlasts the interval. A backlog of them
-            // would stall the group's thread.
+            // With large rows or uncached pages, a collection takes longer than the interval. Run one at a
+            // time, because a backlog would stall the group's thread.
             if !self.proposals.is_collecting() {
                 self.propose(
                     now,
@@ -269,7 +271,7 @@ fn to_data_path(notice: Notice) -> Reply {
 
 impl Service for Master {
     type Machine = State;
-    /// A follower's room for the namespace, in bytes.
+    /// The number of bytes by which the namespace can still grow on a follower's disk.
     type Message = u64;
     type Request = Request;
     type Reply = Reply;

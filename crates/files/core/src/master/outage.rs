@@ -18,21 +18,21 @@ use crate::remote::{Down, ToVoter, Up};
 pub enum TurnedAway {
     /// The request has no effect, and gets this reply.
     Refused(Reply),
-    /// The request is repeated, or is not needed.
+    /// The request is dropped, because its sender will repeat it or does not need it.
     Dropped,
-    /// The request is sent only once, and must wait for the master.
+    /// The sender will not repeat the request, so it must be queued until the master is back.
     Kept(Request),
 }
 
 impl Request {
-    /// Refuses the request with `error`. If the whole group is `parked`, workers are given that
-    /// explanation. Pass it only once all members can read it.
+    /// Refuses the request with `error`. If the whole group is `parked`, workers are given that explanation.
+    /// Pass `parked` only if all members can decode that message.
     pub fn turn_away(self, error: Error, parked: Option<&str>) -> TurnedAway {
         if let Some(requester) = Requester::of(&self) {
             return TurnedAway::Refused(requester.fail(error));
         }
         let answer = |from: Remote, ToVoter(message)| match message {
-            // The node asks another voter.
+            // This error makes the node ask another voter.
             Up::Ask(id, _) => TurnedAway::Refused(from.answer(id, Err(Error::NoLeader))),
             _ => TurnedAway::Dropped,
         };
@@ -113,7 +113,8 @@ impl Unanswered {
         self.0.extend(Requester::of(request));
     }
 
-    /// Notes a reply. Returns false if its request has been failed, and the reply must be dropped.
+    /// Records a reply. Returns false if the request has already been reported as failed, in which case the
+    /// reply must be dropped.
     pub fn complete(&mut self, reply: &Reply) -> bool {
         Requester::answered_by(reply).is_none_or(|requester| self.0.remove(&requester))
     }

@@ -29,8 +29,8 @@ pub(super) struct Placement<'a> {
 }
 
 impl Placement<'_> {
-    /// Chooses the replication chain for a new chunk. The servers in `avoid`, after them those whose
-    /// disks hang, and last the draining ones, are used only if the chain would otherwise be too short.
+    /// Chooses the replication chain for a new chunk. If the chain would otherwise be too short, it falls
+    /// back first to the servers in `avoid`, then to those whose disks hang, and finally to draining servers.
     pub(super) fn chain(
         &self,
         replication: usize,
@@ -61,8 +61,9 @@ impl Placement<'_> {
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
     }
 
-    /// Chooses a server for each fragment of a new stripe, with no more in one rack than there is parity.
-    /// Each must have room for it beside its other new files. Otherwise conversions could keep failing together.
+    /// Chooses a server for each fragment of a new stripe. No rack gets more fragments than the stripe has
+    /// parity fragments. Each server must have space for its fragment in addition to the files that it is
+    /// already receiving. Otherwise concurrent conversions could keep making each other fail.
     pub(super) fn stripe(
         &self,
         layout: Layout,
@@ -97,7 +98,8 @@ impl Placement<'_> {
         self.stripe(layout, chunk_bytes as u32, &mut Random::new(0)).is_some()
     }
 
-    /// How many more servers accept chunks than a write needs, unless first heartbeats are awaited.
+    /// The number of servers that accept chunks, minus the number that a write needs. Returns `None` while
+    /// the members are unknown or first heartbeats are still expected.
     pub(super) fn spare(&self, replication: usize) -> Option<isize> {
         let is_known = self.servers.knows_members() && !self.expects_more_servers(replication);
         let able = self.servers.summary.able.len();
@@ -112,8 +114,8 @@ impl Placement<'_> {
         floor.min(servers).min(replication).max(1)
     }
 
-    /// Whether the first heartbeats that are on their way, as happens just after startup, would give
-    /// a better chain.
+    /// Whether waiting for the first heartbeats of more servers would give a better chain. This happens just
+    /// after startup.
     fn expects_more_servers(&self, replication: usize) -> bool {
         let summary = &self.servers.summary;
         let lacks_servers = summary.able.len() < replication.max(summary.awaited);
@@ -146,9 +148,9 @@ impl Placement<'_> {
         Vec::from_iter(drawn)
     }
 
-    /// Orders the servers by preference, starting with the writer. Servers that receive fewer chunks
-    /// rank higher. Emptier disks tend to, but the order is randomized so that a new server is not
-    /// flooded.
+    /// Orders the servers by preference, starting with the writer. Servers that receive fewer chunks rank
+    /// higher. Emptier servers also tend to rank higher, but the order is randomized so that a new server is
+    /// not flooded.
     fn ranked<'s>(&self, mut servers: Vec<&'s Server>, random: &mut Random) -> Vec<&'s Server> {
         servers.sort_by_cached_key(|server| {
             let usage = (server.usage(0.0).min(1.0) * 1e3) as u64;

@@ -61,7 +61,7 @@ struct InFlight {
     batch: Batch,
     waiters: Vec<Waiter>,
     expires: Time,
-    /// The attempts that may have reached a log.
+    /// The number of times that the batch was proposed and may have reached a log.
     attempts: Cell<u32>,
     is_slow: bool,
 }
@@ -91,13 +91,14 @@ pub(super) struct Proposals {
     /// Commands that have not been proposed yet, each with its deadline.
     queue: VecDeque<(Item, Waiter, Time)>,
     queued_bytes: usize,
-    /// The same for slow commands.
+    /// Like `queue`, for slow commands.
     slow: VecDeque<(Item, Waiter, Time)>,
     slow_bytes: usize,
     /// The number of commands that were refused because the namespace was full.
     pub(super) refusals: u64,
     flights: ProposalQueue<InFlight>,
-    /// Until when deletions get batches of their own, because the log has refused one for lack of room.
+    /// Until this time, deletions are proposed in separate batches, because the log has refused a batch for
+    /// lack of disk space.
     full_until: Time,
     next_number: u64,
     pub(super) replies: Vec<Reply>,

@@ -1,5 +1,5 @@
-//! Linearizable reads of the namespace. One read barrier covers all queries that arrived before it.
-//! A query that needs a page from the disk steps aside, and runs again on a later state.
+//! Linearizable reads of the namespace. One read barrier covers all queries that arrived before it. On a page
+//! cache miss, the query is suspended, and later runs again from the start on a newer state.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use super::io::{Reply, Ticket};
 use crate::error::Error;
 
 const WAITING_MAX: usize = 16_384;
-/// The estimated time that the answers at one barrier may take.
+/// The time budget for answering the queries of one barrier, in estimated microseconds.
 const WORK_US_MAX: u64 = 40_000;
 /// The estimated time to ask whether a page has been loaded.
 const POLL_US: u64 = 10;
 const POLL_EVERY: Duration = Duration::from_micros(250);
-/// After this many pages or this long, a query waits for the disk where it is. Each attempt repeats
-/// the earlier ones' work, and only a read that waits can report an error of the disk.
+/// After this many cache misses or this much time, a query blocks on the disk instead of being suspended.
+/// There are two reasons: each attempt repeats the work of the earlier ones, and only a blocking read can
+/// report a disk error.
 const MISSES_MAX: u32 = 128;
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -128,7 +129,7 @@ impl Queries {
         replies
     }
 
-    /// Answers a query or sets it aside, and returns the estimated work.
+    /// Answers a query, or suspends it on a cache miss. Returns the estimated time spent, in microseconds.
     fn run(&mut self, now: Time, running: Running, names: &Namespace, out: &mut Vec<Reply>) -> u64 {
         let read = || names.query(&running.query);
         let answer =

@@ -13,7 +13,8 @@ use crate::link::{Call, FromMaster, Notice};
 use crate::remote::{Down, FromVoter, Question, Response, Up};
 use crate::state::State;
 
-/// The unanswered questions of one node. Retries can exceed the node's own limit.
+/// The maximum number of unanswered questions from one node. It is higher than the node's own limit, because
+/// retries count too.
 const QUESTIONS_MAX: usize = 256;
 /// A longer answer could overflow a link.
 const ANSWER_BYTES_MAX: usize = 12 << 20;

@@ -21,10 +21,11 @@ use crate::heartbeat::{CopyOrder, EncodeOrder, RestoreOrder, WorkOrder};
 
 /// The maximum number of work list entries examined per heartbeat.
 pub(super) const EXAMINED_MAX: usize = 512;
-/// Every server with little data examines moves, so it examines fewer.
+/// Fewer entries are examined for rebalancing, because every underused server does so on its heartbeats.
 const MOVES_EXAMINED_MAX: usize = 32;
 
-/// Whether a server's files count for the leader of `term`. No earlier leader can have them deleted.
+/// Whether the leader of `term` can rely on a server's files. The server must be live, have reported all
+/// changes, and follow this term, so that no earlier leader can make it delete a file.
 pub(super) fn is_fenced(server: &Server, term: u64) -> bool {
     server.is_live() && server.last.obeyed.term == term && server.last.complete
 }
@@ -39,8 +40,8 @@ pub(super) fn can_delete(
     // A server forgets its fencing token when it restarts. Delay deletions until a deposed leader
     // has had time to notice that it lost leadership.
     let is_steady = cluster.now.since(server.since) >= cluster.config.stale_after;
-    // A drain can lower the number of wanted replicas to one. That one must not be on a server that failed just
-    // before the drain, and still counts as live.
+    // A drain can lower the number of wanted replicas to one. The remaining replica must not be on a server
+    // that failed just before the drain and still counts as live.
     let is_recent = |other: &Server| !server.draining || other.heard > server.changed;
     let is_trusted = |other: &Server| is_fenced(other, term) && is_recent(other);
     let is_surplus = |forms: Forms<'_>| is_steady && forms.can_spare(id, server.node, is_trusted);
@@ -75,8 +76,8 @@ pub(super) fn check_deletion(cluster: &ClusterState<'_>, id: ChunkId, node: Node
     );
 }
 
-/// Chooses a server's next order, subject to the per-server and cluster-wide limits. An order that only
-/// evens out disk usage comes with the bytes that it moves.
+/// Chooses a server's next order, subject to the per-server and cluster-wide limits. For a rebalancing order,
+/// also returns the number of bytes to move, for the rate limit.
 pub(super) fn next_order(
     cluster: &ClusterState<'_>,
     work: &mut WorkList,
@@ -135,7 +136,8 @@ fn copy_order(
     WorkOrder::Copy(CopyOrder { chunk: file, length: copies.chunk.length, sources })
 }
 
-/// Takes the first entry of a list of which the server can copy a file. Entries that need no copy are dropped.
+/// Removes and returns the first entry of `list` for which the server can copy a replica or a fragment.
+/// Entries that need no copy are dropped.
 fn take_fitting<'a>(
     cluster: &ClusterState<'a>,
     list: &mut BTreeSet<(Need, ChunkId)>,
@@ -166,7 +168,8 @@ fn take_fitting<'a>(
     found
 }
 
-/// Takes the first conversion of a chunk that the server has a file of, so that it reads those bytes locally.
+/// Takes the first pending conversion of a chunk for which the server stores a replica or a fragment, so that
+/// it can read those bytes locally.
 fn take_conversion(
     cluster: &ClusterState<'_>,
     list: &mut BTreeSet<ChunkId>,
@@ -181,7 +184,7 @@ fn take_conversion(
             || (!has_copies && names.stripes_of(**id).flat_map(|it| it.fragments()).any(is_held))
     };
     let placement = Placement { node: server.node, servers, config };
-    // A few entries may turn out to be obsolete, or to have no place.
+    // Try several entries, because some may be obsolete or have no valid placement.
     for _ in 0..MOVES_EXAMINED_MAX {
         let id = *list.iter().take(EXAMINED_MAX).find(is_near)?;
         list.remove(&id);

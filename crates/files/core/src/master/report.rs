@@ -1,4 +1,4 @@
-//! What a master tells operators and the controller's guard about the chunks.
+//! Reports on the chunks, for operators and for the controller's guard.
 
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::ChunkId;
@@ -16,7 +16,8 @@ use crate::health::{Health, SpaceHealth};
 use crate::removal::Removal;
 use crate::state::State;
 
-/// The most chunks that are examined at once to see whether a removal loses data. A stripe counts as several.
+/// The maximum number of chunks that are scanned to check whether a removal loses data. A stripe counts as
+/// several chunks.
 const SCANNED_MAX: u64 = 1 << 19;
 const STRIPE_WEIGHT: u64 = 3;
 
@@ -41,9 +42,9 @@ impl Estimates {
 }
 
 impl ChunkManager {
-    /// Whether the removed servers may hold a file of a chunk that the other live ones cannot give.
-    /// A server without a complete report may hold any file. In a large cluster, the answer is yes for
-    /// any server with files, until it is down and a later sweep has found no chunk missing.
+    /// Whether removing the servers may lose a chunk, because the remaining live servers cannot supply it. A
+    /// server without a complete report may hold any file. In a large cluster, the answer is yes for any
+    /// server with files, until it is down and a later sweep has found no chunk missing.
     pub(super) fn would_lose_data(&self, state: &State, removal: &Removal) -> bool {
         let removed = &removal.leaving;
         let servers = &self.servers;

@@ -1,5 +1,6 @@
-//! How much the namespace may grow on the voters' disks. Followers tell the leader their *room*, and it
-//! stops growth while a majority can still write the pages that deletions need.
+//! Limits the namespace's growth to the free space on the voters' disks. Each follower reports its *room* to
+//! the leader: the number of bytes by which its namespace can still grow. The leader refuses growth early
+//! enough that a majority can still write the pages that deletions need.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,20 +8,20 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::Namespace;
 
-/// The disk space that a byte of the namespace can take, with its garbage.
+/// The disk space that one byte of the namespace can take, including garbage in the page files.
 pub const DISK_BYTES_PER_BYTE: u64 = 3;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct GrowthLimits {
-    /// The last report of each other voter, or `u64::MAX` before the first.
+    /// The room that each other voter last reported, or `u64::MAX` before its first report.
     of_others: BTreeMap<NodeId, u64>,
     /// The leader, if it is another node.
     leader: Option<NodeId>,
     report_at: Time,
 }
 
-/// An eighth of the namespace's size stays free for cleaning.
+/// This node's room. An eighth of the namespace's size is reserved for cleaning the page files.
 pub(super) fn own_room(names: &Namespace) -> Option<u64> {
     let spare = names.pages().free_bytes()?.saturating_sub(names.memory_bytes() / 8);
     Some(spare / DISK_BYTES_PER_BYTE)
@@ -38,7 +39,8 @@ impl GrowthLimits {
         self.report_at = Time::ZERO;
     }
 
-    /// Whether a majority without this node has reported room, and includes `voter`.
+    /// Whether the namespace could grow if `voter` were the leader: that voter and enough others to form a
+    /// majority without this node have reported room.
     pub(super) fn could_grow_under(&self, voter: NodeId) -> bool {
         let has_room = |room: &&u64| (1..u64::MAX).contains(*room);
         2 * self.of_others.values().filter(has_room).count() > self.of_others.len() + 1
@@ -49,8 +51,9 @@ impl GrowthLimits {
         self.of_others.entry(node).and_modify(|known| *known = room);
     }
 
-    /// The report that is due after an entry. A refused edit is an entry too, so a report never stays
-    /// outdated while clients try, and an idle group sends none.
+    /// Returns the leader and this node's room, if a report is due. Reports are triggered by applied entries.
+    /// A refused edit is an entry too, so the leader gets fresh reports while clients keep trying, and an
+    /// idle group sends none.
     pub(super) fn report(&mut self, now: Time, names: &Namespace) -> Option<(NodeId, u64)> {
         let leader = self.leader.filter(|_| self.report_at <= now)?;
         self.report_at = now + REPORT_EVERY;
@@ -63,7 +66,7 @@ impl GrowthLimits {
         own_room(names).map_or(u64::MAX, limit)
     }
 
-    /// The room of the best majority that includes this node.
+    /// The most room that all nodes of some majority have, among the majorities that include this node.
     fn of_majority(&self, own: u64) -> u64 {
         let mut others = Vec::from_iter(self.of_others.values().copied());
         others.sort_unstable();

@@ -101,7 +101,8 @@ impl Server {
         self.is_live() && self.stays()
     }
 
-    /// Whether the server holds fragments, or is expected to again in a moment.
+    /// Whether the server counts as a host for fragments: it is not dead, and it either has a working disk or
+    /// has not reported yet.
     pub(super) fn is_present(&self) -> bool {
         self.liveness != Liveness::Dead
             && (!self.is_heard() || self.working_disks().next().is_some())
@@ -149,7 +150,8 @@ impl Server {
         self.working_disks().map(|disk| disk.free).fold(0, u64::saturating_add)
     }
 
-    /// The used fraction of the room for chunks. Unlike [`Self::usage`], it allows for other files on the disks.
+    /// The used fraction of the space that is available to chunks. Unlike [`Self::usage`], this accounts for
+    /// other files on the disks.
     pub(super) fn fullness(&self) -> f64 {
         self.fullness_with(0)
     }

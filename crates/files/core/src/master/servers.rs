@@ -121,7 +121,7 @@ impl Servers {
         &self.locations
     }
 
-    /// Frees the locations that ended sessions have left in a range of chunks.
+    /// Frees the location entries of ended sessions in a range of chunks.
     pub(super) fn purge(&mut self, chunks: Range<ChunkId>) {
         self.locations.purge(chunks, |slot| self.slots.contains_key(&slot));
     }

@@ -1,7 +1,8 @@
 //! Evaluates the fragments of one stripe: which one needs a copy, where to place it, and which file is surplus.
 //!
-//! Moves and returning servers leave a fragment on several servers, and races can leave two on one server. So a stripe
-//! counts only its *keepers*: a different server for each fragment, and as many of them as possible.
+//! After a move or a server's return, a fragment can be on several servers, and races can leave two fragments
+//! on one server. So a stripe counts only its *keepers*: a different server for each fragment, and as many of
+//! them as possible.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{Chunk, Stripe};
@@ -27,7 +28,8 @@ impl<'a> StripeHealth<'a> {
         Self { stripe, fragments, servers }
     }
 
-    /// Finds a maximum matching of the fragments with those of their complete holders that count.
+    /// Finds a maximum matching between the fragments and the servers that hold complete copies of them. Only
+    /// holders for which `counts` is true are considered.
     fn keepers(&self, counts: &impl Fn(usize, &Server) -> bool) -> Keepers<'a> {
         let mut keepers = vec![None; self.fragments.len()];
         let mut visited = Vec::new();
@@ -38,7 +40,8 @@ impl<'a> StripeHealth<'a> {
         keepers
     }
 
-    /// Gives a fragment a keeper, and moves other fragments to other servers of theirs if that is necessary.
+    /// Finds an augmenting path: gives a fragment a keeper, and if necessary reassigns other fragments to
+    /// other servers that hold them.
     fn assign(
         &self,
         index: usize,
@@ -60,7 +63,7 @@ impl<'a> StripeHealth<'a> {
         false
     }
 
-    /// The keepers among the servers that count.
+    /// The keepers among the servers for which `counts` is true.
     pub(super) fn hosts(&self, counts: impl Fn(&Server) -> bool) -> Vec<&'a Server> {
         self.keepers(&|_, server| counts(server)).into_iter().flatten().collect()
     }
@@ -70,7 +73,7 @@ impl<'a> StripeHealth<'a> {
         (self.hosts(counts).len().cast_signed() - isize::from(self.stripe.layout.data)).max(-1)
     }
 
-    /// The number of fragments without a keeper among the servers that count.
+    /// The number of fragments without a keeper among the servers for which `counts` is true.
     pub(super) fn lacking(&self, counts: impl Fn(&Server) -> bool) -> usize {
         self.fragments.len() - self.hosts(counts).len()
     }
@@ -145,7 +148,7 @@ impl<'a> StripeHealth<'a> {
             }
             Need::OneRack | Need::Balance => None,
             _ => {
-                // A full rack is better than a missing fragment.
+                // Exceeding the limit per rack is better than leaving the fragment missing.
                 let able = || self.servers.able(&self.servers.summary.able);
                 let has_better =
                     |index| able().any(|other| !other.is_stalled() && suits(other, index));
@@ -159,7 +162,7 @@ impl<'a> StripeHealth<'a> {
         }
     }
 
-    /// Whether a server's file of a fragment adds nothing to those on `trusted` servers.
+    /// Whether a server's copy of a fragment is redundant, given the fragments on `trusted` servers.
     pub(super) fn can_spare(
         &self,
         index: usize,
@@ -178,8 +181,8 @@ impl<'a> StripeHealth<'a> {
         self.fragments[index].good.iter().any(|other| is_sure(index, other)) && without >= with
     }
 
-    /// The servers that should delete their file of a fragment. Of several complete ones, that is one in a full rack,
-    /// or else the fullest.
+    /// The servers that should delete their copy of a fragment. Among several complete copies, this prefers
+    /// one in a rack that has too many fragments, and then the one on the fullest server.
     pub(super) fn surplus(&self, index: usize, usage: impl Fn(&Server) -> f64) -> Vec<&'a Server> {
         let fragment = &self.fragments[index];
         if fragment.holders().nth(1).is_none() {

@@ -1,4 +1,4 @@
-//! Facts about all chunkservers together. They may be out of date for a moment, so they only guide
+//! Aggregate statistics of all chunkservers. They may be out of date for a moment, so they only guide
 //! placement and repair. Whether a deletion is safe is checked against the servers themselves.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,8 @@ use super::server::Server;
 use crate::config::Config;
 use crate::layouts::Hosts;
 
-/// The most nodes that take forwarded records. It keeps the size of an order constant.
+/// The maximum number of nodes that take forwarded records. This bounds the size of the answer to a
+/// heartbeat.
 const PRIMARIES_MAX: usize = 32;
 /// The number of racks whose emptiest server is listed.
 const RACKS_LISTED: usize = 4;
@@ -20,7 +21,7 @@ const RACKS_LISTED: usize = 4;
 pub(super) struct Summary {
     /// The chunkservers that are not draining, up or down.
     pub(super) staying: usize,
-    /// The same, and the nodes that may be chunkservers but have not been heard.
+    /// `staying`, plus the nodes that may be chunkservers but have not sent a heartbeat yet.
     pub(super) possible: usize,
     /// The racks of the staying servers, and of those of them that are not dead.
     pub(super) staying_hosts: Hosts,
@@ -31,7 +32,7 @@ pub(super) struct Summary {
     pub(super) working: usize,
     /// The servers that accept chunks.
     pub(super) able: Vec<NodeId>,
-    /// The emptiest of those in each of a few racks, the emptiest of all first.
+    /// The emptiest server of `able` in each of a few racks, sorted with the emptiest first.
     pub(super) emptiest: Vec<NodeId>,
     /// The mean and the highest usage of the working servers.
     pub(super) usage_mean: f64,
@@ -45,11 +46,12 @@ pub(super) struct Summary {
     pub(super) crowded: Vec<NodeId>,
     /// The new nodes whose first heartbeat may still be on its way.
     pub(super) awaited: usize,
-    /// Whether one of those would be in a second rack.
+    /// Whether one of the awaited nodes would add a second rack.
     pub(super) awaits_rack: bool,
     /// The time until which a report may still be missing because its server is restarting.
     pub(super) loading_until: Time,
-    /// The nodes that take forwarded records, sorted by id, and a number that changes with them.
+    /// The nodes that take forwarded records, sorted by id, and a version number that changes whenever the
+    /// list does.
     pub(super) primaries: Vec<NodeId>,
     pub(super) primaries_version: u64,
     pub(super) copies: RunningCopies,

@@ -21,7 +21,8 @@ use crate::heartbeat::Heartbeat;
 
 /// A slice ends with the block in which it reaches this many chunks.
 const SLICE_CHUNKS: u32 = 256;
-/// The chunks that are examined per heartbeat, and the same until all have been counted once.
+/// The number of chunks examined per heartbeat. The second rate applies until all chunks have been counted
+/// once.
 const CHUNKS_PER_HEARTBEAT: u32 = 50_000;
 const FIRST_CHUNKS_PER_HEARTBEAT: u32 = 400_000;
 const TRACKED_MAX: usize = 65_536;
@@ -36,7 +37,7 @@ pub(super) struct Slice {
 /// Whether the master has counted all chunks since it started.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum FirstCount {
-    /// It waits for the servers' reports.
+    /// The first count waits for the servers' reports.
     #[default]
     Waiting,
     Running,
@@ -50,7 +51,8 @@ pub(super) struct Sweep {
     pub(super) work: WorkList,
     pub(super) blocks: Blocks,
     first_count: FirstCount,
-    /// The reports that the first count has begun with. A further one restarts it.
+    /// The number of complete server reports when the first count began. Each further report restarts the
+    /// count.
     reports: usize,
     /// When the lease of each open chunk or stripe was last renewed (GFS-4).
     leases: BTreeMap<ChunkId, Time>,
@@ -59,7 +61,7 @@ pub(super) struct Sweep {
     horizon: Option<ChunkId>,
     /// The chunks from this id on were too new for the last pass to count their replicas.
     counted_below: ChunkId,
-    /// When a pass last found other stripes or another backlog than the one before.
+    /// When a pass last found that the number of stripes or the coding backlog had changed.
     pub(super) coding_changed_at: Option<Time>,
     /// Whether this pass lists the chunks that are too short to be coded.
     packs: bool,
@@ -134,7 +136,7 @@ impl Sweep {
         Slice { examined, pause: config.heartbeat * count / pace }
     }
 
-    /// Examines a block, and returns the number of its chunks. A stripe counts as two more.
+    /// Examines a block, and returns the work done: one unit for each chunk, plus two for each stripe.
     fn examine(&mut self, cluster: &ClusterState<'_>, ids: &Range<ChunkId>) -> u32 {
         self.work.forget(ids);
         let (mut chunks, with_fragments_here) = cluster.chunks(ids);
@@ -222,7 +224,8 @@ impl Sweep {
     /// immediately if the server needs the space (GFS-6). A draining server need not wait either, if
     /// another one keeps the file for its readers.
     ///
-    /// Readers and backups name the chunk. Its fragments may have ids that a backup's lease does not cover.
+    /// Leases are checked by the id of the chunk, because readers and backups use that id. The fragments' own
+    /// ids may lie outside a backup's lease.
     fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId, stripes: &[Stripe]) {
         let since = self.found.orphans.get(&id).copied().unwrap_or(cluster.now);
         let is_due = cluster.now.since(since) >= cluster.config.collect_after

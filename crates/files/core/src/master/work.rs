@@ -11,8 +11,8 @@ use super::chunk_health::Need;
 /// The list has room for this many repairs per server, and for no fewer than `REPAIRS_MIN`.
 const REPAIRS_PER_SERVER: usize = 256;
 const REPAIRS_MIN: usize = 4096;
-/// It has room for one move per server, and for no fewer than this. Fewer moves than repairs are listed,
-/// because the donors' disk usage reflects a move only after the next pass.
+/// The list has room for one move per server, and for no fewer than this. Fewer moves than repairs are
+/// listed, because the donors' disk usage reflects a move only after the next pass.
 const MOVES_MIN: usize = 512;
 pub(super) const CONVERSIONS_MAX: usize = 4096;
 

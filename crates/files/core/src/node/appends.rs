@@ -61,7 +61,7 @@ impl Appends {
         }
         let is_next =
             piece.offset == open.tail.length && (from == cx.node || piece.is_intact(open.tail));
-        // Every slow upload may have a small piece in flight, so small pieces have more room.
+        // Every slow upload may have a small piece in flight, so small pieces get a higher memory limit.
         let factor = if piece.bytes.len() <= BLOCK_BYTES as usize { 8 } else { 4 };
         let has_room = from == cx.node || self.queued_bytes < factor * cx.config.memory_bytes;
         let fits = piece.tail.length <= CHUNK_BYTES_MAX && has_room;
@@ -154,7 +154,8 @@ impl Appends {
         self.close(store, chunk);
     }
 
-    /// Ends the appends to a disk that has begun to hang, so that their primaries need not wait.
+    /// Fails all open appends on a disk that has begun to hang, so that their primaries do not have to wait
+    /// for a timeout.
     pub(super) fn leave_disk(&mut self, cx: &mut Context, store: &mut Store, disk: usize) {
         let is_on_disk = |id: &ChunkId| store.replicas.get(id).is_some_and(|it| it.disk == disk);
         for chunk in self.open.keys().copied().filter(is_on_disk).collect::<Vec<_>>() {

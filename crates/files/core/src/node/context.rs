@@ -24,7 +24,7 @@ pub(super) struct Context {
     pub(super) loopback: VecDeque<Message>,
     pub(super) counters: Counters,
     pub(super) codec: Codec,
-    /// Nodes that have sent nothing since their connection broke, each with the time of that.
+    /// Nodes that have sent nothing since their connection broke, each with the time at which it broke.
     pub(super) lost: BTreeMap<NodeId, Time>,
     /// When each node last failed a write or was too slow.
     pub(super) blamed: BTreeMap<NodeId, Time>,
@@ -88,8 +88,9 @@ impl Context {
         self.lost.contains_key(&node) || self.blamed.get(&node).is_some_and(is_recent)
     }
 
-    /// Forgets the failures that the masters have had time to detect. Two nodes talk only while they
-    /// have data for each other, so no message may ever clear a suspicion.
+    /// Forgets the failures that the masters have had time to detect. Suspicions must expire by time, because
+    /// two nodes exchange messages only while they have data for each other, so a message that clears one
+    /// might never arrive.
     pub(super) fn forget_failures(&mut self) {
         for failures in [&mut self.lost, &mut self.blamed] {
             failures.retain(|_, at| self.now.since(*at) < self.config.stale_after);

@@ -14,7 +14,7 @@ use crate::config::BLOCK_BYTES;
 use crate::message::Head;
 use crate::places::StripeMap;
 
-/// Why too few fragments have arrived.
+/// The reasons why too few fragments have arrived for decoding.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Shortfall {
     pub(super) was_declined: bool,
@@ -29,9 +29,9 @@ struct Decoding {
     wanted: Extent,
     /// The aligned range that the other fragments are asked for.
     window: Extent,
-    /// The positions of the fragments that have not been asked, the best last.
+    /// The positions of the fragments that have not been requested yet. The best candidate is last.
     untried: Vec<usize>,
-    /// When each open request is late, or `None` once it is. A late answer is still welcome.
+    /// The timeout of each pending request, or `None` once it has expired. A late answer is still used.
     asked: BTreeMap<usize, Option<Time>>,
     shards: BTreeMap<usize, Bytes>,
     gives_up_at: Time,
@@ -40,7 +40,8 @@ struct Decoding {
 
 #[derive(Default)]
 pub(super) struct Decodings {
-    /// The request for a fragment has the key of its decoding plus its position as its id.
+    /// The decodings by key. The id of a request for a fragment is the decoding's key plus the fragment's
+    /// position.
     running: BTreeMap<u64, Decoding>,
     /// The memory of all shards.
     pub(super) bytes: usize,
@@ -66,7 +67,7 @@ impl Decodings {
             let holder = map.holders[other].filter(|_| other != index)?;
             Some(((holder.is_ready, !cx.suspects(holder.node), holder.node == cx.node), other))
         };
-        // Among equals, data comes before parity.
+        // Among equally ranked holders, prefer data fragments to parity fragments.
         let mut ranked = Vec::from_iter((0..map.holders.len()).rev().filter_map(rank));
         ranked.sort_by_key(|(rank, _)| *rank);
         let key = cx.serial();
@@ -100,7 +101,7 @@ impl Decodings {
         decoding.asked.contains_key(&index).then_some((*key, index))
     }
 
-    /// Handles a reply that no fetch has asked for.
+    /// Handles a reply whose id belongs to no fetch, and so may belong to a decoding.
     pub(super) fn fetched(&mut self, cx: &mut Context, id: u64, mut bytes: Bytes) {
         if let Some((key, _)) = self.find(!id) {
             self.running.entry(key).and_modify(|it| it.shortfall.was_declined = true);

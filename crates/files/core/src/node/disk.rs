@@ -18,7 +18,8 @@ use crate::config::Config;
 use crate::disk::{DiskDone, DiskJob, Done, Work, file_name};
 use crate::health::DiskHealth;
 
-/// A disk that hangs again within this many heartbeats must pass twice as many tests as before.
+/// A disk that hangs again within this many heartbeats must pass twice as many test writes as before to
+/// recover.
 const RECURRENCE_HEARTBEATS: u32 = 60;
 const TESTS_MAX: u32 = 32;
 
@@ -35,7 +36,8 @@ pub(super) struct Disk {
     reads: DiskQueue,
     writes: DiskQueue,
     probing: bool,
-    /// The quick test writes in a row that end a hang, and how many the disk has passed.
+    /// The number of consecutive fast test writes that end a hang, and the number that the disk has passed so
+    /// far.
     tests_needed: u32,
     tests_passed: u32,
     /// When the last hang ended.
@@ -90,7 +92,7 @@ impl Disk {
         Some(if self.scanned { Work::Probe { test } } else { Work::Scan })
     }
 
-    /// Takes a job that has ended from its queue. Returns false if it had been abandoned.
+    /// Removes a finished job from its queue. Returns false if the job had been abandoned.
     pub(super) fn finish(&mut self, cx: &mut Context, DiskDone { job, result }: &DiskDone) -> bool {
         let Some(took) = self.queue(job).finish(cx, job.id) else { return false };
         let is_shortage = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::OutOfMemory);
@@ -150,7 +152,7 @@ impl Disk {
 
     /// Acts on the jobs that are overdue, and returns those that it abandons.
     pub(super) fn watch(&mut self, cx: &Context) -> Vec<DiskJob> {
-        // A deadline that was missed by far means that the whole process was paused.
+        // If the deadline passed long ago, the whole process was paused, and the disk is not at fault.
         if self.deadline(&cx.config).is_some_and(|due| cx.now.since(due) > cx.config.heartbeat) {
             self.reads.restart_timers(cx.now);
             self.writes.restart_timers(cx.now);
@@ -187,8 +189,8 @@ fn is_stuck(queue: &DiskQueue, cx: &Context) -> bool {
     queue.is_abandoned() || queue.oldest(Work::is_short).is_some_and(is_overdue)
 }
 
-/// When a queue's jobs are given up. An inventory has no limit, because it may take minutes on a
-/// large and healthy disk. A scan has one, because the node's other disks wait for it.
+/// The time at which a queue's jobs are abandoned. An inventory has no time limit, because it may take
+/// minutes on a large and healthy disk. A scan has a limit, because the node's other disks wait for it.
 fn fails_at(queue: &DiskQueue, has_failed: bool, config: &Config) -> Option<Time> {
     let has_limit = |work: &Work| match work {
         Work::Inventory { .. } => false,

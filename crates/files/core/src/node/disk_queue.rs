@@ -45,7 +45,7 @@ impl DiskQueue {
         self.running.iter().any(|running| running.job.is_none())
     }
 
-    /// When the oldest running job of a kind started. Abandoned jobs do not count.
+    /// The start time of the oldest running job for which `counts` is true. Abandoned jobs are ignored.
     pub(super) fn oldest(&self, counts: impl Fn(&Work) -> bool) -> Option<Time> {
         let counted = |running: &&Running| running.job.as_ref().is_some_and(|it| counts(&it.work));
         self.running.iter().find(counted).map(|running| running.started)
@@ -71,8 +71,8 @@ impl DiskQueue {
         job.map(|_| cx.now.since(started))
     }
 
-    /// Returns the unfinished jobs, which the caller must treat as failed. A scan continues,
-    /// because a second one would take as long.
+    /// Returns the unfinished jobs, which the caller must treat as failed. A running scan is not abandoned,
+    /// because a second scan would take just as long.
     pub(super) fn abandon(&mut self) -> Vec<DiskJob> {
         let take = |it: &mut Running| it.job.take_if(|job| !matches!(job.work, Work::Scan));
         self.running.iter_mut().filter_map(take).chain(self.waiting.drain(..)).collect()

@@ -14,7 +14,7 @@ use crate::config::BLOCK_BYTES;
 use crate::error::Error;
 
 const PIECES_AHEAD: usize = 4;
-/// The most chunks that one heartbeat keeps for readers, enough for 1 TiB of unread data.
+/// The maximum number of chunks whose read leases one heartbeat renews, enough for 1 TiB of unread data.
 const RENEWED_MAX: usize = 16_384;
 
 /// Identifies a download by its consumer.
@@ -185,7 +185,7 @@ impl Downloads {
         }
     }
 
-    /// Gives the end of a part to a part of its own.
+    /// Splits a part in two, after its fetch was split at a fragment boundary.
     fn split(&mut self, Split { key, rest_key, rest }: Split) {
         let Some(&sink) = self.sinks.get(&key) else { return };
         let Some(download) = self.all.get_mut(&sink) else { return };

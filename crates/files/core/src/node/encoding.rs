@@ -29,13 +29,13 @@ use crate::piece::{Piece, Tail};
 use crate::reed_solomon::finish_hash;
 
 enum Step {
-    /// It waits for the outcome of `BeginStripe`.
+    /// The conversion waits for the outcome of `BeginStripe`.
     Beginning,
     /// The next round begins at this time.
     Pausing(Time),
-    /// It waits for this many bytes of the chunk, or of the fragments once they are written.
+    /// The conversion waits for this many bytes of the chunk, or of the fragments once they are written.
     Reading(usize),
-    /// It waits until this time for the syncs of these fragments.
+    /// The conversion waits until this time for the syncs of these fragments.
     Writing(BTreeSet<usize>, Time),
     Committing,
     Ended,
@@ -131,7 +131,7 @@ impl Conversions {
         }
         for (id, ended) in self.all.extract_if(.., |_, it| matches!(it.step, Step::Ended)) {
             (0..ended.parts.len()).for_each(|index| downloads.remove(Sink::Conversion(id, index)));
-            // The leader answers the next heartbeat with the next order.
+            // Send a heartbeat early, because the leader answers it with the next order.
             store.has_changes = true;
         }
     }
@@ -201,7 +201,8 @@ impl Conversion {
         self.order.layout.fragment_bytes(self.order.length)
     }
 
-    /// The length of this round's range. A round holds it for all fragments, and the library holds as much again.
+    /// The length of this round's range. It is half a piece, because the round buffers this much for every
+    /// fragment, and the Reed-Solomon library needs as much again.
     fn round_bytes(&self, cx: &Context) -> u32 {
         let most = (cx.config.piece_bytes / 2).max(1).next_multiple_of(FRAGMENT_ALIGNMENT);
         most.min(self.fragment_bytes() - self.offset)
@@ -221,7 +222,8 @@ impl Conversion {
         self.step = Step::Reading(missing);
     }
 
-    /// What this round reads for a fragment. That is nothing for parity and for padding, until they are read back.
+    /// The range that this round reads for a fragment. It is empty for parity and for padding, except when
+    /// the fragments are read back.
     fn source(&self, cx: &Context, index: usize) -> (Extent, Sources) {
         let length = self.round_bytes(cx);
         if self.hashes.is_some() {
@@ -274,7 +276,8 @@ impl Conversion {
         }
     }
 
-    /// Leaves out as many data fragments as there is parity, so that a wrong byte in any fragment shows.
+    /// Verifies this round's range of the written fragments. Decoding omits as many data fragments as there
+    /// are parity fragments, so that a wrong byte in any fragment causes a mismatch.
     fn verify(&mut self, cx: &mut Context) {
         let layout = self.order.layout;
         let shards = self.take_shards(cx, layout.width());
@@ -307,7 +310,8 @@ impl Conversion {
         }
     }
 
-    /// If a commit with an unknown outcome has taken effect, the stripe stays.
+    /// Abandons the conversion. This is safe after a commit with an unknown outcome: if the commit took
+    /// effect, the stripe is kept.
     fn abandon(&mut self, cx: &mut Context) {
         if let Some(first) = self.first
             && !matches!(self.step, Step::Ended)

@@ -35,12 +35,12 @@ pub(super) enum Sources {
 enum Step {
     Locating,
     Asking(NodeId, Time),
-    /// With the key of the decoding.
+    /// The range is being decoded from other fragments. The field is the key of the decoding.
     Decoding(u64),
     Pausing(Time),
 }
 
-/// A fetch that spans several fragments has left the rest of its range to another one.
+/// Reports that a fetch which spans several fragments was split. A new fetch covers the rest of its range.
 pub(super) struct Split {
     pub(super) key: u64,
     pub(super) rest_key: u64,
@@ -63,7 +63,7 @@ struct Fetch {
     was_declined: bool,
     /// Whether one of the servers in `tried` is working, but has not answered yet.
     is_queued: bool,
-    /// Whether one of them has not answered in time, and whether one has said that it lacks the bytes.
+    /// Whether a server in `tried` has timed out, and whether one has replied that it lacks the bytes.
     is_unanswered: bool,
     was_denied: bool,
 }
@@ -74,12 +74,13 @@ pub(super) struct Fetches {
     /// The cached locations of each chunk. An entry is `None` while a lookup at the master is
     /// pending.
     locations: BTreeMap<ChunkId, Option<Places>>,
-    /// When each cached stripe was first decoded. Its fragment may be back soon, or on another server.
+    /// When each cached stripe first needed decoding. Its locations must be refreshed after a while, because
+    /// the missing fragment may be back, or may be on another server.
     decoded_at: BTreeMap<ChunkId, Time>,
     decodings: Decodings,
     /// When each server last sent bytes. This tells a busy server from a dead one.
     served_at: BTreeMap<NodeId, Time>,
-    /// Handle these before `ended`.
+    /// The splits that the caller must handle before it handles `ended`.
     pub(super) splits: VecDeque<Split>,
     pub(super) ended: Vec<(u64, Result<Bytes, Error>)>,
 }
@@ -146,7 +147,8 @@ impl Fetches {
         self.pause_or_fail(cx, id, Error::Unreadable(chunk));
     }
 
-    /// Asks the fragment's server, unless decoding is more likely to be quick. The other way is tried next.
+    /// Asks the fragment's server, unless decoding is more likely to be quick. If the chosen method fails,
+    /// the other one is tried next.
     fn read_stripe(&mut self, cx: &mut Context, id: u64, map: StripeMap) {
         let Some(fetch) = self.running.get_mut(&id) else { return };
         let chunk = fetch.range.chunk;
@@ -313,7 +315,8 @@ impl Fetches {
             fetch.is_unanswered = true;
             let is_recent = |at: &Time| now.since(*at) < cx.config.timeout / 2;
             let serves_others = self.served_at.get(&slow).is_some_and(is_recent);
-            // This node is alive, and declines if its disk hangs.
+            // The local node needs no proof that it is alive, and it would have declined if its disk were
+            // hanging.
             fetch.is_queued |= serves_others || (slow == cx.node && !fetch.was_declined);
         }
         self.advance_all(cx, is_due);
@@ -338,7 +341,8 @@ impl Fetch {
         }
     }
 
-    /// `range` is where the server has the fetch's bytes.
+    /// Sends the request to `node`. `range` is the location of the bytes on that server, in the chunk or in a
+    /// fragment.
     fn ask(&mut self, cx: &mut Context, id: u64, node: NodeId, range: Extent) {
         self.tried.push(node);
         self.step = Step::Asking(node, cx.now + cx.config.slow_after);

@@ -9,8 +9,8 @@ use super::context::Context;
 use super::store::{Replica, Store};
 use crate::disk::{Resized, Work, file_name};
 
-/// The pause between two inventories grows by this much per replica, so that they take a small and
-/// fixed share of the time.
+/// The pause between two inventories grows by this much per replica, so that inventories take a small, fixed
+/// share of the disk's time.
 const PAUSE_PER_REPLICA: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
@@ -38,11 +38,12 @@ impl Inventory {
         }
     }
 
-    /// Marks short replicas as damaged. A locked one waits for the next inventory, because a copy may
+    /// Marks short replicas as damaged. A locked replica waits for the next inventory, because a copy may
     /// have been replacing its file.
     ///
-    /// A failed append can leave bytes behind. They count as a part of the replica, as they do after
-    /// a restart, so that the leader has them erased. Those that a read has shown to be torn are cut off.
+    /// A failed append can leave bytes behind. These bytes are reported as part of the replica, as they would
+    /// be after a restart, so that the leader schedules their erasure. If a read has shown that they are a
+    /// torn write, the file is truncated instead.
     pub(super) fn finished(
         &mut self,
         cx: &mut Context,

@@ -118,7 +118,7 @@ impl DataNode {
         self.store.health(&self.cx)
     }
 
-    /// Says of each disk that has failed or hangs what is wrong with it.
+    /// Describes the problem of each disk that has failed or hangs.
     pub fn disk_problems(&self) -> Vec<String> {
         self.store.problems(&self.cx)
     }

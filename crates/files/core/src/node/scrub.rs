@@ -14,7 +14,7 @@ use super::store::{Replica, Store};
 use crate::config::{BLOCK_BYTES, PIECE_BYTES_MAX};
 use crate::disk::{Purpose, Work};
 
-/// The rate, in bytes per second, of a pass that would also end in time with a lower one.
+/// The minimum scrub rate in bytes per second. It applies even if a lower rate would finish the pass in time.
 const RATE_MIN: u64 = 4 << 20;
 /// A pass that is late reads at most this many times as fast as the period requires.
 const CATCH_UP_MAX: u64 = 4;
@@ -23,8 +23,8 @@ const DEFERRALS_MAX: u32 = 20;
 /// The bytes of a pass are counted again after this many heartbeats, because replicas come and go.
 const COUNT_EVERY: u32 = 60;
 
-/// The progress of a node's scrub, which should be kept across restarts. Its times pass only while
-/// the node runs and has replicas, so no wall clock affects them.
+/// The progress of a node's scrub, which should be saved across restarts. Its durations advance only while
+/// the node runs and has replicas, so they do not depend on the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubProgress {
     /// The number of whole passes.
@@ -63,7 +63,7 @@ pub(super) struct Scrub {
     deferrals: u32,
     count_at: Time,
     woken: Option<Time>,
-    /// Whether a pass has begun since the node started. The first one does not wait for its turn,
+    /// Whether a pass has begun since the node started. The first pass starts without the usual pause,
     /// because whatever stopped the node may have damaged files.
     has_begun: bool,
     /// When the last pass of this run ended, and how long it took.
@@ -109,8 +109,8 @@ impl Scrub {
         ScrubPass { last, ..ScrubPass::default() }
     }
 
-    /// Applies a new period or pause to the wait for the next pass. A running pass takes up a new
-    /// rate with its next read.
+    /// Applies a new period or pause to the wait for the next pass. A running pass adopts a new rate with its
+    /// next read.
     pub(super) fn reschedule(&mut self, cx: &Context) {
         if let (None, Some((at, took))) = (self.progress.pass, self.ended) {
             self.due = cx.now.max(at + pause(cx, took));
@@ -155,7 +155,8 @@ impl Scrub {
         }
     }
 
-    /// Keeps the position after a read that says nothing about its replica.
+    /// Keeps the position, so that the range is read again. This is for a read that failed through no fault
+    /// of the replica.
     pub(super) fn repeat(&mut self) {
         self.reading = false;
     }
@@ -178,7 +179,8 @@ fn pause(cx: &Context, took: Duration) -> Duration {
     cx.config.scrub_pause.unwrap_or(rest_of_period).max(cx.tick())
 }
 
-/// Even the shortest read takes as long as a block.
+/// The bytes that a read counts towards the rate limit. Even the shortest read takes as long as reading a
+/// block.
 fn cost(bytes: u32) -> u64 {
     bytes.max(BLOCK_BYTES).into()
 }
@@ -213,7 +215,7 @@ impl ScrubPass {
         }
     }
 
-    /// The bytes per second with which the pass ends a tenth of the period early.
+    /// The rate in bytes per second at which the pass would finish with a tenth of the period to spare.
     fn needed_rate(&self, period: Duration) -> u64 {
         let rate = |bytes: u64, time: Duration| (bytes as f64 / time.as_secs_f64()) as u64;
         let time_left = (period - period / 10).saturating_sub(self.elapsed);

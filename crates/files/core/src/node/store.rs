@@ -87,7 +87,7 @@ impl Store {
         self.disks[disk].health.hangs
     }
 
-    /// Says of each disk that has failed or hangs what is wrong with it.
+    /// Describes the problem of each disk that has failed or hangs.
     pub(super) fn problems(&self, cx: &Context) -> Vec<String> {
         let describe = |(index, disk): (usize, &Disk)| match disk.health {
             DiskHealth { failed: true, .. } => {
@@ -309,14 +309,15 @@ impl Store {
             hanging.extend((disk.health.hangs && !before.hangs).then_some(index));
             self.report_disk(cx, index, before);
         }
-        // This keeps the node's own writes away even if the masters do not learn of the hang.
+        // If even the best disk hangs, make this node's own uploads avoid it. This works even if the masters
+        // do not learn of the hang.
         if self.choose_disk().is_some_and(|disk| self.hangs(disk)) {
             cx.blame(cx.node);
         }
         hanging
     }
 
-    /// Takes a job that has ended from its queue. Returns false if it had been abandoned.
+    /// Removes a finished job from its queue. Returns false if the job had been abandoned.
     pub(super) fn finish(&mut self, cx: &mut Context, done: &DiskDone) -> bool {
         let disk = done.job.disk;
         let before = self.disks[disk].health;

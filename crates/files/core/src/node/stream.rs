@@ -240,7 +240,8 @@ impl Stream {
         }
     }
 
-    /// The replica that the stream waits for, unless it has waited for longer than any queue explains.
+    /// The replica that the stream is waiting for, or `None` if the wait is too long to be explained by
+    /// queueing.
     pub(super) fn awaited_replica(&self, cx: &Context) -> Option<NodeId> {
         let chain = self.chain.as_ref()?;
         chain.laggard().filter(|_| cx.now.since(chain.progressed) < cx.config.timeout * 6)

@@ -18,7 +18,7 @@ const WATCHED_FILES_MAX: usize = 1024;
 /// A file gets its own lane after this many consecutive appends that are less than one lease period
 /// apart.
 const HOT_APPENDS: u32 = 3;
-/// With more busy streams than this, a piece may wait long for its turn at a healthy disk.
+/// With more busy streams than this, a piece may be queued for a long time even at a healthy disk.
 const CROWD: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,8 +166,8 @@ impl Streams {
         self.due.extend(self.all.keys());
     }
 
-    /// Replaces slow replicas. In a crowd, a server that keeps syncing other streams is only busy, and
-    /// writing the bytes again would make its queue longer.
+    /// Replaces slow replicas. If many streams are busy, a server that keeps syncing other streams is only
+    /// overloaded. It is not replaced, because writing the bytes again would make its queue longer.
     fn replace_laggards(&mut self, cx: &mut Context) {
         self.synced_at.retain(|_, at| cx.now.since(*at) < cx.config.slow_after);
         let is_crowded = self.all.values().filter(|stream| !stream.is_idle()).count() > CROWD;

@@ -19,9 +19,11 @@ use crate::link::{Call, FromMaster, Job, Notice, ToMaster};
 use crate::master::{Reply, Request, Ticket};
 use crate::places::Places;
 
-/// The questions in flight. This also limits the ids that the namespace must remember for one node.
+/// The maximum number of questions in flight. This also limits the ids that the namespace must remember for
+/// one node.
 const FLIGHTS_MAX: usize = 64;
-/// The estimated bytes of the questions in flight and of their answers. A link holds four times that.
+/// The limit on the estimated bytes of the questions in flight and their answers. A link can buffer four
+/// times as much.
 const BYTES_MAX: usize = 4 << 20;
 const LONG_ANSWER_BYTES: usize = 256 << 10;
 const QUEUED_MAX: usize = 16_384;
@@ -44,7 +46,7 @@ struct InFlight {
     retry_at: Time,
     /// Whether an earlier attempt may still take effect.
     in_doubt: bool,
-    /// The id that was lent to the edit.
+    /// The call id that was taken from `spare_ids` for this edit.
     lent: Option<CallId>,
 }
 
@@ -52,12 +54,13 @@ pub(crate) struct RemoteMaster {
     node: NodeId,
     config: Config,
     random: Random,
-    /// The voters that can be reached, each with the time until which others are preferred.
+    /// The reachable voters, each with the time until which it is avoided in favour of the others.
     voters: BTreeMap<NodeId, Time>,
-    /// Whether a message arrives unless its voter is reported as lost.
+    /// Whether the transport is reliable: a message is lost only if its voter is reported as lost.
     is_lossless: bool,
     pub(crate) leader: Option<NodeId>,
-    /// Why no master serves, and until when that holds unless a voter repeats it.
+    /// The explanation why the masters' group is parked, and the time at which it expires unless a voter
+    /// repeats it.
     pub(crate) parked: Option<(String, Time)>,
     queue: VecDeque<InFlight>,
     flights: BTreeMap<u64, InFlight>,
@@ -112,8 +115,8 @@ impl RemoteMaster {
         self.recall(voter, now + self.pause());
     }
 
-    /// Fails all questions, because one of them may be the entry at which the masters have stopped.
-    /// An operator may skip that entry, so it must not be sent again.
+    /// Fails all questions, because one of them may be the log entry that made the masters' group park. An
+    /// operator may skip that entry, so it must not be sent again.
     pub(crate) fn park(&mut self, now: Time, explanation: String) {
         self.parked = Some((explanation, now + self.config.stale_after));
         while let Some(mut first) = self.flights.first_entry() {
@@ -141,7 +144,8 @@ impl RemoteMaster {
         self.config.heartbeat / 20
     }
 
-    /// Changes go to the leader, which saves a hop. Each node has its own voter for the rest.
+    /// Chooses the voter for a question. Changes go to the leader, which saves a hop. For other questions,
+    /// each node prefers a different voter, which spreads the load.
     fn choose(&self, now: Time, is_change: bool) -> Option<NodeId> {
         let rank = |(voter, suspected): &(&NodeId, &Time)| {
             let order = Random::new(self.node.0 << 32 ^ voter.0).next_u64();
@@ -287,7 +291,8 @@ impl RemoteMaster {
         let retry_at = now + self.pause();
         let Some(flight) = self.flights.get_mut(&id) else { return };
         match result {
-            // An unanswered attempt may still take the last step, so the next steps keep its id.
+            // An earlier, unanswered attempt may still execute the last step. The following steps therefore
+            // reuse its call id, so that the edit is applied only once.
             Ok(Response::Changed(Err(Versioned(ref refusal))))
                 if refusal.kind == ErrorKind::Unfinished && flight.in_doubt =>
             {

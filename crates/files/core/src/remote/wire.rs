@@ -1,4 +1,5 @@
-//! The messages between a node without a master and a voter. Only builds with workers read them.
+//! The messages between a node without a master and a voter. Only builds that support workers can decode
+//! them.
 
 use std::time::Duration;
 
@@ -73,7 +74,8 @@ pub(crate) enum Response {
     Allocated(ChunkId, Vec<NodeId>),
     Sources(Vec<NodeId>),
     WouldLoseData(bool),
-    /// This and the next two add what level 15 knows to `Sources`, `Located` and `Health`.
+    /// This variant and the next two extend `Sources`, `Located` and `Health` with the data that level 15
+    /// adds.
     Stripe(StripeMap),
     LocatedWithStripes(Vec<(Replicas, Option<StripeMap>)>),
     HealthWithSpace(Box<Health>, Box<SpaceHealth>),

@@ -1,4 +1,4 @@
-//! What backups and restores need.
+//! The namespace's support for backups and restores.
 //!
 //! A backup consists of a snapshot of the namespace, and the bytes of its extents. A *lease* keeps
 //! those bytes on disk while they are read. A *mark* proves that this namespace descends from the

@@ -24,7 +24,8 @@ impl Namespace {
         }
     }
 
-    /// The backup that this namespace was restored from, and the first chunk id that it lacks.
+    /// The backup that this namespace was restored from, and the first chunk id that the backup does not
+    /// contain.
     pub fn origin(&self) -> Option<(u64, ChunkId)> {
         self.store.get(&schema::origin())
     }

@@ -129,7 +129,8 @@ impl Namespace {
         DONE
     }
 
-    /// The inode never shows a higher factor than its chunks have, even if the edit is abandoned.
+    /// Changes the replication factor of a file with many extents, in several steps. The inode never shows a
+    /// higher factor than its chunks have, even if the edit is abandoned.
     fn replicate_in_steps(&mut self, edit: &Edit, trail: ResolvedPath<'_>, file: File) -> Outcome {
         let is_lower = file.replication < trail.file(WRITE)?.replication;
         let mut has_begun = false;

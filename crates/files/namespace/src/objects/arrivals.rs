@@ -1,5 +1,5 @@
-//! When a file arrived at its path. Lifecycle rules count an object's age from then, because a moved
-//! file keeps its modification time, and a client can set any.
+//! Records the *arrival* of a file: the time at which it got its current path. Lifecycle rules count an
+//! object's age from then, because a moved file keeps its modification time, and a client can set any.
 //!
 //! A move marks only the entry that it moves, so it takes constant time. A file's arrival is the latest
 //! one of the file and its ancestors.
@@ -12,7 +12,8 @@ use crate::state::Namespace;
 const ARRIVED: &str = "system.arrived";
 
 impl Inode {
-    /// The recorded time of arrival. A malformed one counts as the far future, so nothing expires by it.
+    /// The recorded time of arrival. A malformed value counts as the far future, so that it cannot make an
+    /// object expire.
     pub fn arrived_ms(&self) -> Option<i64> {
         decode(ARRIVED, self.xattrs.get(ARRIVED)).unwrap_or(Some(i64::MAX))
     }
@@ -24,7 +25,7 @@ impl Inode {
         }
     }
 
-    /// Gives a file the arrival of its ancestors, unless it was written after that.
+    /// Makes a file inherit the latest arrival of its ancestors, unless the file was written after that time.
     pub(super) fn arriving_with(mut self, ancestors_ms: Option<i64>) -> Self {
         if let Some(unix_ms) = ancestors_ms.filter(|it| *it > self.modified_ms) {
             self.arrive(unix_ms);
@@ -38,7 +39,7 @@ pub(super) fn latest_arrival<'a>(ancestors: impl IntoIterator<Item = &'a Inode>)
 }
 
 impl Namespace {
-    /// Marks an entry that gets a new path.
+    /// Records the arrival of an entry that is getting a new path.
     pub(crate) fn arriving(&self, mut inode: Inode, unix_ms: i64) -> Inode {
         if self.is_protected() {
             inode.arrive(unix_ms);

@@ -16,7 +16,7 @@ use crate::xattrs::{self, Xattrs};
 
 const SYSTEM: &str = "system.s3";
 const USER: &str = "user.";
-/// Leaves room for the lengths of 10,000 parts that all differ.
+/// The size limit of the stored attributes. It leaves room for the lengths of 10,000 parts that all differ.
 const BYTES_MAX: usize = 128 << 10;
 
 /// Identifies an object's content.
@@ -220,11 +220,12 @@ pub struct Object {
     pub owner: String,
     /// The ETag, the checksum and the parts. Listings leave out the parts.
     pub digest: Digest,
-    /// What the client chose. Listings leave it out.
+    /// The attributes that the client chose. Listings leave them out.
     pub attributes: Attributes,
 }
 
-/// Precedes the time of arrival, which only cluster level 15 records. No file id starts with it.
+/// The tag that precedes the time of arrival, which only cluster level 15 records. No encoded file id starts
+/// with this byte.
 const ARRIVAL_TAG: u8 = 0;
 
 impl WireFormat<Ordered> for Object {

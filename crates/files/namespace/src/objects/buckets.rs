@@ -14,8 +14,8 @@ use crate::state::Namespace;
 use crate::versions::CURRENT;
 use crate::xattrs::{self, Xattrs};
 
-/// The setting that holds the digest of a bucket's policy. The document lies apart from the bucket's
-/// inode, which every write rewrites.
+/// The setting that holds the digest of a bucket's policy. The document itself is not stored in the bucket's
+/// inode, because every write in the bucket rewrites that inode.
 pub const POLICY_SETTING: &str = "policy";
 
 /// The setting that holds a bucket's block on public access.
@@ -25,10 +25,11 @@ pub const BLOCK_OF_NEW_BUCKET: Bytes = Bytes::from_static(&[1, 0, 0, 0]);
 
 const SETTING: &str = "system.s3.setting.";
 const POLICY_DOCUMENT: &str = "system.s3.policy";
-/// Every write in a bucket rewrites the bucket's inode.
+/// The size limit of a bucket's settings. They are stored in the bucket's inode, which every write in the
+/// bucket rewrites.
 const SETTINGS_BYTES_MAX: usize = 32 << 10;
 const PAGE_NAMES: usize = 1_000;
-/// Other users of the file system cannot enter a new bucket.
+/// The permission bits of a new bucket. They keep other users of the file system out.
 const MODE: u16 = 0o750;
 
 fn name_of(path: &str) -> Option<&str> {
@@ -60,7 +61,7 @@ pub(super) fn describe(name: &str, inode: &Inode) -> Bucket {
     Bucket { name, owner, created_ms, settings: inode.settings() }
 }
 
-/// Refuses a direct change of a setting that has a change of its own.
+/// Refuses a generic `Configure` of a setting that has its own [`ObjectChange`] variant.
 fn check_plain_setting(name: &str) -> Result<()> {
     let is_kept = [Versioning::SETTING, LockSettings::SETTING, POLICY_SETTING].contains(&name);
     ensure!(!is_kept, InvalidArgument, "The setting {name} cannot be changed directly");
@@ -205,7 +206,7 @@ impl Namespace {
         })
     }
 
-    /// Fails unless the bucket's policy is the one by which the gateway has allowed a request.
+    /// Fails unless the bucket's policy is the one that the gateway used to authorize the request.
     pub(crate) fn check_policy(&self, path: &str, assumed: &Bytes) -> Result<()> {
         let digest = self.bucket(path).ok().and_then(|it| it.setting(POLICY_SETTING).cloned());
         ensure!(

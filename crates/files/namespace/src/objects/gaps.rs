@@ -1,8 +1,10 @@
-//! Remembers the times for which a key's version has been deleted for good, so that a rewind does not
-//! take an older version, or none, for the one of that time.
+//! Records *gaps* in the history of a key: the periods whose current version has since been deleted
+//! permanently. Without them, a rewind to such a period would wrongly restore an older version, or delete the
+//! key.
 //!
-//! The newest remaining version of the key gets the *gap*. A rewind to a time in the gap therefore visits
-//! that version. If no version remains, the bucket gets the gap, with the common prefix of all such keys.
+//! The gap is stored with the newest remaining version of the key. A rewind to a time in the gap therefore
+//! visits that version. If no version remains, the gap is stored with the bucket, together with the common
+//! prefix of all such keys.
 
 use quorate_contracts::wire_format;
 
@@ -23,9 +25,9 @@ const PREFIX_BYTES_MAX: usize = 64;
 
 struct Gap {
     from_ms: i64,
-    /// Exclusive.
+    /// The exclusive end of the gap.
     until_ms: i64,
-    /// In a bucket, how the affected keys start. In a version, it is empty.
+    /// In a bucket's gap, the common prefix of the affected keys. In a version's gap, it is empty.
     prefix: String,
 }
 wire_format!(Ordered: struct Gap { from_ms, until_ms, prefix });
@@ -93,7 +95,8 @@ impl Namespace {
         let mut gaps = Gaps::of(&doomed.inode.xattrs);
         let history = self.history(bucket);
         let older = self.old_versions(history.as_ref(), key, doomed.stamp.sequence)?.next();
-        // Without older versions, the key is absent with and without the marker.
+        // Deleting a delete marker leaves no gap if there are no older versions, because the key is absent
+        // either way.
         if !doomed.stamp.is_marker || older.is_some() {
             let from_ms = doomed.inode.modified_ms;
             let until_ms = self.replaced_ms(&edit.path, bucket, key, doomed)?;

@@ -20,7 +20,8 @@ pub const KEY_BYTES_MAX: usize = 1_024;
 
 /// The start of every escaped name.
 pub(super) const ESCAPED: &str = "~s3~";
-/// The name of an empty rest. Jobs skip names that start with a dot.
+/// The file name for a key that ends with a slash, whose rest is empty. It starts with a dot, so that jobs
+/// skip it.
 pub(super) const MARKER: &str = ".s3-directory";
 /// The directory of a bucket's multipart uploads.
 pub(super) const UPLOADS: &str = ".s3-uploads";
@@ -31,8 +32,8 @@ pub(super) const SEPARATOR: &str = "\u{1} ";
 /// An empty directory that stores the bucket's policy in an extended attribute.
 pub(super) const POLICY: &str = ".s3:policy";
 
-/// Each replacement sorts where its character does. A dot is replaced only before `~` and greater
-/// characters, to leave room for the slash.
+/// The escape sequences. Each sorts in the same position as the character that it replaces. A dot is escaped
+/// only before `~` and greater characters, which leaves room for the slash's sequence.
 const ESCAPES: [(char, &str); 6] =
     [('\0', "\u{1}0"), ('\u{1}', "\u{1}1"), ('.', ".~-"), ('/', ".~~"), (':', ";-"), (';', ";;")];
 
@@ -45,7 +46,7 @@ pub fn is_bucket_name(name: &str) -> bool {
     (3..=63).contains(&name.len()) && name.split('.').all(is_label) && !is_address
 }
 
-/// How the keys of all files at or below a path start. The path is relative to its bucket.
+/// The common prefix of the keys of all files at or below a path. The path is relative to its bucket.
 pub fn key_start(path: &str) -> &str {
     let is_literal = |segment: &&str| is_plain(segment.trim_end_matches('/'));
     &path[..path.split_inclusive('/').take_while(is_literal).map(str::len).sum()]
@@ -73,7 +74,7 @@ pub(super) fn check_key(key: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whether a name in a directory stands for itself.
+/// Whether a name needs no escaping, so that it is the same in the key and in the path.
 pub(super) fn is_plain(name: &str) -> bool {
     !matches!(name, "" | "." | ".." | SNAPSHOTS | MARKER | UPLOADS)
         && name.len() <= NAME_BYTES_MAX
@@ -100,7 +101,8 @@ pub(super) fn escape(rest: &str) -> String {
     name
 }
 
-/// The rest that an escaped name stands for, unless no key is stored under that name.
+/// Decodes an escaped name into the rest of its key. Returns `None` if no key would be stored under that
+/// name.
 pub(super) fn unescape(name: &str) -> Option<String> {
     unescape_key(name).filter(|rest| split(rest).0.is_empty())
 }

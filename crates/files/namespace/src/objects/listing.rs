@@ -58,7 +58,7 @@ struct Level {
     directory: Inode,
     /// The length of the directory's key.
     start: usize,
-    /// The least rest of a key that has not been ruled out.
+    /// The lower bound of the search in this directory, relative to the directory's key.
     bound: String,
 }
 

@@ -16,15 +16,15 @@ use crate::inode::Inode;
 use crate::state::Namespace;
 
 const DAY_MS: i64 = 86_400_000;
-/// A step of the time that is longer is a jump.
+/// If the time advances by more than this between two ticks, the step counts as a clock jump.
 const STEP_MS_MAX: u64 = DAY_MS.unsigned_abs();
 
 /// The retention mode, which decides whether a retention can be bypassed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RetentionMode {
-    /// A client with the permission to bypass it.
+    /// A client with the permission to bypass governance mode can shorten the retention.
     Governance,
-    /// Nobody.
+    /// Nobody can shorten the retention.
     Compliance,
 }
 wire_format!(Ordered: enum RetentionMode { 1 => Governance, 2 => Compliance });
@@ -42,7 +42,7 @@ pub struct Retention {
 wire_format!(Ordered: struct Retention { mode, until_ms, steady_until_ms });
 
 impl Retention {
-    /// A retention to ask for.
+    /// Creates a retention for a request. The namespace fills in `steady_until_ms`.
     pub fn new(mode: RetentionMode, until_ms: i64) -> Self {
         Self { mode, until_ms, steady_until_ms: until_ms }
     }
@@ -94,7 +94,8 @@ pub struct LockSettings {
     pub default: Option<DefaultRetention>,
     /// The time at which the steady clock was last advanced.
     ticked_ms: i64,
-    /// The sum of the jumps until then. The steady clock is that far behind.
+    /// The sum of all clock jumps up to `ticked_ms`. The steady clock is behind the wall clock by this
+    /// amount.
     jumped_ms: i64,
 }
 wire_format!(Ordered: struct LockSettings { default, ticked_ms, jumped_ms });

@@ -22,7 +22,8 @@ pub type Settings = BTreeMap<String, Bytes>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum ObjectChange {
-    /// Creates the bucket unless it exists, and adds these settings in either case. Only old logs hold it.
+    /// Creates the bucket unless it exists, and adds these settings in either case. It occurs only in old
+    /// logs.
     CreateBucket { settings: Settings },
     /// Deletes a bucket that has no objects, together with its uploads.
     DeleteBucket,
@@ -74,7 +75,7 @@ wire_format!(Ordered: enum ObjectChange {
     18 => SetPolicy { digest, document }, 19 => Remove { key, conditions }, 20 => EndVersioning,
 });
 
-/// Qualifies an [`ObjectChange`].
+/// Additional preconditions and options of an [`ObjectChange`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
     /// The digest that the bucket's policy must have. It is empty if there must be no policy.
@@ -85,7 +86,7 @@ pub struct Terms {
     pub lock: Lock,
     /// Whether a retention in governance mode is ignored.
     pub bypasses_governance: bool,
-    /// Whether the edit's time is good enough to end a retention.
+    /// Whether a majority has agreed on the edit's time. Only then can a retention count as expired.
     pub is_time_agreed: bool,
     /// Whether a deletion fails if the version has become the current object.
     pub spares_current: bool,
@@ -150,7 +151,7 @@ impl Version {
     }
 }
 
-/// Something that must hold for an object.
+/// A precondition on an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Condition {
     /// It exists, and has one of these ETags. `*` matches any.

@@ -52,12 +52,13 @@ pub struct RewindStep {
 }
 wire_format!(Ordered: struct RewindStep { key, version, length });
 
-/// What keeps a page of a rewind from being exact.
+/// The versions that a page of a rewind needs, but that may have been deleted permanently.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LostVersions {
     /// The keys that stay as they are, because their version of that time may have been deleted.
     pub keys: Vec<String>,
-    /// If keys of that time may have lost all their versions, how those keys start.
+    /// The common prefix of the keys that existed at that time and may have lost all their versions, if there
+    /// are any.
     pub erased_prefix: Option<String>,
 }
 wire_format!(Ordered: struct LostVersions { keys, erased_prefix });
@@ -122,7 +123,8 @@ impl Namespace {
             };
             let current = file.as_ref().and_then(Inode::file);
             let below = from.below.filter(|_| key == from.key).unwrap_or(u64::MAX);
-            // A key without so old a version may have been erased, and then written again.
+            // If the key has no version that is old enough, it may have been erased completely and then
+            // written again.
             let mut is_lost = current.is_some()
                 && lost.erased_prefix.as_ref().is_some_and(|erased| key.starts_with(erased));
             let mut wanted = None;

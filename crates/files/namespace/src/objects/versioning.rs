@@ -49,7 +49,8 @@ impl fmt::Display for VersionId {
     }
 }
 
-/// What makes a file a version. The default describes a file from before versioning.
+/// The version metadata of a file. The default describes a file that was written before versioning was
+/// enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stamp {
     /// Orders the versions of a key as the log does. A later version has a greater number.
@@ -156,7 +157,8 @@ impl Namespace {
         DONE
     }
 
-    /// Makes sure that new versions follow one that is restored from another cluster.
+    /// Advances the sequence counter, so that new versions sort after a version that is restored from another
+    /// cluster.
     pub(crate) fn reserve_sequence(&mut self, restored: &Inode) -> Result<()> {
         let Stamp { sequence, .. } = Stamp::of(restored)?;
         ensure!(sequence < SEQUENCE_MAX, InvalidArgument, "The version's id is out of range");

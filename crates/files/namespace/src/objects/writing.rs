@@ -1,5 +1,6 @@
-//! Writes and deletes objects. A directory that only a key has *implied* is removed by the edit
-//! that deletes its last entry, so no cleanup ever races with a write.
+//! Writes and deletes objects. A directory is *implied* if it was created only because a key contains a
+//! slash. The edit that deletes its last entry also removes the directory, so no cleanup ever races with a
+//! write.
 
 use bytes::Bytes;
 
@@ -55,7 +56,7 @@ fn is_only_a_parent(inode: &Inode) -> bool {
     is_bare && inode.xattrs.keys().eq([IMPLIED])
 }
 
-/// The escaped name beside a path.
+/// The path with its last component escaped. A file is stored there if a directory needs its plain name.
 fn aside(path: &str) -> String {
     let (parent, name) = path.rsplit_once('/').unwrap_or_default();
     format!("{parent}/{}", escape(name))
@@ -221,7 +222,8 @@ impl Namespace {
         trail.target()?.file()?;
         let file = trail.inodes.pop()?;
         match latest_arrival(&trail.inodes) {
-            // Edits store the result, and a restore can bring arrivals before all members know them.
+            // Apply arrivals only after `Protect`. Edits store the result, and a restore can import arrivals
+            // before all members support them.
             arrived_ms @ Some(_) if self.is_protected() => Some(file.arriving_with(arrived_ms)),
             _ => Some(file),
         }
@@ -270,7 +272,8 @@ impl Namespace {
         let paths = Paths::of(bucket, key)?;
         let files = Vec::from_iter(self.files_at(&paths));
         let current = files.first().map(|(_, inode)| inode);
-        // `begin_version` reads the stamp only after the new content has been stored.
+        // Check now that the stamp decodes, because `begin_version` reads it only after the new content has
+        // been stored.
         current.map(|file| stamp_in(&directory, file)).transpose()?;
         check_conditions(conditions, current.map_or(Ok(None), Object::of)?.as_ref())?;
         let is_free = |path: &&String| !self.inode_at(path).is_some_and(|it| it.is_directory());
@@ -485,7 +488,8 @@ impl Namespace {
             None => return Ok(Done::Bool(false)),
         }
         if is_versioned {
-            // Each object can be hidden once, so its marker adds a bounded excess.
+            // A marker that hides an object may exceed the quota. The excess is bounded, because each object
+            // can be hidden only once.
             if !may_exceed_quota || files.is_empty() {
                 self.check_room_for_version(&edit.path, &bucket, key, new_file(0, 1), None)?;
             }

@@ -3,8 +3,8 @@
 /// The directory of the users' homes, in which jobs stage their files.
 pub(crate) const HOMES: &str = "user";
 
-/// The actions of Amazon S3 and MinIO that no request takes here. A name that is not among these or
-/// our own is a typing mistake. Stored policies use these names, so none may be removed.
+/// The actions of Amazon S3 and MinIO that no request to this server performs. An action that is neither
+/// listed here nor supported is rejected as a typo. Stored policies use these names, so none may be removed.
 pub(super) const FOREIGN: &str = "\
     CreateBucketMetadataTableConfiguration DeleteBucketCors \
     DeleteBucketMetadataTableConfiguration DeleteBucketWebsite ForceDeleteBucket \
@@ -39,7 +39,8 @@ pub struct KeyGrant {
     pub verbs: Verbs,
     /// The bucket, or `None` for all buckets but that of the homes.
     pub bucket: Option<String>,
-    /// How the keys start. With a prefix, also an empty one, the bucket's settings are left out.
+    /// The prefix of the object keys that the grant covers. If it is set, even to an empty string, the grant
+    /// does not cover the bucket's settings.
     pub prefix: Option<String>,
 }
 
@@ -77,7 +78,7 @@ impl KeyGrant {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// What clients ask about a bucket before they use it.
+    /// The requests that clients send about a bucket before they use it.
     Locate,
     List,
     Read,

@@ -1,5 +1,5 @@
-//! The policies that a node has parsed. An entry may be stale, so whoever uses one also has the
-//! namespace confirm its digest.
+//! A cache of the bucket policies that a node has parsed. An entry may be stale, so a request that uses one
+//! also makes the namespace confirm its digest.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::Policy;
 
-/// The limit on the documents. Their parsed forms take a few times as much.
+/// The limit on the total size of the cached documents. Their parsed forms take a few times as much memory.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 /// The latest known policy of each bucket that has one.

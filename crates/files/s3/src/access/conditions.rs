@@ -35,7 +35,7 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Something about a request.
+/// A property of a request that a condition can test. IAM calls it a condition key.
 #[derive(Clone, PartialEq)]
 enum Fact {
     Address,
@@ -49,7 +49,7 @@ enum Fact {
     RetentionDays,
     CopySource,
     Header(&'static str),
-    /// A header that a form has as a field.
+    /// A header of a write. In a browser's form upload, it is a form field instead.
     OfWrite(&'static str),
     Parameter(&'static str),
     ExistingTag(String),
@@ -144,7 +144,8 @@ impl Network {
             && (bits(address) ^ bits(self.address)).leading_zeros() >= self.prefix_bits
     }
 
-    /// Amazon S3 takes a wider range for the public.
+    /// Whether the range is narrow enough to count as non-public. Amazon S3 treats any wider range as public
+    /// access.
     fn is_narrow(&self) -> bool {
         self.prefix_bits >= if self.address.is_ipv4() { 8 } else { 32 }
     }
@@ -209,7 +210,7 @@ impl Test {
     }
 }
 
-/// The operators that hold if another one does not.
+/// Each negated operator, with the operator that it negates.
 const NEGATED: [(&str, &str); 6] = [
     ("StringNotEquals", "StringEquals"),
     ("StringNotEqualsIgnoreCase", "StringEqualsIgnoreCase"),
@@ -272,7 +273,7 @@ impl Condition {
             || self.tests.iter().any(|test| test.passes(found.as_deref())) != self.is_negated
     }
 
-    /// Whether it holds for a client with TLS, if nothing else matters to it.
+    /// If the condition tests only for TLS, returns whether it holds for a client that uses TLS.
     pub(super) fn holds_with_tls(&self) -> Option<bool> {
         let passes = || self.tests.iter().any(|test| test.passes(Some("true")));
         (self.fact == Fact::HasTls).then(|| passes() != self.is_negated)
@@ -297,7 +298,7 @@ impl Condition {
 mod tests {
     use super::*;
 
-    /// The definition, which takes exponential time.
+    /// A reference implementation of `matches`, which takes exponential time.
     fn slowly(pattern: &[char], text: &[char]) -> bool {
         match pattern {
             [] => text.is_empty(),

@@ -1,5 +1,6 @@
-//! Whether an object would be more public in another place. Conditions depend on requests that are
-//! unknown here, so a doubtful source counts as closed, and a doubtful destination as open.
+//! Decides whether moving or copying an object would make it readable by more clients. Policy conditions
+//! depend on future requests, so the check is conservative: in case of doubt, the source counts as private
+//! and the destination as public.
 
 use super::policy::Reading;
 use super::{Block, Policy, Rules};
@@ -23,7 +24,7 @@ impl<'a> Rules<'a> {
         Block::of(self.settings).is_some_and(|it| it.ignores_acls)
     }
 
-    /// Whether they can close an object with a public ACL.
+    /// Whether these rules can deny access to an object that has a public ACL.
     pub(crate) fn may_override_acls(self) -> bool {
         self.ignores_acls() || self.policy.is_some_and(Policy::may_close)
     }
@@ -49,7 +50,7 @@ impl Place<'_> {
         by_policy || (self.has_public_acl(own) && !self.overrides_acl())
     }
 
-    /// Whether only a policy or a block keeps the object's ACL from opening it.
+    /// Whether the object has a public ACL that a policy or a block on public access overrides.
     pub(crate) fn holds_back(&self, own: Option<bool>) -> bool {
         self.has_public_acl(own) && !self.is_open(own)
     }
@@ -59,14 +60,14 @@ impl Place<'_> {
         own == others && self.reading.statements == other.reading.statements
     }
 
-    /// Whether an ACL would open the object at `to` for clients that cannot read it here.
+    /// Whether an ACL would make the object at `to` readable by clients that cannot read it here.
     pub(crate) fn is_exposed_by_acl(&self, to: &Self, own: Option<bool>) -> bool {
         let is_in_force = |it: &Self| it.has_public_acl(own) && !it.rules.ignores_acls();
         let is_alike = is_in_force(self) && self.has_statements_of(to);
         is_in_force(to) && !(to.reading.closes || is_alike || self.is_open(own))
     }
 
-    /// The same for the policy at `to`.
+    /// Whether the policy at `to` would make the object readable by clients that cannot read it here.
     pub(crate) fn is_exposed_by_policy(&self, to: &Self, own: Option<bool>) -> bool {
         let is_in_force = |it: &Self| it.reading.may_open && !it.rules.ignores_policy();
         let is_alike = is_in_force(self) && self.has_statements_of(to);

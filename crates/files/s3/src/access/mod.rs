@@ -41,7 +41,7 @@ use crate::acl::{self, Access, BucketAcl};
 use crate::host::AccessKey;
 use crate::request::Request;
 
-/// Who asks, from where and when.
+/// The sender of a request, with its address and the time.
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     /// `None` for an anonymous request.
@@ -97,14 +97,14 @@ pub(crate) enum Denial {
     Narrowed,
 }
 
-/// What a bucket says about access.
+/// A bucket's access rules: its settings and its policy.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) policy: Option<&'a Policy>,
 }
 
-/// The same, as a request keeps it.
+/// An owned version of [`Rules`], which a request keeps while it runs.
 #[derive(Default)]
 pub(crate) struct BucketRules {
     pub(crate) settings: Settings,
@@ -145,7 +145,8 @@ impl Rules<'_> {
         Err(if by_policy.is_some() || by_acl { Denial::Blocked } else { Denial::Ungranted })
     }
 
-    /// A further action whose effect the request has. It needs no permission, but its denial counts.
+    /// A second action that the request also performs in effect. It needs no permission of its own, but an
+    /// explicit denial of it refuses the request.
     fn implied_action(self, question: &AccessRequest<'_>) -> Option<Action> {
         let has_tags = question.new_tags.is_some_and(|tags| !tags.is_empty());
         match question.action {
@@ -167,7 +168,7 @@ impl Rules<'_> {
             Action::GetObject => question.existing.is_some_and(|it| {
                 acl::is_public(it.attributes.is_public, self.settings) == Ok(true)
             }),
-            // A bucket's ACL never opens what has been replaced or deleted.
+            // A bucket's ACL never grants access to versions that have been replaced or deleted.
             Action::GetObjectVersion => {
                 question.existing.is_some_and(|it| it.attributes.is_public == Some(true))
             }

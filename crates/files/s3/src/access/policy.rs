@@ -1,5 +1,5 @@
-//! A bucket's policy, in the language of Amazon's IAM. Whatever it could not enforce is refused when
-//! it is stored.
+//! A bucket's policy, in the language of Amazon's IAM. A policy with a feature that this server cannot
+//! enforce is refused when a client stores it.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::json::Json;
 use super::{AccessRequest, Action};
 use crate::error::{Result, ensure, error};
 
-/// As in Amazon S3.
+/// The size limit of a policy document, as in Amazon S3.
 const DOCUMENT_BYTES_MAX: usize = 20 << 10;
 const STATEMENTS_MAX: usize = 100;
 const BUCKET_ARN: &str = "arn:aws:s3:::";
@@ -139,15 +139,16 @@ fn own_resources(json: Json) -> Result<Vec<String>> {
     json.into_texts("Resource")?.into_iter().filter(|it| !is_foreign(it)).map(resource).collect()
 }
 
-/// The start of a resource that must fit its bucket's name. A star can stand for the rest of that name
-/// and for the start of a key.
+/// The part of a resource pattern that must match the bucket's name. A `*` can match both the rest of that
+/// name and the start of a key.
 fn bucket_part(pattern: &str) -> &str {
     let head = pattern.split_inclusive('*').next().unwrap_or_default();
     head.split('/').next().unwrap_or_default()
 }
 
-/// The bits of a statement's actions, and whether it also names a foreign one. That is ignored where
-/// it could only open something. Elsewhere it could stand for a request that takes another action here.
+/// Returns the bit set of a statement's actions, and whether the statement also names an action in `FOREIGN`.
+/// Such an action is ignored if that can only grant less access. Otherwise the statement is refused, because
+/// the author may mean to forbid a request that counts as a different action here.
 fn actions(listed: &Listed, allows: bool) -> Result<(u64, bool)> {
     let full_name = |name: &str| format!("s3:{name}").to_ascii_lowercase();
     let names = Vec::from_iter(Action::ALL.iter().map(|it| (it.bit(), full_name(it.name()))));
@@ -228,9 +229,9 @@ impl Statement {
         check_all_taken(&fields, "a statement").map(|()| statement)
     }
 
-    /// Whether a resource in this bucket is meant. Each pattern has named its own bucket when it was
-    /// stored, so another name is a former one. Under a new name, a statement denies what it did, and
-    /// allows no more.
+    /// Whether the statement applies to a resource in this bucket. Patterns had to name their own bucket when
+    /// they were stored, so a different name means that the bucket was renamed. After a rename, a `Deny`
+    /// still applies to the same keys, and an `Allow` applies only if it also matches the new name.
     fn covers(&self, bucket: &str, resource: &str) -> bool {
         if self.subject == Subject::Session {
             return self.resources.has(|pattern| matches(pattern, resource));
@@ -350,7 +351,8 @@ impl Policy {
                 "The resource {BUCKET_ARN}{pattern} is not in this bucket"
             );
         }
-        // A useless Allow opens nothing, and Ceph's tests expect it to be accepted.
+        // Check only denials. An `Allow` without effect is harmless, and Ceph's tests expect it to be
+        // accepted.
         for statement in self.statements.iter().filter(|it| !it.allows) {
             ensure!(
                 statement.has_effect_in(bucket),

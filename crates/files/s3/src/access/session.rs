@@ -6,7 +6,8 @@ use super::policy::{Policy, Subject};
 use super::{AccessRequest, Action};
 use crate::error::{Result, ensure};
 
-/// As in AWS. Every request of the session carries the policy in its token.
+/// The size limit of a session policy, as in AWS. It is small because every request of the session carries
+/// the policy in its token.
 const PACKED_BYTES_MAX: usize = 2_048;
 
 /// A parsed policy of a session.
@@ -37,7 +38,8 @@ impl SessionPolicy {
         Ok(packed)
     }
 
-    /// Whether it allows a request, and denies neither that nor a further action whose effect it has.
+    /// Whether the policy allows the request, and denies neither the request's action nor its `implied`
+    /// action.
     pub(super) fn allows(&self, question: &AccessRequest<'_>, implied: Option<Action>) -> bool {
         let denies = |action| self.0.denial(&AccessRequest { action, ..*question }).is_some();
         self.0.allows(question) && !denies(question.action) && !implied.is_some_and(denies)

@@ -16,7 +16,7 @@ use crate::host::AccessKey;
 /// The fields of a form, by lowercase name.
 pub(crate) type Fields = BTreeMap<String, String>;
 
-/// The fields that need no condition, besides `x-ignore-*`.
+/// The fields that a form may have without a matching condition in its policy, besides `x-ignore-*`.
 const FREE: [&str; 4] = ["policy", "signature", "awsaccesskeyid", "x-amz-signature"];
 
 fn invalid(why: &str) -> Error {

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use ring::hmac::{self, HMAC_SHA256, Key};
 
 const KEYS_MAX: usize = 1_024;
-/// A client chooses the region in its scope, so a scope can be as long as a header.
+/// The longest scope that is cached. A client chooses the region in its scope, so a scope can be as long as a
+/// header.
 const SCOPE_BYTES_MAX: usize = 128;
 
 #[derive(Clone)]
@@ -17,8 +18,8 @@ struct Derived {
     key: Key,
 }
 
-/// The latest signing key of each access key. It admits nobody: a request's secret is always looked
-/// up, and a cached key is used only for the secret and the scope that it was derived from.
+/// The latest signing key of each access key. The cache cannot authenticate a revoked key: a request's secret
+/// is always looked up, and a cached key is used only for the secret and the scope that it was derived from.
 #[derive(Clone, Default)]
 pub struct SigningKeys(RefCell<BTreeMap<String, Derived>>);
 

@@ -169,7 +169,8 @@ impl<'a> Claim<'a> {
         Some(Self { id, scope, headers: field("SignedHeaders")?, signature: field("Signature")? })
     }
 
-    /// Whoever holds a presigned URL must not be able to add headers that change its meaning.
+    /// Checks that the signature covers the relevant headers. The holder of a presigned URL must not be able
+    /// to add headers that change its meaning.
     fn check_coverage(&self, request: &Request) -> Result<()> {
         let present = request.headers.keys().map(|name| name.as_str());
         for name in present.filter(|name| is_amz(name) && *name != PAYLOAD).chain(["host"]) {

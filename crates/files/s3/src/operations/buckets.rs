@@ -86,7 +86,7 @@ impl<E: Exchange> Call<'_, E> {
         Ok(found)
     }
 
-    /// Creating a bucket again succeeds, as in S3's first region. It changes nothing, so it is
+    /// Creating a bucket again succeeds, as in Amazon's region `us-east-1`. It changes nothing, so it is
     /// refused if it asks for other settings than the bucket has.
     pub(super) async fn create_bucket(&mut self) -> Result<Response> {
         let tags = tags_of_new_bucket(&self.body(SMALL_BODY_BYTES).await?)?;

@@ -1,8 +1,8 @@
 //! Copies share their source's chunks. The source is read first, and the write names its version.
 //! If the source changes in between, the copy starts over.
 //!
-//! A copy does not inherit its source's ACL. But where a bucket's ACL opens its objects, it must not
-//! open the copy of a private one.
+//! A copy does not inherit its source's ACL. However, the copy of a private object stays private even if the
+//! bucket's ACL makes its objects public.
 
 use quorate_namespace::objects::{
     Algorithm, Attributes, Content, Digest, Etag, ObjectChange, Opened, Span, Target, Terms,
@@ -80,7 +80,8 @@ impl Source {
         self.opened.slice.length == self.opened.slice.file_length
     }
 
-    /// The digest of a part. Its ETag tells it from other content, without reading the bytes.
+    /// The digest of a copied part. Its ETag identifies the content, and is computed without reading the
+    /// bytes.
     fn part_digest(&self) -> Digest {
         let Opened { object, slice, .. } = &self.opened;
         let hash = checksums::md5(
@@ -236,7 +237,8 @@ impl<E: Exchange> Call<'_, E> {
             let source = self.open_source(Span::ALL).await?;
             let attributes = self.attributes_of_copy(&source)?;
             if !attributes.tags.is_empty() {
-                // The policy has not seen the tags that come from the source.
+                // Authorize again, because the first check did not include the tags that are copied from the
+                // source.
                 self.permit_write(&self.rules, Action::CopyObject, request, &attributes.tags)
                     .await?;
             }

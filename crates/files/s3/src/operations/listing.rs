@@ -97,7 +97,8 @@ impl<'a> Page<'a> {
         });
     }
 
-    /// Clients do not decode the prefix of the first style.
+    /// Writes the prefix and the pagination markers. In `ListObjects` (version 1), clients do not URL-decode
+    /// the prefix.
     fn write_position(&self, xml: &mut Xml, style: Style, next: Option<&str>) {
         let Selection { prefix, after, .. } = &self.selection;
         xml.leaf("Prefix", if style == Style::First { prefix.into() } else { self.key(prefix) });
@@ -198,7 +199,8 @@ impl<E: Exchange> Call<'_, E> {
         let is_versioned = self.rules.settings.contains_key(Versioning::SETTING);
         let (entries, has_more) = self.versions(page.selection.clone(), is_versioned).await?;
         let last = page.last(&entries, has_more);
-        // The number keeps its place in the listing, even if the null version is replaced or deleted.
+        // Use the sequence number as the marker, because it keeps its position even if the null version is
+        // replaced or deleted.
         let position = |version: &ListedVersion| match is_versioned {
             true => VersionId::Numbered(version.stamp.sequence),
             false => VersionId::Null,

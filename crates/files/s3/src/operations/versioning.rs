@@ -13,8 +13,8 @@ use crate::xml::{Element, malformed};
 use crate::{locks, rules};
 
 const ROOT: &str = "VersioningConfiguration";
-/// The empty setting of a bucket that was suspended while it had no versions. Such a bucket reports
-/// that status, and otherwise works as one without versioning.
+/// A flag among a bucket's settings, which says that versioning was suspended while the bucket had no
+/// versions. Such a bucket reports the status `Suspended`, and otherwise works like one without versioning.
 const SUSPENDED: &str = "versioning-suspended";
 
 /// Whether a document enables versioning, or else suspends it.
@@ -88,7 +88,8 @@ impl<E: Exchange> Call<'_, E> {
         Ok(())
     }
 
-    /// Only S3 can change a bucket with versioning, so that ends where no version needs it.
+    /// Suspends versioning. Only S3 can change a versioned bucket, so this also tries to turn versioning off
+    /// completely if it was never enabled, or if the bucket holds the users' homes.
     async fn suspend_versioning(&self, old: Option<Versioning>) -> Result<()> {
         let mark = ObjectChange::Configure { name: SUSPENDED.into(), value: Some(Bytes::new()) };
         let Some(old) = old else { return self.change(mark).await };

@@ -31,7 +31,8 @@ use crate::http::s3::{DashboardUser, GRANT};
 const OF_REQUEST: [HeaderName; 4] =
     [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::IF_NONE_MATCH, header::RANGE];
 const OF_RESPONSE: [HeaderName; 2] = [header::CONTENT_LENGTH, header::CONTENT_RANGE];
-/// Whatever an object says about itself, a browser saves it and never shows it as a page.
+/// Headers that make a browser save an object and never render it as a page, whatever the object's own
+/// headers say.
 const DOWNLOAD: [(HeaderName, &str); 4] = [
     (header::CONTENT_TYPE, "application/octet-stream"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -107,7 +108,7 @@ fn path_of(target: &str) -> String {
     names.flat_map(|name| ["/".to_owned(), encode(name)]).collect()
 }
 
-/// Keeps only the status, the body and its extent.
+/// Turns a response into a download. It keeps only the status, the body and the headers in `OF_RESPONSE`.
 fn as_download(response: Response, target: &str) -> Response {
     let (head, body) = response.into_parts();
     let name = encode(target.rsplit('/').next().unwrap_or_default());
@@ -128,7 +129,8 @@ async fn list_buckets(client: Client, uri: axum::http::Uri) -> Answer {
 async fn pass_on(client: Client, Path(target): Path<String>, request: Request) -> Answer {
     let (head, body) = request.into_parts();
     let query = head.uri.query().unwrap_or_default();
-    // S3 reports success for a bucket that exists, whose data the user would take for a new one's.
+    // S3 reports success if the bucket already exists. Refuse instead, so that the user does not mistake an
+    // existing bucket for a new one.
     let is_creation = head.method == Method::PUT && query.is_empty() && is_bucket_name(&target);
     if is_creation && client.exists(&target).await? {
         return Err(ApiError::conflict("a bucket or a directory of files has this name already"));

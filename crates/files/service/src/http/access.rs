@@ -24,7 +24,7 @@ use crate::config::Config;
 
 /// The owner of files that the node's own services create.
 const SYSTEM_USER: &str = "quorate";
-/// A request waits for the current users as long as it would for the master.
+/// How long a request waits for an up-to-date list of users. This equals the timeout for the master.
 const CONFIRM_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
@@ -56,16 +56,16 @@ pub(super) struct Peer {
     pub(super) certificate: Option<Vec<u8>>,
     /// The user who has made the latest request.
     pub(super) login: RefCell<Option<Login>>,
-    /// The S3 key of an administrator at the dashboard, who has none of their own.
+    /// A substitute S3 key for a dashboard administrator, who has no key of their own.
     pub(super) stand_in: Option<quorate_s3::AccessKey>,
     /// The entry of the request that is under way, for the access log.
     pub(super) entry: RefCell<Option<HttpAccess>>,
-    /// The connection counts for the user of its latest request.
+    /// Counts this connection towards the user of its latest request.
     pub(super) client: RefCell<Option<Clients>>,
 }
 
 impl Peer {
-    /// Begins a request's entry. It is recorded also if the client leaves.
+    /// Begins a request's access log entry. The entry is recorded even if the client disconnects.
     pub(super) fn begin_entry(&self, access: &Access, service: &'static str, head: &Parts) {
         let log = access.log.as_ref().expect("a port serves only once it has the users");
         let mut entry = HttpAccess::begin(log, service, self.address, &head.method);
@@ -77,7 +77,7 @@ impl Peer {
         self.entry.borrow_mut().as_mut().map(change);
     }
 
-    /// Lets a response complete the entry.
+    /// Attaches the access log entry to the response, which completes the entry.
     pub(super) fn answer(
         &self,
         reply: Reply,
@@ -93,7 +93,8 @@ impl Peer {
     }
 }
 
-/// Whether a login's credential has ended, or its grant covers less. A wider grant ends no transfer.
+/// Whether a login's credential is no longer valid, or its grant has been narrowed. Widening a grant does not
+/// count, so that it aborts no transfer.
 fn has_lost(users: &Users, login: &Login, grant: &str) -> bool {
     let Some(now) = users.again(login) else {
         return true;

@@ -95,8 +95,8 @@ impl Api {
         )))
     }
 
-    /// Runs a query, and reserves memory for its answer. If that means waiting, the answer is
-    /// dropped in the meantime.
+    /// Runs a query, and reserves memory for its answer. If the memory is not available at once, the answer
+    /// is dropped, and the query runs again after the wait.
     pub(super) async fn query_reserving(
         &self,
         query: Query,
@@ -151,7 +151,8 @@ impl Api {
         self.has(feature) || wait().await.is_ok()
     }
 
-    /// Switches on the records of level 15, so that they cover the edit that follows.
+    /// Applies [`Command::Protect`] if the cluster supports it, so that the next edit records arrivals, gaps
+    /// and dead bytes.
     pub(super) async fn protect(&self, unix_ms: i64) -> Result<(), Error> {
         if self.is_protected.get() || !self.has(Feature::SixthRelease) {
             return Ok(());
@@ -159,7 +160,7 @@ impl Api {
         let command = Command::Protect { unix_ms: file_date_ms(unix_ms) };
         match Box::pin(self.data_path.change(command)).await {
             Ok(_) => self.is_protected.set(true),
-            // The edit itself has not been sent.
+            // Report a refusal, because the client's edit has not been sent and so cannot have taken effect.
             Err(Error::Unknown) => return Err(Error::NoLeader),
             Err(error) => return Err(error),
         }

@@ -17,7 +17,8 @@ use super::api::Api;
 use crate::data_path::Upload;
 use crate::file_system::BackupCall;
 
-/// The most edits that a request commits at once. It also does so once they have a whole piece of bytes.
+/// The maximum number of edits that a request commits at once. A batch is also committed once its data fills
+/// a piece.
 const BATCH_EDITS: usize = 64;
 
 /// The status and the cause. A client may repeat a call after status 503.
@@ -49,7 +50,7 @@ impl From<quorate_namespace::Error> for Refusal {
 }
 
 pub(super) async fn answer(api: &Api, call: BackupCall) -> Response {
-    // The master's outage is the more useful cause.
+    // If the master has an outage, report that as the cause, because it is more useful.
     let explain = |refusal| {
         let outage = api.data_path.shared.outage();
         outage.map_or(refusal, |why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))
@@ -95,7 +96,8 @@ async fn write_all(api: &Api, mut body: Input) -> Result<(), Refusal> {
     while body.has_more().await? {
         let (next, bytes) = match receive(api, &mut body).await {
             Ok(received) => received,
-            // A request breaks off at a damaged piece of the repository. The edits before it count.
+            // The client aborts a request when it reaches damaged data in the backup repository. Still commit
+            // the edits before that point.
             Err(refusal) => return commit(batch).await.and(Err(refusal)),
         };
         batch.push(next);
@@ -139,7 +141,8 @@ async fn receive(api: &Api, body: &mut Input) -> Result<(Uncommitted, u64), Refu
     Ok((Uncommitted { upload, last_piece: body.take(left).await?, edit }, bytes))
 }
 
-/// Refuses what no restore does. The client chooses an edit's time, which could otherwise end a lock.
+/// Refuses any change that a restore does not need. The client chooses an edit's time, so arbitrary changes
+/// would let it end an object lock early.
 async fn check_restores(api: &Api, change: &Change) -> Result<(), Refusal> {
     match change {
         Change::Import { inode, .. }

@@ -34,7 +34,7 @@ use crate::data_path::ToControl;
 
 /// How long a client may stay idle or leave a reply unread.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-/// How long a new connection is safe from a shutdown before its first request.
+/// During a shutdown, a new connection gets this long to send its first request.
 const FIRST_REQUEST_WITHIN: Duration = Duration::from_secs(2);
 
 const HTTP: HttpOptions = HttpOptions {
@@ -114,7 +114,8 @@ impl Connection {
         // A shutdown does not wait for tasks, because their attempts end with the node.
         let transfer = if self.peer.needs_grant { None } else { TRANSFERS.register(progress) };
         let buffer_bytes_max = Some(self.api.budget.limits.connection_bytes);
-        // S3's clients keep the case of the names of metadata.
+        // S3 clients preserve the case of metadata header names, so S3 responses must keep them in lower
+        // case.
         let title_case = !matches!(self.protocol, Protocol::S3(_));
         let options = HttpOptions { buffer_bytes_max, title_case, ..HTTP };
         let socket = Socket::new(stream, &self.api);
@@ -131,7 +132,7 @@ impl Connection {
                 _ = closing.wait_for(|is_closing| *is_closing) => true,
             }
         };
-        // In this set, the future is polled only when it was woken, and not for every request.
+        // `FuturesUnordered` polls the future only when its own waker has fired, and not for every request.
         let mut end = FuturesUnordered::from_iter([is_graceful]);
         tokio::select! {
             biased;
@@ -183,7 +184,7 @@ impl Connection {
             }
             _ => self.respond_in_webhdfs(&head, &mut body).await,
         };
-        // A redirect is the first half of a transfer.
+        // A redirect does not count as a small request, because it is the first half of a transfer.
         if is_small && reply.body().rest.is_none() && !reply.status().is_redirection() {
             self.api.data_path.neighbours.note_small_request();
         }

@@ -89,7 +89,7 @@ impl Reader {
         let left = self.unread.end - self.unread.start;
         let PieceAllowance { bytes, mut memory } =
             self.pace.reserve(&self.api.budget.buffers, left);
-        // A limit would also split the last piece where it crosses a multiple of that limit.
+        // Do not limit the last piece, because the download would split it at a multiple of the limit.
         let bytes_max = if bytes as u64 == left { PIECE_BYTES_MAX } else { bytes as u32 };
         while !self.unread.is_empty() {
             if self.page.bytes_left == 0 {

@@ -14,7 +14,7 @@ use quorate_roster::Placement;
 use super::api::Api;
 use crate::DESCRIPTOR;
 
-/// The workers that a voter can redirect to. They take turns.
+/// The workers that a voter can redirect to. They are chosen in round-robin order.
 #[derive(Default)]
 pub(crate) struct Redirects {
     /// The workers whose link is up.
@@ -88,7 +88,8 @@ impl Redirects {
     }
 }
 
-/// The nodes that have the first byte of a read. If the lookup fails, the request itself says why.
+/// The nodes that store the first byte of a read. Errors are ignored here, because the request itself reports
+/// them.
 pub(super) async fn holders(api: &Api, operation: &Operation) -> Option<Vec<NodeId>> {
     let Operation::Query(query, _) = operation else { return None };
     let QueryKind::Read { offset, file_id, .. } = query.ask else { return None };

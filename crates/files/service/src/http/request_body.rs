@@ -14,7 +14,7 @@ use quorate_runtime::net::{Eviction, TimeCredit};
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// How far a client may fall behind the minimum rate. Amazon S3 waits as long for an idle client.
 const LAG_MAX: Duration = Duration::from_secs(20);
-/// An unwanted body is read until it has exceeded both of these limits.
+/// An unwanted body is read and discarded until it has exceeded both this time and the byte limit below.
 const DISCARD_TIME: Duration = Duration::from_secs(30);
 const DISCARD_BYTES: usize = 64 << 20;
 

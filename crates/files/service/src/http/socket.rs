@@ -1,5 +1,5 @@
-//! A client's socket. Beside small requests, bulk threads do most of the system calls and the encryption of a large body,
-//! so that the data thread stays free for small requests.
+//! A client's socket. While the node also serves small requests, bulk threads do most of the system calls and
+//! the encryption of a large body, so that the data thread stays free for small requests.
 //!
 //! Only the data thread waits for the socket. It moves a little itself, and if that succeeds, lends
 //! the socket to a bulk thread, which goes on until it would have to wait.
@@ -20,12 +20,12 @@ use tokio::task::JoinHandle;
 
 use super::api::Api;
 
-/// hyper's three, and the one of a bulk thread.
+/// The buffers that one upload can fill: three in hyper, and one on a bulk thread.
 const BUFFERS_PER_UPLOAD: usize = 4;
 /// hyper doubles a buffer that a read has filled, so this is just below a power of two.
 const SMALL_BYTES: usize = 16_000;
 
-/// What a bulk thread borrows.
+/// The socket and its buffers, which are lent to a bulk thread together.
 struct Parts {
     stream: Stream,
     /// Bytes that hyper has yet to read.
@@ -83,7 +83,8 @@ impl<'a> Socket<'a> {
         Self { api, parts, lent: None, request_bytes: 0 }
     }
 
-    /// Whether the transfers' full buffers could take more memory than their large pieces may.
+    /// Whether there are so many transfers that their full socket buffers could exceed the memory budget for
+    /// large pieces.
     fn is_crowded(&self) -> bool {
         let Api { data_path, budget, .. } = self.api;
         let transfers = data_path.driver.borrow().transfer_count();

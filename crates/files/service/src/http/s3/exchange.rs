@@ -51,7 +51,7 @@ fn settled(result: std::result::Result<Outcome, quorate_files::Error>) -> Result
     Ok(result.map_err(convert)??)
 }
 
-/// The namespace, as seen by one task.
+/// A client for the namespace's queries and edits, which one task uses.
 pub(super) struct Names<'a> {
     api: &'a Rc<Api>,
     /// The memory of the latest answer.
@@ -105,7 +105,7 @@ pub(super) struct Connected<'a> {
     document: Document,
     upload: Option<Upload>,
     pieces: Pieces,
-    /// The bytes that the commit adds. If they are all bytes, the commit can be repeated.
+    /// The last piece, which is sent with the commit. If it is the whole body, the commit can be repeated.
     last: Option<Piece>,
     hashing: Hashing,
 }
@@ -181,7 +181,8 @@ fn path_of(Step { bucket, key, .. }: &Step<'_>) -> String {
     ["/", bucket, if key.is_empty() { "" } else { "/" }, key].concat()
 }
 
-/// Clients retry after `RequestTimeout`.
+/// Converts the failure of a request's body. A stall becomes `RequestTimeout`, because clients retry after
+/// that code.
 fn incomplete(cause: Broken) -> Error {
     let (code, message) = match cause {
         Broken::Stalled => {
@@ -250,7 +251,8 @@ impl Exchange for Connected<'_> {
                 step.user.is_none() && step.error.is_some_and(Error::is_failed_login);
             let line = &mut entry.line;
             line.action = step.operation.into();
-            // Only a form learns its key and its user after the first call.
+            // Fill in only missing fields. A form upload is the only request whose key and user are unknown
+            // at the first call.
             if line.user.is_empty() || line.path.is_empty() {
                 line.path = path_of(&step).into();
             }

@@ -48,7 +48,8 @@ async fn repeat(
             continue;
         }
         next_pause = pause;
-        // A cluster that only receives uploads must record gaps too. The next search tries again.
+        // Apply `Protect` here too, because a cluster that only receives uploads must also record gaps. After
+        // a failure, the next search tries again.
         _ = api.protect(unix_ms().cast_signed()).await;
         if let Err(error) = search(Expiring(Names::new(api))).await {
             tracing::warn!(error = error.message, "{warning}");

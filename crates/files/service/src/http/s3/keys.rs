@@ -17,7 +17,8 @@ pub(crate) const GRANT: GrantKind = GrantKind { name: "s3", check_scope: Some(ch
 pub(crate) const READ_GRANT: GrantKind = GrantKind { name: "read:s3", ..GRANT };
 pub(crate) const WRITE_GRANT: GrantKind = GrantKind { name: "write:s3", ..GRANT };
 
-/// A refusal's text is cut, and must keep room for the cause.
+/// The number of a key's bytes that a refusal shows. The whole text is truncated, and must have room for the
+/// cause.
 const KEY_BYTES_SHOWN: usize = 100;
 
 fn check_scope(scope: &str) -> Result<(), String> {

@@ -32,7 +32,7 @@ impl Policies {
 }
 
 impl Gateway {
-    /// Looks up a request's key, and makes its user the connection's.
+    /// Looks up a request's access key, and records its user as the user of the connection.
     pub(super) fn access_key(
         &self,
         peer: &Peer,
