@@ -1,5 +1,5 @@
-//! What a node must know about the jobs to run its attempts. A member reads it from its replica, and
-//! a node without Raft state reads it from an excerpt that the leader sends.
+//! The view of the jobs that a node needs to run its attempts. A member reads it from its replica, and a node
+//! without Raft state reads it from an excerpt that the leader sends.
 
 use std::collections::BTreeSet;
 

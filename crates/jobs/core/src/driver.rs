@@ -28,8 +28,9 @@ pub enum Request {
     Nodes(BTreeMap<NodeId, NodeInfo>),
     /// An event on the link to a node without Raft state.
     Link(NodeId, LinkInput<WorkerMessage>),
-    /// The group was parked, and an operator may have skipped a linked node's report. The node would
-    /// repeat it, so the attempts that are running end as stopped, whatever it reports of them.
+    /// The group has resumed after being parked. An operator may have skipped the log entry with a linked
+    /// node's report, and the node would send that report again. All running attempts therefore end as
+    /// stopped, whatever their node reports.
     Unparked,
 }
 
@@ -57,7 +58,7 @@ pub enum Call {
     List,
     /// Lists a job's attempts.
     Attempts(JobId),
-    /// Counts what running jobs would lose with a node.
+    /// Counts the running attempts and the map outputs that would be lost with a node.
     Holdings(NodeId),
 }
 

@@ -22,8 +22,8 @@ use crate::worker::{REPEAT, Worker};
 
 type Outputs = Vec<ServiceOutput<Server>>;
 
-/// A pass visits every running task and linked node, so the next one waits this long for each.
-/// In a large cluster, that leaves the group's thread time for Raft and for calls.
+/// The pause after a pass, for each running task and linked node that the pass visits. In a large cluster,
+/// this leaves the group's thread time for Raft and for calls.
 const REST_PER_ITEM_US: u64 = 5;
 
 /// A node's settings.
@@ -131,7 +131,8 @@ impl Server {
         }
     }
 
-    /// Makes a failure end its job if the records of failures have doubled the jobs' memory.
+    /// Makes a failure permanent, which ends its job, if the records of failed attempts have pushed the jobs'
+    /// memory beyond twice its limit.
     fn limit_retries(&self, ending: &mut Ending, jobs: &Jobs) {
         if let Ending::Failed(failure) = ending
             && jobs.active_memory_bytes() / 2 > self.memory_limit
@@ -164,7 +165,8 @@ impl Server {
             }
             LinkInput::Message(WorkerMessage(Body::Heartbeat(beat))) => {
                 self.has_changes |= self.is_leader && self.workers.is_new(now, &beat);
-                // Learners have no links, and they too report progress.
+                // Forward the heartbeat to the learners. They have no links to workers, but they also report
+                // progress to clients.
                 let learners = self.learners.iter().filter(|_| self.is_leader);
                 out.extend(learners.map(|&to| ServiceOutput::Send { to, message: beat.clone() }));
                 self.workers.receive(now, beat, jobs.applied());

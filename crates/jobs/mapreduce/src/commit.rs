@@ -21,7 +21,8 @@ use crate::storage::{Storage, if_found, name};
 pub(crate) fn prepare(job: &Job, omits_success_file: bool, storage: &dyn Storage) -> Result<u64> {
     let create = || -> io::Result<u64> {
         if omits_success_file {
-            // Folders are created only with files, and only folders can be deleted.
+            // `Storage` can create a folder only by creating a file in it, and can delete only folders. So
+            // create a file in a subfolder, and delete that subfolder.
             let folder = format!("{}/empty", job.staging());
             storage.create(&format!("{folder}/file"), None)?.finish()?;
             storage.delete(&folder)?;

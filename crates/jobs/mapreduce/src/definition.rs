@@ -48,18 +48,18 @@ pub struct Options {
     pub map_memory_bytes: Option<u64>,
     /// The memory that a reduce task asks its node for.
     pub reduce_memory_bytes: Option<u64>,
-    /// What happens to folders inside an input folder. Only the planner needs this.
+    /// How folders inside an input folder are handled. Only the planner needs this.
     #[serde(skip)]
     pub subfolders: Subfolders,
     /// Whether the output has no `_SUCCESS` file. Only the planner needs this.
     #[serde(skip)]
     pub omits_success_file: bool,
-    /// Whether the user has not chosen the text format. The planner then refuses to read the fields
-    /// of a `.csv` file as plain lines.
+    /// Whether the text format is only the default, and was not chosen by the user. The planner then refuses
+    /// to read the fields of a `.csv` file as plain lines.
     #[serde(skip)]
     pub is_format_assumed: bool,
-    /// Whether the user has not said that tables have a header. The planner then refuses a first
-    /// row that holds a number.
+    /// Whether a header row is only assumed by default, and was not stated by the user. The planner then
+    /// refuses a first row that holds a number.
     #[serde(skip)]
     pub is_header_assumed: bool,
     /// Whether `grep` matches characters instead of bytes, and `index` keeps combining marks.
@@ -161,7 +161,8 @@ impl Options {
 
     /// Whether a reader that starts in the middle of this file can find the next record.
     pub(crate) fn can_split(&self, path: &str) -> bool {
-        // In a run of line ends, only a reader from the start knows which two are a `\n\n`.
+        // A delimiter that can overlap itself is ambiguous. For example, in a run of line ends, only a reader
+        // that started at the beginning knows which pairs form a `\n\n`.
         let overlaps_itself = |text: &[u8]| (1..text.len()).any(|at| text.starts_with(&text[at..]));
         self.codec(path).is_none()
             && self.csv.is_none()

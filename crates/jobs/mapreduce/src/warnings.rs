@@ -86,9 +86,10 @@ pub(crate) fn report(
     let is_refused = |flaw: Flaw| {
         context.options.refused_flaws.contains(&flaw)
             && match flaw {
-                // A later split may be too short to show that.
+                // Only the first split of a file can fail the job, because a later one may be too short to
+                // judge.
                 Flaw::MissingField => split.range.start == 0,
-                // `grep` judges each row by itself.
+                // A total row does not distort the result of `grep`, which treats each row independently.
                 Flaw::TotalRow => !matches!(context.job.mapper, Step::Builtin(Builtin::Grep(_))),
                 _ => true,
             }
@@ -163,7 +164,7 @@ impl<'a> KeyCheck<'a> {
     #[inline]
     pub(crate) fn see(&mut self, key: &[u8]) -> Result<()> {
         let context = self.context;
-        // The user's code reads ahead of its output.
+        // The line is known only for built-in mappers, because user code reads ahead of its output.
         let line = || matches!(context.job.mapper, Step::Builtin(_)).then(|| context.line());
         if !self.unmatched.is_empty() {
             self.unmatched.retain(|fields| !fields.are_all_in(key));

@@ -38,7 +38,7 @@ pub(super) enum JobsQuery {
     HandlerLimits(oneshot::Sender<HandlerLimits>),
 }
 
-/// A query that is taken up is answered through its own channel.
+/// The reply to an accepted query is sent on the query's own channel.
 impl Query for JobsQuery {
     type Answer = ApiError;
 }
@@ -69,7 +69,7 @@ pub(super) struct JobsAdapter {
     was_parked: bool,
     /// The status as of the last report outside an outage.
     status: RefCell<Status>,
-    /// Is notified of every reply.
+    /// Notified on every reply from the coordinator.
     pub(super) activity: Arc<Notify>,
 }
 
@@ -142,7 +142,7 @@ impl ClientAdapter<Server> for JobsAdapter {
     fn set_outage(&mut self, outage: Option<Outage>) {
         self.was_parked |= matches!(outage, Some(Outage::Parked(_)));
         if outage.is_some() {
-            // A caller without an answer reports an unknown outcome.
+            // Dropping the reply channels makes each caller report an unknown outcome.
             self.callers.clear();
         } else if std::mem::take(&mut self.was_parked) {
             self.queue.push(Request::Unparked);
@@ -150,7 +150,8 @@ impl ClientAdapter<Server> for JobsAdapter {
         self.link.set_paused(outage.is_some());
     }
 
-    /// The links are paused, and an attempt's other events each answer one action.
+    /// Drops calls and progress reports during an outage, and keeps all other requests. Their number is
+    /// bounded, because the links are paused and each remaining event answers one action.
     fn turn_away(&mut self, request: Request, _: Outage) -> Option<Request> {
         match request {
             Request::Call(..) | Request::Event(_, Event::Progress(_)) => None,

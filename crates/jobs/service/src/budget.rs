@@ -27,10 +27,10 @@ pub(crate) struct Limits {
     pub(crate) request_memory_bytes: u64,
     pub(crate) worker_memory_bytes: u64,
     pub(crate) task_memory_bytes: u64,
-    /// Whether that is configured, so that no job can ask for more.
+    /// Whether `task_memory_bytes` is configured explicitly. If so, no job can ask for more.
     pub(crate) is_task_memory_set: bool,
     pub(crate) task_disk_bytes: u64,
-    /// The most that tasks get together if their jobs ask for memory.
+    /// The total memory available to the tasks whose jobs request a specific amount.
     pub(crate) asked_memory_bytes: u64,
     pub(crate) worker_disk_bytes: Option<u64>,
     /// The space for the logs of jobs that have ended.
@@ -82,7 +82,7 @@ impl Limits {
     }
 }
 
-/// What the node gives the service.
+/// The resources that the node gives to the service.
 pub(crate) struct Allowance {
     pub(crate) share: Share,
     /// All memory of the node, if tasks may borrow from it.
@@ -155,7 +155,8 @@ impl TaskMemory {
         Self { meter, by_process: Mutex::default(), pool: Mutex::new(Pool::new(asked_bytes_max)) }
     }
 
-    /// Changes the limits. Earlier reservations do not count against a pool of another size.
+    /// Changes the limits. If the pool's size changes, a new pool replaces it, and earlier reservations do
+    /// not count against the new one.
     pub(crate) fn set_limits(&self, worker_bytes: u64, asked_bytes_max: u64) {
         self.meter.set_limit(worker_bytes);
         let mut pool = lock(&self.pool);

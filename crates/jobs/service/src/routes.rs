@@ -175,7 +175,8 @@ impl Client {
             Answer::Holdings { .. } => return Err(rejected(Rejection::Unknown)),
         };
         let json = json.unwrap_or_default();
-        // A refusal would say that the write had no effect.
+        // Do not reserve memory for the reply to a write. If that failed, the refusal would wrongly tell the
+        // client that the write had no effect.
         let taken = if is_write { None } else { self.reserve(json.len() as u64).await? };
         let body = Body::from(Bytes::from_owner(Counted { json, _taken: taken }));
         Ok(json_response(StatusCode::OK, "").map(|_| body))

@@ -35,7 +35,7 @@ use crate::{Config, Status};
 
 /// If this many requests wait for the group, it is stalled, and reports of progress are dropped.
 const QUEUED_MAX: usize = 4_096;
-/// The counts of the other services wait for this one.
+/// This timeout is short, because the other services' counts are delayed until this one arrives.
 const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// The fixed facts about the service.

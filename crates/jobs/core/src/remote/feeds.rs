@@ -29,7 +29,7 @@ pub(crate) struct Feeds {
 enum Role {
     #[default]
     Follower,
-    /// The replica leads, but may not have applied all that earlier leaders committed.
+    /// The replica is the leader, but may not have applied all entries that earlier leaders committed.
     Elected {
         term: Term,
         barrier: Option<RequestId>,
@@ -43,7 +43,7 @@ struct UpdateStream {
     /// The outline of the last update.
     outline: Option<Outline>,
     is_in_flight: bool,
-    /// Whether the node may lack something that had to wait for the update in flight.
+    /// Whether changes may have been held back because an update was in flight.
     is_behind: bool,
     assigned: BTreeSet<AttemptId>,
     defined: BTreeSet<JobId>,
@@ -52,7 +52,7 @@ struct UpdateStream {
 }
 
 impl Feeds {
-    /// Keeps only which nodes are linked.
+    /// Returns the state for a restarted service, which remembers only which nodes are linked.
     pub(crate) fn restarted(&self) -> Self {
         let feeds = self.feeds.keys().map(|node| (*node, UpdateStream::default())).collect();
         Self { feeds, ..Self::default() }

@@ -113,7 +113,8 @@ impl RemoteWorker {
             self.heartbeat_at = None;
         } else if self.heartbeat_at.is_none_or(|at| at <= now) {
             self.heartbeat_at = Some(now + heartbeat::INTERVAL);
-            // A link delivers or breaks, so unlike a replica, the excerpt cannot be stuck.
+            // Claim to have applied everything. Unlike a replica, the excerpt cannot be stuck, because a link
+            // either delivers its messages or breaks.
             let beat = self.worker.heartbeat(now, u64::MAX);
             for voter in self.voters.clone() {
                 self.send(voter, Body::Heartbeat(beat.clone()));

@@ -120,7 +120,7 @@ fn options(settings: &Settings) -> Result<Options> {
     })
 }
 
-/// Hadoop's default is -1.
+/// The memory that the job requests for a phase. Hadoop's default value, -1, means that it requests none.
 fn memory(settings: &Settings, phase: &str) -> Result<Option<u64>> {
     let megabytes: Option<i32> = settings.parse(&format!("mapreduce.{phase}.memory.mb"))?;
     let resource = settings.parse(&format!("mapreduce.{phase}.resource.memory-mb"))?;

@@ -189,7 +189,7 @@ pub(super) fn column_names(
     Ok(columns.into_iter().map(|at| String::from_utf8_lossy(&names[at]).into()).collect())
 }
 
-/// Spreadsheets also save columns that were once used.
+/// Drops empty names at the end of the header. Spreadsheets also export empty columns that once had content.
 fn drop_unused(names: &mut Vec<Vec<u8>>) {
     while names.pop_if(|name| name.is_empty()).is_some() {}
 }

@@ -101,7 +101,8 @@ fn as_text(options: &Options, path: &str, file: Reader) -> Result<Reader> {
     let (head, file) = peek(file, formats::HEAD_BYTES).doing("read", path)?;
     let has_utf16_mark = matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
         && !head.starts_with(b"\xff\xfe\0\0");
-    // A table is never split, so one reader sees the mark and converts the whole file.
+    // Detect UTF-16 only for tables. They are never split, so a single reader sees the byte order mark and
+    // converts the whole file.
     let marked = (has_utf16_mark && options.csv.is_some()).then_some("utf-16");
     let label = options.encoding.as_deref().or(marked);
     let problem = formats::binary_format(&head)

@@ -134,7 +134,8 @@ impl Rows {
                 length += written;
                 self.width += ended;
                 match result {
-                    // Many TSV files have no quoting.
+                    // Many TSV files have no quoting, so a `"` may be plain text. Refuse a quoted cell that
+                    // spans lines if each of those lines could be a row.
                     ReadRecordResult::Record
                         if spans_lines && (self.width..usize::MAX).contains(&narrowest) =>
                     {

@@ -17,7 +17,7 @@ pub(super) fn match_columns(
     }
     let headers = parallel::map(parallel::REQUESTS, files.len(), |at| {
         match input::column_names(options, csv, storage, &files[at]) {
-            // The file's task fails with this error too.
+            // Ignore the error here, because the task that reads this file will report it.
             Err(Error::BadData(_)) => Ok(Vec::new()),
             names => names,
         }

@@ -20,7 +20,8 @@ const DEPTH_MAX: usize = 20 * Prefix::BYTES;
 const LOOKAHEAD: usize = 32;
 
 thread_local! {
-    /// The memory of this thread's last buffer. Touching new pages costs a map more than sorting them.
+    /// The allocation of this thread's last buffer, kept for reuse. Page faults on new memory cost a map task
+    /// more than the sorting does.
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -62,7 +63,7 @@ impl Buffer {
         Self { records: SPARE.take(), partitions: vec![Vec::new(); partitions], count: 0 }
     }
 
-    /// Leaves the records' memory to this thread's next buffer.
+    /// Keeps the allocation for reuse by this thread's next buffer.
     pub(super) fn recycle(mut self) {
         self.records.clear();
         SPARE.set(self.records);

@@ -30,7 +30,8 @@ pub(super) fn lines(
     })
 }
 
-/// Visits each record, and reports if all their text was taken for keys.
+/// Visits each record. Reports a flaw if all values are empty, which means that all the text was parsed as
+/// keys.
 fn each_text(
     context: &Context<'_>,
     input: &mut dyn Source,

@@ -16,7 +16,7 @@ use crate::storage::name;
 pub(super) const VARIABLE: &str = "QUORATE_PIPELINE_EXITS";
 /// The exit code after SIGPIPE, which only means that the next command has read enough.
 const BROKEN_PIPE: u32 = 141;
-/// Commands whose exit code 1 is an answer.
+/// Commands for which exit code 1 is a result, such as "no match", and not a failure.
 const SEARCHES: [&str; 8] = ["grep", "egrep", "fgrep", "zgrep", "bzgrep", "rg", "diff", "cmp"];
 
 /// A shell script with at least one pipeline.

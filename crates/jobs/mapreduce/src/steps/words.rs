@@ -1,4 +1,4 @@
-//! What `index` takes for a word.
+//! Defines how `index` splits text into words.
 
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;

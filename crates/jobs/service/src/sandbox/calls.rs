@@ -26,7 +26,8 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// The argument that stands for the caller if it is 0, which needs no decision.
+    /// The position of the argument in which 0 means the calling process. Such a call is allowed without
+    /// asking the supervisor.
     pub(super) fn own_if_zero(self) -> Option<u32> {
         match self {
             Self::Process => Some(0),
@@ -86,7 +87,8 @@ fn scheduling() -> [(c_long, Rule); 8] {
         (libc::SYS_sched_setscheduler, Target::Process),
         (libc::SYS_setpriority, Target::Selected { process: libc::PRIO_PROCESS as i32 }),
         (libc::SYS_ioprio_set, Target::Selected { process: IOPRIO_WHO_PROCESS }),
-        // In the node's group, a task would reach the node through the calls for its own group.
+        // A task must not join the node's process group, because calls that target its own group would then
+        // reach the node.
         (libc::SYS_setpgid, Target::Group),
     ]
     .map(|(call, target)| (call, Rule::Ask(target)))

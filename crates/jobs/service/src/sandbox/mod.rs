@@ -187,8 +187,8 @@ impl Sandbox {
     }
 }
 
-/// The temporary directories that tasks share. If a node with users lives in one of them, its users'
-/// folders are likely to be there too, so that one stays closed.
+/// The temporary directories that tasks share. In strict mode, a directory that contains a hidden path is
+/// left out. If the node's data is there, its users' folders are likely to be there too.
 pub(crate) fn temporary_folders(hidden: &[PathBuf], is_strict: bool) -> Vec<PathBuf> {
     let hidden = real(hidden);
     let mut folders = real(&TEMPORARY.map(PathBuf::from));

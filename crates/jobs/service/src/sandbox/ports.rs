@@ -17,7 +17,7 @@ use landlock::{
 };
 use rustix::io::{FdFlags, fcntl_setfd};
 
-/// What a kernel without the rules allows.
+/// The description of the gap in the sandbox if the kernel cannot restrict ports.
 pub(super) const GAP: &str = "tasks can use the admin port like the node's own user: \
     closing it needs Landlock of Linux 6.7 or later; set `[admin_access]`";
 

@@ -1,7 +1,7 @@
 //! Decides which processes a task may signal, limit and schedule: its own.
 //!
-//! With systemd's `ProtectProc`, Landlock hides the node in `/proc`. So a process that cannot be
-//! found there is never taken for one that does not exist.
+//! With systemd's `ProtectProc`, Landlock hides the node in `/proc`. A process that is missing from `/proc`
+//! must therefore not be assumed to be nonexistent.
 
 use std::fs;
 

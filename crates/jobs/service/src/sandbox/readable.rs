@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// `/etc/resolv.conf` is often a link into `/run`.
+/// The system's directories. `/etc/resolv.conf` is listed separately, because it is often a link into `/run`.
 const SYSTEM: [&str; 16] = [
     "/bin",
     "/sbin",
@@ -25,7 +25,8 @@ const SYSTEM: [&str; 16] = [
 ];
 /// The names of directories that hold only programs.
 const PROGRAMS: [&str; 3] = ["bin", "sbin", "shims"];
-/// What interpreters keep beside such a directory. The rest may be a home, or hold credentials.
+/// The sibling directories in which interpreters keep their libraries. Other siblings stay hidden, because
+/// the parent may be a home directory or hold credentials.
 const BESIDE_PROGRAMS: [&str; 5] = ["lib", "lib64", "libexec", "versions", "pyvenv.cfg"];
 
 /// The system's directories, this binary, and the programs on the node's `PATH`.

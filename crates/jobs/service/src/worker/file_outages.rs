@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// If the service takes this long to answer, it was stalled.
 const SLOW: Duration = Duration::from_secs(2);
-/// Later attempts of a task are not excused, because the task itself may cause the outages.
+/// From this attempt number on, failures count even after an outage, because the task itself may be causing
+/// the outages.
 const EXCUSED_MAX: usize = ATTEMPTS_MAX / 2;
 
 /// Watches the file service during one attempt.

@@ -108,7 +108,7 @@ impl Launcher {
         let suits = |it: &IdleProcess| {
             id.kind == Kind::Map && it.last.job == id.job && it.file_system == order.file_system
         };
-        // A process that does not suit makes way, so that there are never more processes than slots.
+        // End an idle process that cannot run this order, so that there are never more processes than slots.
         if let Some(mut idle) = self.take(suits).or_else(|| self.take(|_| true)) {
             if suits(&idle)
                 && matches!(idle.process.keeper.try_wait(), Ok(None))

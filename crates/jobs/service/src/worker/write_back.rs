@@ -1,9 +1,10 @@
 //! Writes map output to the disk late, and in small steps.
 //!
-//! Map output need not be durable, and a short job deletes it before the disk has seen it. But it
-//! cannot be left to the kernel, which would write it all at once and stall the log's syncs. So the
-//! worker writes the oldest output itself, when that has waited for [`DELAY`] or too much waits.
-//! While clients wait for a log on the same disk, nothing waits, because any `sync` would flush it all.
+//! Map output need not be durable, and a short job deletes it before it reaches the disk. But it cannot be
+//! left to the kernel, which would write it all at once and stall the log's syncs. So the worker writes the
+//! oldest output itself, once it is older than [`DELAY`] or the backlog is too large. While clients are
+//! waiting for a log on the same disk, output is written without delay, because any `sync` would flush the
+//! whole backlog.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -18,7 +19,8 @@ use quorate_runtime::threads::bulk::spawn_bulk;
 use quorate_runtime::threads::sync::{Mutex, lock};
 use rustix::fs::{Mode, OFlags};
 
-/// The kernel starts after 30 s. A disk writes the largest backlog in the time between.
+/// How long output may stay unwritten. The kernel starts its own write-back after 30 s, and the remaining
+/// time is enough to write the largest backlog.
 const DELAY: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
@@ -77,7 +79,8 @@ impl Backlog {
         }
     }
 
-    /// Takes a step from the oldest part, if that is due or more than `bytes_max` wait.
+    /// Takes the next step to write from the oldest part, if that part is due or the backlog exceeds
+    /// `bytes_max`.
     fn take_step(&mut self, now: Option<Instant>, bytes_max: u64) -> Option<Unwritten> {
         let is_full = self.bytes > bytes_max;
         let oldest = self.parts.front_mut().filter(|part| is_full || Some(part.due) <= now)?;
@@ -106,8 +109,8 @@ impl WriteBack {
         Self { backlog: Mutex::default(), root }
     }
 
-    /// Adds the whole steps that an append has completed, so small files are left to the kernel. Then
-    /// waits until at most `bytes_max` are unwritten, which holds a writer to the disk's speed.
+    /// Adds the whole steps that an append has completed, so small files are left to the kernel. Then waits
+    /// until at most `bytes_max` are unwritten, which throttles a writer to the disk's speed.
     pub(super) async fn add(&self, path: &Path, appended: Range<u64>, bytes_max: u64) {
         lock(&self.backlog).push(path, quorate_bulk::completed_steps(appended), Instant::now());
         while self.write_step(None, bytes_max).await {}
