@@ -40,7 +40,7 @@ impl Place {
     }
 }
 
-/// Why a task is deferred. A limit has the value that it had then.
+/// Why a task is deferred. The variants for limits hold the limit's value at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reason {
     Unavailable,
@@ -184,7 +184,7 @@ impl Frontier {
     /// finish all URLs at one depth before they start on the next, so that the depth of a page does
     /// not depend on timing.
     pub(crate) async fn unclaimed(&self) -> Result<Option<Vec<Place>>, Failure> {
-        // A resumed task can add to the queue before it ends, so the queue is listed later.
+        // List `resumed` first, because a resumed task can add tasks to the queue just before it ends.
         let mut places = self.places("resumed").await?;
         places.append(&mut self.places("queue").await?);
         let claims: BTreeSet<String> = self.znodes.list("claims").await?.into_iter().collect();

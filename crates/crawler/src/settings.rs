@@ -34,7 +34,7 @@ pub struct Limits {
     pub page_bytes: u32,
 }
 
-/// The settings that affect a crawl's result, as its root znode holds them.
+/// The settings that affect a crawl's result, as they are stored in its root znode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Terms {
     /// The command line without the limits.

@@ -22,7 +22,7 @@ use crate::{Crawl, pacing};
 pub(crate) const REDIRECTS_MAX: u8 = 10;
 /// How long a site's rules are used (RFC 9309, 2.4).
 const RULES_LIFETIME: Duration = Duration::from_secs(24 * 3600);
-/// How long a failure to fetch the rules stands for all URLs of the site.
+/// How long a failure to fetch a site's rules is cached. It applies to all URLs of the site.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 /// The pause after status 429 without `Retry-After`.
 const USUAL_PAUSE: Duration = Duration::from_secs(1);
@@ -172,7 +172,8 @@ impl Visitor<'_> {
         match error {
             FetchError::Forbidden(cause) => FetchFailure::Forbidden(cause),
             FetchError::Connect(error) => {
-                // While the server is down, the requests for its rules probe it for all its URLs.
+                // Forget the cached rules. While the server is down, the request for `robots.txt` then acts
+                // as one probe for all its URLs.
                 if let Ok(mut rules) = self.site.rules.try_lock() {
                     rules.take_if(|(rules, _)| rules.is_ok());
                 }
@@ -188,7 +189,8 @@ impl Visitor<'_> {
         }
     }
 
-    /// Waits for the end of the server's pause, and for a turn. A pause can begin during that turn.
+    /// Waits until the server's pause has ended and the rate limit allows a request. A new pause can begin
+    /// while it waits for the rate limit.
     async fn wait(
         &self,
         url: &Url,

@@ -1,6 +1,6 @@
 //! A worker claims a task, fetches and stores the page, and queues the page's links.
 //!
-//! No URL is dropped in silence: a task ends with a report, returns to the queue, or is deferred.
+//! No URL is dropped silently: a task ends with a report, returns to the queue, or is deferred.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -293,7 +293,8 @@ impl<'a> Worker<'a> {
                     self.frontier.add(depth, &Task::new(link.clone(), redirects)).await?
                 }
                 None if rest.is_empty() && self.frontier.has_seen(&link.url).await? => {}
-                // One new link shows that the limit matters, so the others need no check.
+                // Once one unseen link is beyond the limit, the task must be deferred anyway, so the other
+                // links need no check.
                 None => {
                     rest.insert(link);
                     continue;
