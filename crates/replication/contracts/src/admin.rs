@@ -7,25 +7,25 @@ use std::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
-/// What a request must prove.
+/// The authentication that a request needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Need {
-    /// Nothing: the answer is public, or the handler checks a proof of its own.
+    /// None: the answer is public, or the handler checks a proof of its own.
     Nothing,
-    /// That it comes from any user.
+    /// The request must come from an authenticated user.
     User,
-    /// That its user has this grant.
+    /// The request's user must have this grant.
     Grant(&'static str),
 }
 
-/// What a request does.
+/// The kind of access that a request makes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// It shows no data of the services' clients, so a dashboard's cookie alone opens it.
+    /// It shows no client data, so the dashboard's cookie is enough to authorize it.
     Status,
-    /// It reads.
+    /// It reads data.
     Read,
-    /// It reads what the viewers of `[admin_access]` must not see.
+    /// It reads data that the viewers of `[admin_access]` must not see.
     Secret,
     /// It changes something, so its outcome is unknown if the reply is lost.
     Change,
@@ -97,7 +97,8 @@ impl<R, B> Call<R, B> {
         Call { request: Request { body, ..self.request }, types: PhantomData }
     }
 
-    /// Names the type of a reply with parts from the services, which its declaration cannot know.
+    /// Sets the reply's type. This is for replies that contain the services' types, which the route's
+    /// declaration cannot name.
     pub fn read_as<T>(self) -> Call<T, B> {
         Call { request: self.request, types: PhantomData }
     }
@@ -120,12 +121,13 @@ pub enum ErrorCode {
 /// The body of a reply that is not a success.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ErrorReply {
-    /// The cause, for people.
+    /// The cause, as human-readable text.
     pub error: String,
-    /// The cause, for programs.
+    /// The cause, as a machine-readable code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_code: Option<ErrorCode>,
-    /// The HTTP status, from a route that has changed nothing unless that is 504.
+    /// A copy of the HTTP status. A route sets it to promise that the request had no effect, unless the
+    /// status is 504.
     #[serde(rename = "code", skip_serializing_if = "Option::is_none")]
     pub exact_status: Option<u16>,
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 /// A whole snapshot's content, which is produced as it is read, on any thread.
 pub type Export = Box<dyn Read + Send>;
 
-/// What a replica needs from a [`StateMachine`](crate::StateMachine) on disk. None of it changes the
-/// replicated state.
+/// What a replica needs from a [`StateMachine`](crate::StateMachine) on disk. None of these methods changes
+/// the replicated state.
 pub trait DiskState {
     /// Whether checkpoints replace whole snapshots. They wait until every member's build can open one.
     fn takes_checkpoints(&self) -> bool;
@@ -31,13 +31,13 @@ pub trait DiskState {
     fn is_blocked(&self) -> bool;
 }
 
-/// The state at one index. Its files stay for as long as it exists.
+/// The state at one index. Its files are kept for as long as this value exists.
 pub trait Checkpoint: Send {
     /// Returns the snapshot file's content, once all that it refers to is durable. After an error,
     /// the state machine must be discarded.
     fn poll(&mut self) -> io::Result<Option<Bytes>>;
 
-    /// Declares that the snapshot file is durable, so the files of earlier checkpoints can go.
+    /// Declares that the snapshot file is durable, so the files of earlier checkpoints can be deleted.
     fn publish(&self);
 
     /// Starts an export. Equal states yield equal bytes.

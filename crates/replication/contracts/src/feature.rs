@@ -7,7 +7,7 @@ pub const LOWEST_LEVEL: u32 = 14;
 /// The newest level of messages and log entries that this build understands.
 pub const BUILD_LEVEL: u32 = 15;
 
-/// What a cluster may do once all its members have a level.
+/// A feature that a cluster may use once all its members support its level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {
     /// The formats of version 0.3.0, which docs/internals/storage.md lists.

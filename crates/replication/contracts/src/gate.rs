@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use crate::{When, WriteMark};
 
-/// A FIFO queue of outputs that are waiting for a disk write. The simulator and the production
-/// server both use this queue, so the same code ensures that a write is durable before it is
+/// A FIFO queue of outputs that are waiting for a disk write. The simulator and the production driver
+/// (`runtime`) both use this queue, so the same code ensures that a write is durable before it is
 /// acknowledged.
 ///
 /// Invariant: the write marks never decrease from the front of the queue to the back.

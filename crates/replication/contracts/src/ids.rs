@@ -75,8 +75,8 @@ impl GroupId {
         self <= Self::KEY_VALUE
     }
 
-    /// Whether bulk work yields to this group's writes. Those of files and jobs belong to bulk work
-    /// itself, which would otherwise hold itself back.
+    /// Whether bulk work yields to this group's writes. The writes of the files and jobs groups do not count,
+    /// because they are part of bulk work, which would otherwise throttle itself.
     pub fn has_urgent_writes(self) -> bool {
         matches!(self, Self::COORDINATION | Self::KEY_VALUE)
     }

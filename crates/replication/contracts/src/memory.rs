@@ -1,18 +1,18 @@
-//! What keeps a state machine's real memory close to its data: the pace of writes during a snapshot,
-//! and the pace of defragmentation. Neither changes replicated state.
+//! Keeps a state machine's real memory use close to the size of its data, by throttling writes during a
+//! snapshot and by pacing defragmentation. Neither changes replicated state.
 
 use std::time::Duration;
 
 use crate::Time;
 
-/// The longest that a write waits for a snapshot. One large copy must not stop writers until the
+/// The longest time that a write waits for a snapshot. One large copy must not stop writers until the
 /// snapshot ends.
 const HOLD_MAX: Duration = Duration::from_secs(1);
-/// How long writes pass after such a wait.
+/// How long writes are let through after such a wait.
 const RELEASE: Duration = Duration::from_millis(10);
 /// A smaller state wastes too little to defragment it.
 const DEFRAGMENTED_BYTES_MIN: u64 = 1 << 20;
-/// The most that one entry pays for defragmentation. It takes a fraction of a millisecond.
+/// The maximum number of bytes that are moved after one entry. That takes a fraction of a millisecond.
 const MOVED_AT_ONCE_BYTES: u64 = 256 << 10;
 
 /// Larger allocations are never moved. The whole pages around them can be returned to the system.
@@ -23,7 +23,7 @@ pub const MOVED_BYTES_MAX: usize = 16 << 10;
 pub struct Memory {
     /// The data, and the old values that a snapshot in progress keeps.
     pub used_bytes: u64,
-    /// The most that these should take together.
+    /// The limit for `used_bytes`.
     pub limit_bytes: u64,
 }
 
@@ -31,7 +31,7 @@ impl Memory {
     /// The memory of a machine that nothing limits.
     pub const UNLIMITED: Self = Self { used_bytes: 0, limit_bytes: u64::MAX };
 
-    /// Gives snapshots a fifth of the limit on data, and 4 MiB.
+    /// Sets the limit to the data's limit, plus a fifth of that and 4 MiB for snapshots.
     pub fn with_headroom(used_bytes: u64, data_bytes_max: u64) -> Self {
         let limit_bytes = data_bytes_max.saturating_add(data_bytes_max / 5 + (4 << 20));
         Self { used_bytes, limit_bytes }
@@ -55,14 +55,14 @@ enum Writes {
 }
 
 impl SnapshotPace {
-    /// Begins with a snapshot of about this size.
+    /// Starts pacing for a snapshot of about this size.
     pub fn begin(memory: Memory, snapshot_bytes: u64) -> Self {
         let writes = Writes::FreeUntil(Time::ZERO);
         Self { used_before: memory.used_bytes, snapshot_bytes, writes }
     }
 
-    /// If writes must wait, returns when they may go on at the latest. `written` is the snapshot's
-    /// length so far.
+    /// If writes must wait, returns the latest time at which they resume. `written` is the snapshot's length
+    /// so far.
     pub fn holds_until(&mut self, now: Time, memory: Memory, written: u64) -> Option<Time> {
         let fits = memory.used_bytes <= self.allowed_bytes(memory, written);
         self.writes = match self.writes {
@@ -78,7 +78,7 @@ impl SnapshotPace {
     }
 
     fn allowed_bytes(&self, memory: Memory, written: u64) -> u64 {
-        // A state that is at its limit already must still take writes.
+        // A state that is already at its limit must still accept some writes.
         let free = memory.limit_bytes.saturating_sub(self.used_before).max(self.used_before / 16);
         let earned =
             u128::from(free / 2) * u128::from(written) / u128::from(self.snapshot_bytes.max(1));
@@ -99,13 +99,14 @@ pub struct Defragmentation {
 }
 
 impl Defragmentation {
-    /// Takes the size of the data after an entry, and returns how many bytes to move.
+    /// Records the size of the data after an entry, and returns how many bytes to move.
     pub fn due_bytes(&mut self, used_bytes: u64) -> u64 {
         let before = std::mem::replace(&mut self.used_bytes, used_bytes);
         if before >= DEFRAGMENTED_BYTES_MIN {
             self.owed_bytes += 2 * before.saturating_sub(used_bytes);
         }
-        // Many small steps would each free the place that the next one takes.
+        // Move in large steps. With many small ones, each value would just move into the gap that the
+        // previous step has left.
         let due = if self.owed_bytes >= MOVED_AT_ONCE_BYTES { MOVED_AT_ONCE_BYTES } else { 0 };
         self.owed_bytes -= due;
         due

@@ -62,8 +62,8 @@ pub trait RaftService: Service {
         false
     }
 
-    /// Whether this leader must refuse writes for lack of disk space, and `voter` could accept them.
-    /// Only the leader of a state on disk is asked, about once a second.
+    /// Whether this leader must refuse writes for lack of disk space, and `voter` could accept them. It is
+    /// called only on the leader of a group with its state on disk, about once a second.
     fn should_hand_over_to(&self, _voter: NodeId, _machine: &Self::Machine) -> bool {
         false
     }
@@ -114,8 +114,8 @@ pub trait ChainService: Service {
         false
     }
 
-    /// Executes a proposal on the head, or continues to. `events` is kept between the calls for one
-    /// proposal. By default, the proposal is applied and logged as it is.
+    /// Executes a proposal on the head, or continues a paused execution. `events` is kept between the calls
+    /// for one proposal. By default, the proposal is applied and logged as it is.
     fn execute(
         &mut self,
         _now: Time,

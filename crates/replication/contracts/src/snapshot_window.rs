@@ -21,7 +21,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// Limits the number and total size of unacknowledged messages to one server (RAFT-13).
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
-    /// The most messages in flight.
+    /// The maximum number of messages in flight.
     pub messages: usize,
     /// No further message is sent while this many bytes are in flight.
     pub bytes: usize,
@@ -34,7 +34,8 @@ struct Chunk {
     sent_at: Time,
     /// How many chunks were in flight when it was sent, itself included.
     window: usize,
-    /// The acknowledgement of a repeated chunk may be that of the first one, and so measures nothing.
+    /// Whether the chunk was retransmitted. Its acknowledgement may then belong to the first copy, so it is
+    /// not a valid round-trip sample.
     is_repeated: bool,
 }
 
@@ -56,8 +57,8 @@ pub struct SnapshotWindow {
     /// The number of acknowledgements before the window may grow.
     hold: u32,
     round_trip_min: Duration,
-    /// Whether the sender has gone back to `acknowledged`. All chunks behind a lost one cause the
-    /// same reply, and only the first reply counts.
+    /// Whether the sender has gone back to `acknowledged`. All chunks after a lost one cause the same reply,
+    /// and only the first reply counts.
     has_gone_back: bool,
     /// When a chunk was last sent or acknowledged.
     active_at: Time,

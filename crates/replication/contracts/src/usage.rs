@@ -1,4 +1,4 @@
-//! What the clients of one user have asked of one service.
+//! Counters of one user's requests to one service.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,20 +7,20 @@ use crate::Histogram;
 /// Counters of requests.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Usage {
-    /// The requests that have ended.
+    /// The number of completed requests.
     pub requests: u64,
-    /// Those of them that were refused, or have failed.
+    /// The number of those that were refused or failed.
     pub errors: u64,
-    /// The bytes from the clients.
+    /// The bytes received from the clients.
     pub received_bytes: u64,
-    /// The bytes to them.
+    /// The bytes sent to the clients.
     pub sent_bytes: u64,
-    /// How long the clients have waited for their answers.
+    /// The latency of the requests.
     pub durations: Histogram,
 }
 
 impl Usage {
-    /// Counts a request. One that stays open for events has no duration.
+    /// Counts a request. A streaming request, which stays open for events, has no duration.
     #[inline]
     pub fn count(&mut self, took_us: Option<u64>, is_error: bool) {
         self.requests += 1;

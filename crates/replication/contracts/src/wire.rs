@@ -1,7 +1,7 @@
 //! The writer and the reader of Quorate's binary formats. Numbers are big-endian, lengths are
 //! validated before allocating, and byte strings borrow from the input buffer.
 //!
-//! ZooKeeper's jute encoding is implemented separately, in `zk`.
+//! ZooKeeper's jute encoding is implemented separately, in `quorate_zookeeper::wire`.
 
 use bytes::Bytes;
 use thiserror::Error;

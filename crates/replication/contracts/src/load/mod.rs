@@ -3,9 +3,9 @@
 //! An import fences its part of the data, the *root*, adds the items in batches, and lifts the fence.
 //! Meanwhile, requests for that part get a retryable error. A group has one import at a time.
 //!
-//! Each step names the number of steps before it, and has no effect if that is wrong. So a step can
-//! be repeated or arrive late, and a command that starts again learns from the reply where to
-//! continue. `plan` is the command's side, and `read` the way out.
+//! Each step names the number of steps before it, and has no effect if that is wrong. So a step can be
+//! repeated or arrive late, and a command that starts again learns from the reply where to continue. `plan`
+//! has the importing command's logic, and `read` the paged reads for an export.
 
 mod plan;
 mod read;
@@ -17,7 +17,7 @@ pub use read::{Page, Read, Rest, Subject};
 
 use crate::{Progress, wire_format};
 
-/// The most items in one step.
+/// The maximum number of items in one step.
 pub const ITEMS_MAX: usize = 1_000;
 
 /// One entry of a load.
@@ -44,17 +44,17 @@ pub enum Action {
     Clear,
     /// Adds the items that are missing, without a fence.
     Merge { items: Vec<Bytes>, overwrite: bool },
-    /// The leader has put this in the place of items that do not fit.
+    /// The leader logs this instead of a step whose items do not fit.
     NoRoom,
 }
 
-/// How far the last import has come.
+/// The progress of the last import.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Phase {
     /// There was none, or it has been removed.
     #[default]
     Idle,
-    /// It takes items.
+    /// It is adding items.
     Adding,
     /// It is being removed.
     Clearing,
@@ -96,7 +96,7 @@ pub enum Verdict {
     Refused(String),
 }
 
-/// What a merge has done.
+/// The result of a merge.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Merged {
     /// The number of items that it has created or overwritten.

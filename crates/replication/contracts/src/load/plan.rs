@@ -7,7 +7,7 @@ use super::{Action, ITEMS_MAX, Phase, Reply, State, Step, Verdict};
 /// A batch ends at this size, so that other clients' writes do not wait long behind it.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// The first items, as many as one step takes.
+/// Returns the longest prefix of `items` that fits in one step.
 pub fn batch(items: &[Bytes]) -> &[Bytes] {
     let mut bytes = 0;
     let fits = |item: &&Bytes| {
@@ -17,7 +17,7 @@ pub fn batch(items: &[Bytes]) -> &[Bytes] {
     &items[..items.iter().take(ITEMS_MAX).take_while(fits).count()]
 }
 
-/// An import, as its command sees it.
+/// The client-side state of an import.
 #[derive(Clone, Debug)]
 pub struct Import {
     id: u64,
@@ -68,7 +68,7 @@ impl Import {
         Step { after: 0, action: if self.failure.is_some() { Action::Clear } else { self.begin() } }
     }
 
-    /// Takes a reply.
+    /// Handles a reply, and returns the next action.
     pub fn next(&mut self, Reply { state, verdict }: &Reply) -> Next {
         let is_own = state.id == self.id && state.root == self.root;
         match verdict {
@@ -92,7 +92,7 @@ impl Import {
             }
             Some(_) => Action::Clear,
             None => match &self.failure {
-                // A step that has no reply could still begin it. One that is applied prevents that.
+                // An unanswered `Begin` may still be in flight. Once this step is applied, that one is stale.
                 Some(_) if *verdict == Verdict::Stale => Action::Clear,
                 Some(cause) => return Next::Failed(cause.clone()),
                 None if self.has_begun => {

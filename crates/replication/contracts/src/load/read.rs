@@ -1,4 +1,5 @@
-//! Reads one application's part of a running group, in pages that each take little of the group's time.
+//! Reads one application's part of a running group, in small pages, so that the group is never blocked for
+//! long.
 //!
 //! All pages of a read come from one replica. Nothing is written to the log.
 
@@ -22,7 +23,7 @@ pub struct Read {
 pub enum Subject {
     /// One consistent state of the part.
     Items,
-    /// One key outside the part that would lose an earlier value if an import began or went on.
+    /// One key outside the part whose history would be compacted if an import began or went on.
     LostByImport,
     /// The same for the end or the abort of an unfinished import.
     LostByEnd,
@@ -31,9 +32,9 @@ pub enum Subject {
 /// Some items, in the service's own encoding.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
-    /// The revision or zxid of the state. That of the last page holds for all.
+    /// The revision or zxid of the state. The last page's value applies to the whole read.
     pub position: u64,
-    /// There may be none, although more follow.
+    /// The items. The list may be empty although more pages follow.
     pub items: Vec<Bytes>,
     /// What follows.
     pub rest: Rest,
@@ -47,7 +48,7 @@ pub enum Rest {
     Nothing,
     /// The page with this cursor.
     More(Bytes),
-    /// The pages are of no single state, for this reason. A new read may succeed.
+    /// The pages do not form a consistent state, for this reason. A new read may succeed.
     Changed(String),
     /// The import into this part is unfinished.
     Fenced(String),
