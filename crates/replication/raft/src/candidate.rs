@@ -128,8 +128,8 @@ impl Raft {
             && self.log_repair.may_vote()
             && !self.refuses_vote_for(now, from)
             && self.is_up_to_date(last);
-        // If two pre-votes cross, both would succeed and then split the vote, so one server gives
-        // way. Its timer keeps running, in case the other one fails.
+        // If two pre-votes cross, both would succeed and then split the vote, so one server yields. Its timer
+        // keeps running, in case the other one fails.
         let is_preferred = last > self.log.last() || from < self.config.node;
         if granted && is_preferred && matches!(&self.role, Role::Candidate(own) if own.pre_vote) {
             self.role = Role::Follower;

@@ -1,7 +1,7 @@
 //! The snapshots of a state machine that keeps its state on disk ([`DiskState`]).
 //!
 //! ```text
-//!   changed pages ──synced──▶ manifest in the snapshot file ──durable──▶ old pages and entries go
+//!   changed pages ──synced──▶ manifest in the snapshot file ──durable──▶ old pages and entries are freed
 //! ```
 //!
 //! Invariant: a manifest never leaves its node. Raft's reads of the snapshot file are answered from an
@@ -19,9 +19,10 @@ use quorate_contracts::{
 
 use crate::{Limits, Replica};
 
-/// An export that nobody has asked for is dropped after this long.
+/// An export is dropped if no chunk has been requested for this long.
 const EXPORT_IDLE_MAX: Duration = Duration::from_secs(60);
-/// A larger state costs more to send than all the log that storage lets a group keep.
+/// A state above this size costs more to send than all the log that storage lets a group keep, so such a
+/// group keeps its log after a snapshot.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
 /// What the newest snapshot file holds.
@@ -45,7 +46,7 @@ pub(crate) struct Checkpoints {
 /// An export for one receiver.
 struct Transfer {
     export: Export,
-    /// The last chunks with their offsets, from which lost ones are sent again.
+    /// The most recent chunks with their offsets, kept for retransmission.
     recent: VecDeque<(u64, Bytes)>,
     end: u64,
     /// The byte at `end`. Reading it ahead tells which chunk is the last.
@@ -69,8 +70,8 @@ impl Transfer {
         self.end > 0 && self.next_byte.is_none()
     }
 
-    /// The chunk at an offset. If that lies further ahead, this is the next chunk instead, so that no
-    /// step reads for long. Raft then asks again.
+    /// The chunk at an offset. If the offset is ahead of the export, returns the export's next chunk instead,
+    /// so that no step reads for long. Raft then asks again.
     fn chunk(&mut self, offset: u64, limits: &Limits) -> io::Result<Option<(u64, Bytes)>> {
         if offset >= self.end {
             return (!self.has_ended()).then(|| self.read_next(limits)).transpose();
@@ -129,7 +130,7 @@ impl<S: RaftService> Replica<S> {
         self.disk_state().is_some_and(|state| state.is_blocked())
     }
 
-    /// The work of each second.
+    /// Runs the maintenance of a state on disk. It is called about once a second.
     pub(crate) fn maintain_disk_state(&mut self, now: Time) {
         if self.disk_state().is_none() || !self.is_between_entries() {
             return;
@@ -152,14 +153,15 @@ impl<S: RaftService> Replica<S> {
         self.hand_over_if(now, |it, voter| it.service.should_hand_over_to(voter, &it.machine));
     }
 
-    /// Whether the snapshot file can be sent as it is. A checkpoint of the same index may be about to
-    /// take its name.
+    /// Whether the snapshot file can be sent as it is. It cannot while a checkpoint is pending, because one
+    /// of the same index would replace the file with a manifest.
     pub(crate) fn may_send_snapshot_file(&mut self) -> bool {
         let Checkpoints { newest, pending, .. } = &self.checkpoints;
         matches!((newest, pending), (Newest::Whole, None)) || self.disk_state().is_none()
     }
 
-    /// Takes over a read of the snapshot file. Without a checkpoint it is dropped, and Raft repeats it.
+    /// Answers a read of the snapshot file from an export instead. If no checkpoint is loaded, the read is
+    /// dropped, and Raft retries it.
     pub(crate) fn request_export(&mut self, now: Time, to: NodeId, offset: u64) {
         let Checkpoints { newest: Newest::Manifest(checkpoint), transfers, .. } =
             &mut self.checkpoints

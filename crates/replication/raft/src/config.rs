@@ -126,7 +126,7 @@ impl Lease {
         Self { drift_ppm, length_max: Duration::MAX }
     }
 
-    /// For how long a voter that has heard from a leader helps to elect no other.
+    /// For how long a voter that has heard from a leader refuses to vote for any other server.
     pub fn promise(self, election_min: Duration) -> Duration {
         election_min.min(self.length_max)
     }

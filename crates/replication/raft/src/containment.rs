@@ -22,12 +22,12 @@ use quorate_contracts::{EntryId, LogIndex, RaftService, ServiceInput, Snapshotta
 use crate::Replica;
 use crate::loading::Loading;
 
-/// The pause before the second rebuild in a row. It doubles up to [`PAUSE_MAX`].
+/// The pause before the second consecutive rebuild. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Failures count as a row until a replica has served for this long.
+/// Failures count as consecutive, for the backoff, until the replica has served for this long.
 const ROW_ENDS_AFTER: Duration = Duration::from_secs(60);
-/// After this many failed rebuilds, the replica's own files are in doubt.
+/// After this many failed rebuilds, the replica suspects its own files, and asks the leader for its state.
 const ATTEMPTS_ALONE: u32 = 3;
 
 /// Why a replica serves no clients.
@@ -35,7 +35,7 @@ const ATTEMPTS_ALONE: u32 = 3;
 pub enum Outage {
     /// Its state is being replaced. Other replicas may serve.
     Rebuilding,
-    /// It cannot apply this entry. A replica that can will send its state.
+    /// It cannot apply this entry. A leader that has applied the entry will send its state.
     Stuck(EntryId),
     /// A majority cannot apply this entry, and no replica serves.
     Parked(EntryId),
@@ -91,7 +91,7 @@ pub(crate) struct Recovery {
     pub(crate) resumes_after: LogIndex,
     /// The entry at which the last attempt failed, if it failed at one.
     failed_at: Option<EntryId>,
-    /// Whether that entry is not tried again.
+    /// Whether the replica has stopped retrying that entry.
     pub(crate) is_stuck: bool,
     attempts: u32,
 }
@@ -138,8 +138,8 @@ impl<S: RaftService> Replica<S> {
         &self.failures
     }
 
-    /// Runs code of the state machine or the service. Returns `None` if it has panicked, and the
-    /// replica has failed. `entry` is the entry that it applies.
+    /// Runs code of the state machine or the service, and catches a panic. After a panic, it marks the
+    /// replica as failed and returns `None`. `entry` is the entry being applied, if any.
     #[inline]
     pub(crate) fn contain<T>(
         &mut self,
@@ -185,7 +185,8 @@ impl<S: RaftService> Replica<S> {
         self.discard(now, service);
     }
 
-    /// Whether the outage is no failure, and ends when a snapshot has been loaded.
+    /// Whether the outage was caused by freeing memory for a snapshot, and not by a failure. It ends when the
+    /// snapshot has been loaded.
     pub fn has_made_room(&self) -> bool {
         self.recovery.as_ref().is_some_and(|it| it.attempts == 0)
     }
@@ -196,7 +197,7 @@ impl<S: RaftService> Replica<S> {
         is_supported.then(|| self.service.restarted(self.raft.random.next_u64()))?
     }
 
-    /// Returns the pause before the rebuild.
+    /// Counts a failure, and returns the pause before the rebuild.
     fn count_failure(&mut self, now: Time, is_recovering: bool, cause: &str) -> Duration {
         let failures = &mut self.failures;
         if !is_recovering && now >= failures.resumed_at + ROW_ENDS_AFTER {
@@ -213,7 +214,7 @@ impl<S: RaftService> Replica<S> {
         let machine = self.machine.blank();
         let service = std::mem::replace(&mut self.service, service);
         let machine = std::mem::replace(&mut self.machine, machine);
-        // Their destructors may meet the same broken invariant.
+        // The destructors may panic on the same broken invariant.
         _ = catch_unwind(AssertUnwindSafe(|| drop(service)));
         _ = catch_unwind(AssertUnwindSafe(|| drop(machine)));
         self.withheld.extend(self.long_entry.take().into_iter().flat_map(|it| it.into_requests()));
@@ -221,17 +222,19 @@ impl<S: RaftService> Replica<S> {
         self.applied = EntryId::ZERO;
         self.reading = false;
         self.digests.restored(now, EntryId::ZERO);
-        // If it is the snapshot that panics, the replica should serve until the next one is due.
+        // If taking a snapshot caused the panic, retrying at once would fail again. Serve until the next one
+        // is due.
         self.snapshot_progress.postpone();
         (self.raft.compaction_requested, self.raft.compaction_urgent) = Default::default();
         self.raft.lacks_state = true;
         self.parking.note_change(now);
     }
 
-    /// When the replay can begin, unless it waits for something else than time.
+    /// When the replay can begin, or `None` if it waits for something other than a timer.
     pub(crate) fn replay_deadline(&self) -> Option<Time> {
         let begins_at = self.recovery.as_ref()?.begins_at?;
-        // A quarantine has set the snapshot aside, and a lost one must come from the leader too.
+        // The replay needs a snapshot or a complete log. If the snapshot was set aside by a quarantine, or
+        // was lost, the leader must send a new one.
         let has_start = self.raft.snapshot.is_some() || self.raft.base() == EntryId::ZERO;
         let is_free = self.snapshot_progress.is_idle() && !self.raft.is_quarantined();
         (has_start && is_free).then_some(begins_at)

@@ -60,7 +60,7 @@ pub(crate) struct Leader {
     /// Whether `TimeoutNow` was sent. If so, the lease cannot be used for the rest of the term,
     /// because the recipient could be elected at any time.
     pub(crate) lease_given_up: bool,
-    /// The replica in quarantine whose turn it is.
+    /// The diverged or failed replica that is being rebuilt from this leader's snapshot.
     pub(crate) rebuild: Option<Rebuild>,
 }
 

@@ -106,7 +106,8 @@ impl<S: RaftService> Replica<S> {
         }
     }
 
-    /// Small items take up to twice as much in memory as in a snapshot.
+    /// Whether the old and the new state fit in memory together. The new one is estimated at twice the
+    /// snapshot's size, because small items take up to twice as much space in memory.
     fn has_room_for_both_states(&self) -> bool {
         let Memory { used_bytes, limit_bytes } = self.service.memory(&self.machine);
         let new_bytes = 2 * self.snapshot_progress.last_bytes();

@@ -233,7 +233,7 @@ impl Log {
         LogIndex(self.last.index.0 + 1 - self.memory.len() as u64)
     }
 
-    /// Takes evicted entries back into memory. They must reach up to those that are still there.
+    /// Puts evicted entries back into memory. They must be contiguous with the entries that are still there.
     pub(crate) fn restore_front(&mut self, entries: Vec<Entry>) {
         let first = self.first_in_memory();
         for entry in entries.into_iter().rev().filter(|entry| entry.id.index < first) {

@@ -44,7 +44,7 @@ impl<S: RaftService> LongEntry<S> {
             ServiceInput::Refused { id, reason } => Deferred::Refused(id, reason),
             ServiceInput::ReadRefused { id, reason } => Deferred::ReadRefused(id, reason),
             ServiceInput::WallClock { unix_ms } => Deferred::WallClock(unix_ms, now),
-            // The service's deadline stays due.
+            // A wake-up need not be queued, because the service's deadline remains due.
             ServiceInput::Wake => return,
             ServiceInput::Applied { .. }
             | ServiceInput::Restored

@@ -78,8 +78,8 @@ pub struct Raft {
     pub(crate) lacks_state: bool,
     /// The index that a snapshot from the leader must cover to end a failure, and when to ask again.
     pub(crate) wanted_snapshot: Option<(LogIndex, Time)>,
-    /// The write that has moved old entries to the end of the log. Until it is durable, they cannot
-    /// be read from the disk.
+    /// The write that has rewritten old entries at the end of the shared log (see `parking`). Until it is
+    /// durable, they cannot be read from the disk.
     pub(crate) rewritten: WriteMark,
     pub(crate) role: Role,
     /// The leader of this term, if it is known.
@@ -103,7 +103,7 @@ pub struct Raft {
     pub(crate) incoming: Option<Incoming>,
     /// Whether a write of a local snapshot is in progress.
     pub(crate) snapshot_file_busy: bool,
-    /// Whether entries stay after a snapshot, until storage asks for their space.
+    /// Whether entries are kept after a snapshot covers them, until storage asks for their space.
     pub(crate) keeps_log: bool,
     /// The storage layer has asked this group to release the entries up to this index, because they
     /// prevent old segments from being freed. They are removed as soon as a snapshot covers them,

@@ -1,9 +1,9 @@
-//! What a failed replica and its group do for each other.
+//! Coordinates a failed replica with the rest of its group.
 //!
 //! - Failed replicas tell the others their [`Condition`].
-//! - A failed leader hands over to a follower that is well. If there is none, it continues to lead,
-//!   so that every replica receives the entry, and members can still be replaced. It takes no proposals.
-//! - A replica that cannot rebuild itself asks a leader that is well for its state.
+//! - A failed leader transfers leadership to a healthy follower. If there is none, it continues to lead, so
+//!   that every replica receives the entry, and members can still be replaced. It takes no proposals.
+//! - A replica that cannot rebuild itself asks a healthy leader for its state.
 //! - If a majority is stuck at one entry, the group is *parked* until a build can apply that entry or
 //!   an operator skips it (`skips`). It must not pin the shared log meanwhile. When storage asks, it
 //!   saves the state before the entry, and writes the later entries again at the end of the log.
@@ -23,7 +23,7 @@ const REPEAT_EVERY: Duration = Duration::from_secs(1);
 /// A report that is not repeated is forgotten after this long.
 const VALID_FOR: Duration = Duration::from_millis(3_500);
 
-/// What a replica tells the others about itself.
+/// The health that a replica reports to the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
     /// It has recovered.
@@ -32,7 +32,7 @@ pub enum Condition {
     Rebuilding,
     /// It cannot apply this entry.
     Stuck(EntryId),
-    /// Its thread does not run. The node sends this in the replica's name.
+    /// Its thread is stalled. The node sends this on the replica's behalf.
     Stalled,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Parking {
     failed: BTreeMap<NodeId, (Condition, Time)>,
     report_at: Option<Time>,
     hand_over_at: Time,
-    /// The entries that have been read so far in order to write them again.
+    /// The entries that have been read from the disk so far, to be rewritten at the end of the log.
     gathered: Option<Vec<Entry>>,
 }
 
@@ -77,7 +77,8 @@ impl<S: RaftService> Replica<S> {
             Condition::Well => _ = self.parking.failed.remove(&from),
             _ => _ = self.parking.failed.insert(from, (condition, now + VALID_FOR)),
         }
-        // The sender has passed this replica's entry, so that may have failed twice by chance.
+        // The sender got past the entry at which this replica is stuck, so the two failures here may have
+        // been transient. Try the entry again.
         if let (Condition::Stuck(later), Some(recovery)) = (condition, &mut self.recovery)
             && let Some(own) = recovery.stuck_at()
             && own.index < later.index
@@ -87,7 +88,7 @@ impl<S: RaftService> Replica<S> {
         }
     }
 
-    /// Whether a majority is stuck at `entry`, and no replica that is well leads.
+    /// Whether a majority is stuck at `entry`, and there is no healthy leader.
     pub(crate) fn is_parked_at(&self, entry: EntryId) -> bool {
         let failed = &self.parking.failed;
         let is_stuck = |node| {
@@ -101,7 +102,8 @@ impl<S: RaftService> Replica<S> {
         self.raft.leader().filter(|it| *it != self.raft.node() && !self.parking.has_failed(*it))
     }
 
-    /// Does what is due while this replica or another has failed.
+    /// Reports this replica's condition, asks for state, transfers leadership and releases the log, as each
+    /// becomes due.
     pub(crate) fn advance_parking(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.parking.failed.retain(|_, (_, until)| now < *until);
         if self.parking.report_at.is_some_and(|at| at <= now) {
@@ -130,7 +132,7 @@ impl<S: RaftService> Replica<S> {
         }
     }
 
-    /// Transfers the leadership to a follower that is well, if this replica leads.
+    /// Transfers the leadership to a healthy follower, if this replica leads.
     pub(crate) fn hand_over(&mut self, now: Time) {
         self.hand_over_if(now, |_, _| true);
     }
@@ -154,12 +156,14 @@ impl<S: RaftService> Replica<S> {
     }
 
     fn ask_for_state(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        // The leader's state may include the entry that this replica has promised to do without.
+        // The leader's state may include the entry that this replica has promised not to apply, so it must
+        // not be requested.
         let is_promised =
             |it: &Recovery| it.stuck_at().is_some_and(|it| self.skips.contains_key(&it));
         let recovery = self.recovery.as_ref().filter(|it| it.needs_help() && !is_promised(it));
         let (Some(recovery), Some(to)) = (recovery, self.well_leader()) else { return };
-        // The log may begin at the snapshot, even if that could never be loaded.
+        // The new snapshot must also cover this replica's own, because the log may begin there even if that
+        // snapshot could never be loaded.
         let at_least = recovery.resumes_after.max(self.raft.snapshot_index().unwrap_or_default());
         let is_arriving = self.raft.wanted_snapshot.is_some_and(|(_, ask_at)| now < ask_at);
         if !is_arriving && !self.loading.is_on() {
@@ -176,7 +180,8 @@ impl<S: RaftService> Replica<S> {
             && self.is_between_entries()
     }
 
-    /// Writes the entries after the snapshot again, if storage wants their segments back.
+    /// Rewrites the entries after the snapshot at the end of the shared log, if storage needs to free their
+    /// segments.
     fn release_log(&mut self, out: &mut Vec<Output<Self>>) {
         let Some(Outage::Parked(entry)) = self.outage() else { return self.stop_gathering() };
         let base = self.raft.base();
@@ -194,7 +199,8 @@ impl<S: RaftService> Replica<S> {
             self.parking.gathered.get_or_insert_default();
             return self.read_committed(from, written, out);
         }
-        // A read must not be served from the new place before it is written.
+        // Keep the entries in memory, because they cannot be read from their new location before the write
+        // completes.
         self.raft.log.restore_front(self.parking.gathered.take().unwrap_or_default());
         let indexes = (entry.index.0..=written.0).map(LogIndex);
         let entries = indexes.map_while(|index| self.raft.entry(index).cloned()).collect();
@@ -210,7 +216,8 @@ impl<S: RaftService> Replica<S> {
         self.reading &= self.parking.gathered.take().is_none();
     }
 
-    /// Takes the entries that [`Self::release_log`] has asked for. Returns false if they are others.
+    /// Collects the entries that [`Self::release_log`] has requested. Returns false if the entries belong to
+    /// another read.
     pub(crate) fn gather(&mut self, from: LogIndex, entries: &[Entry]) -> bool {
         let Some(gathered) = &mut self.parking.gathered else { return false };
         if from.0 != self.raft.base().index.0 + 1 + gathered.len() as u64 {

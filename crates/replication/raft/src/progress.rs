@@ -127,7 +127,7 @@ impl Progress {
         }
     }
 
-    /// Whether the entries in flight could hold up a heartbeat.
+    /// Whether the entries in flight could delay a heartbeat.
     pub(crate) fn has_backlog(&self) -> bool {
         const BACKLOG_BYTES: usize = 64 << 10;
         self.in_flight_bytes >= BACKLOG_BYTES

@@ -1,9 +1,9 @@
 //! Takes a replica out of service when a majority contradicts its digest (`crate::digests`), and
 //! replaces its state with the leader's.
 //!
-//! Only the state machine and the snapshot are in doubt. The server keeps its log, its term and its
-//! vote, and continues to vote and to acknowledge entries. It applies nothing, serves nobody, sends
-//! no snapshot and does not lead.
+//! Only the state machine and the snapshot are in doubt. The server keeps its log, its term and its vote, and
+//! continues to vote and to acknowledge entries. It applies nothing, serves no clients, sends no snapshot and
+//! does not lead.
 //!
 //! ```text
 //!   in quarantine                              leader
@@ -31,7 +31,7 @@ use crate::node::{Outputs, Raft};
 use crate::progress::ReplicationMode;
 use crate::{Replica, ReplicaMessage};
 
-/// A leader turns to the next replica if the one that it rebuilds has been silent for this long.
+/// A leader moves on to the next replica if the one being rebuilt has been silent for this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// The state of a contradicted server.
@@ -54,7 +54,7 @@ enum Stage {
     Loading,
 }
 
-/// The replica that a leader is rebuilding. Its turn lasts until its digest agrees again.
+/// The replica that a leader is rebuilding. No other replica is rebuilt until its digest agrees again.
 #[derive(Debug)]
 pub(crate) struct Rebuild {
     node: NodeId,
@@ -150,7 +150,8 @@ impl Raft {
 }
 
 impl Leader {
-    /// Gives `node` its turn, unless it is another replica's. Returns whether it has the turn.
+    /// Starts or continues the rebuild of `node`, unless another replica is being rebuilt. Returns whether
+    /// `node` is now the one being rebuilt.
     fn grant_rebuild(
         &mut self,
         now: Time,
@@ -210,7 +211,7 @@ impl Leader {
 }
 
 impl<S: RaftService> Replica<S> {
-    /// What the comparisons of digests have shown.
+    /// The results of the digest comparisons.
     pub fn findings(&self) -> &Findings {
         self.digests.findings()
     }
@@ -281,7 +282,8 @@ impl<S: RaftService> Replica<S> {
         if !self.raft.is_leader() || self.outage().is_some() {
             return;
         }
-        // Failed replicas have no digests, so they may be the majority that cannot confirm this one.
+        // A diverged replica gets this state only if a majority has confirmed it. A failed replica gets it
+        // anyway: failed replicas have no digests, so if they are the majority, no confirmation is possible.
         if !self.digests.is_confirmed(since) && !self.parking.has_failed(from) {
             return self.digests.want();
         }
@@ -300,8 +302,8 @@ impl<S: RaftService> Replica<S> {
         }
     }
 
-    /// Keeps the inputs from the service that would make it act on a contradicted or incomplete
-    /// state. Requests wait for the new state.
+    /// Withholds from the service the inputs that would make it act on a contradicted or incomplete state.
+    /// Requests are queued until the new state is ready.
     pub(crate) fn withhold<'a>(
         &mut self,
         input: ServiceInput<'a, S>,
@@ -316,8 +318,8 @@ impl<S: RaftService> Replica<S> {
         None
     }
 
-    /// Passes each request that has begun to wait since the last call to `screen`, which returns
-    /// those that should continue to.
+    /// Passes each request that was withheld since the last call to `screen`. Only the requests that it
+    /// returns stay queued.
     pub fn screen_withheld(&mut self, screen: impl FnMut(S::Request) -> Option<S::Request>) {
         let new = self.withheld.split_off(self.screened);
         self.withheld.extend(new.into_iter().filter_map(screen));

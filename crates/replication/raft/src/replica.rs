@@ -39,7 +39,7 @@ pub struct Replica<S: RaftService> {
     pub(crate) service: S,
     /// The last entry applied.
     pub(crate) applied: EntryId,
-    /// The last entry of the snapshot that the state began with.
+    /// The last index of the snapshot from which the state was loaded.
     pub(crate) loaded: LogIndex,
     /// The progress of loading a snapshot. No entries are applied until loading has finished.
     pub(crate) loading: Loading<S::Machine>,
@@ -70,11 +70,11 @@ pub struct Replica<S: RaftService> {
     pub(crate) failures: Failures,
     pub(crate) parking: Parking,
     pub(crate) skips: Skips,
-    /// The last time of day, and when it was told.
+    /// The last wall-clock time, and when it was received.
     pub(crate) wall_clock: Option<(i64, Time)>,
     /// The requests that wait for the end of an outage.
     pub(crate) withheld: Vec<S::Request>,
-    /// The number of those that the driver has agreed to keep.
+    /// The number of those requests that `screen_withheld` has already kept.
     pub(crate) screened: usize,
     pub(crate) raft_out: Vec<Output<Raft>>,
     service_out: Vec<ServiceOutput<S>>,
@@ -277,7 +277,7 @@ impl<S: RaftService> Replica<S> {
         Some((at, "a replica has failed"))
     }
 
-    /// Drops what belongs to a service that has been discarded.
+    /// Drops the pending work of a service that has been discarded.
     pub(crate) fn forget_service(&mut self) {
         self.forward.clear();
         self.reads.clear();
@@ -396,8 +396,8 @@ impl<S: RaftService> Replica<S> {
         self.raft_step(now, Input::Requested(Request::Propose(proposal.into_data())));
     }
 
-    /// Why this server appends no proposals, if so. The service checks each one against the state
-    /// and the preceding command, and a server can be elected before it has read those from disk.
+    /// The reason why this server refuses proposals, if it does. The service checks each one against the
+    /// state and the preceding command, and a server can be elected before it has read those from disk.
     pub(crate) fn proposal_refusal(&self) -> Option<Refusal> {
         let refusal = self.raft.proposal_refusal();
         let is_on_disk = |index| self.raft.entry(index).is_none();

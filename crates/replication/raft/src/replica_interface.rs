@@ -49,8 +49,8 @@ impl<M> ReplicaMessage<M> {
         entries.is_empty()
     }
 
-    /// Whether the message may pass the entries that its sender has sent before. Any message may be
-    /// reordered, but for the others that costs a rejection and a second transfer.
+    /// Whether the message may overtake entries that were sent before it. Reordering is always safe, but for
+    /// other messages it costs a rejection and a retransmission.
     pub fn may_overtake(&self) -> bool {
         let Self::Raft(Message { body, .. }) = self else {
             return !matches!(self, Self::Forward(_));
@@ -85,7 +85,7 @@ pub enum ReplicaRequest<R> {
     Bootstrap(Membership),
     /// Compare digests at this interval from now on. There is no reply.
     CompareDigests(Duration),
-    /// These are all the skips of the group. There is no reply.
+    /// Replace the set of entries that the group must skip. There is no reply.
     Skip(Skips),
     /// Code outside the replica has panicked with this message while it read the state. There is no
     /// reply.

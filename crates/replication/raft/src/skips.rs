@@ -11,7 +11,7 @@ use crate::Replica;
 /// The state of a skip.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Skip {
-    /// The replica stops before the entry. This can be taken back.
+    /// The replica stops before the entry. The proposal can still be withdrawn.
     Proposed,
     /// The entry has no effect, also in every later replay.
     Decided,
@@ -28,7 +28,7 @@ impl<S: RaftService> Replica<S> {
         self
     }
 
-    /// Whether this replica has promised not to apply `entry`, and its state is without it.
+    /// Whether this replica has promised not to apply `entry`, and its state does not include it.
     pub fn has_stopped_before(&self, entry: EntryId) -> bool {
         let is_stuck = self.outage().is_some_and(|it| it.entry() == Some(entry));
         let is_saved = self.raft.snapshot_index() >= Some(entry.index);
@@ -44,7 +44,8 @@ impl<S: RaftService> Replica<S> {
             recovery.is_stuck = self.skips.get(&entry) == Some(&Skip::Proposed);
             self.expedite_recovery(now);
         }
-        // A replica that was given up may have applied the entry while it was away.
+        // A replica that was absent from the decision (`--lose-writes-of`) may have applied the entry. Its
+        // state must then be replaced.
         let is_new = |(entry, skip): &(&EntryId, &Skip)| {
             **skip == Skip::Decided && before.get(entry) != Some(&Skip::Decided)
         };
@@ -62,12 +63,14 @@ impl<S: RaftService> Replica<S> {
             self.fail(now, Some(entry.id), Box::new("an operator is skipping the entry"));
             return self.recovery.iter_mut().for_each(|recovery| recovery.is_stuck = true);
         }
-        // A snapshot spares new replicas the entry, which might reach them before the skip does.
+        // Take a snapshot soon, so that a new replica never gets the entry, which might reach it before the
+        // skip does.
         self.raft.compaction_requested = self.raft.compaction_requested.max(entry.id.index);
         self.raft.compaction_urgent = self.raft.compaction_urgent.max(entry.id.index);
         let origin = Proposal::from_data(entry.data.clone()).map(|it| it.origin());
         if origin == Some(self.raft.node()) && self.is_serving() {
-            // Only a replica that was given up gets here. Its service would propose the command again.
+            // Only a replica that was absent from the decision still serves at this point. Restart its
+            // service, which would otherwise propose the command again.
             return self.fail(now, None, Box::new("an operator has skipped a client's request"));
         }
         self.mark_applied(now, entry);

@@ -28,7 +28,7 @@ pub(crate) struct SnapshotProgress {
     wanted: bool,
     /// Whether the state of the snapshot in progress has been discarded.
     is_abandoned: bool,
-    /// The pace of the last snapshot that has begun.
+    /// The pacing state of the most recent snapshot.
     pace: Option<SnapshotPace>,
     /// What the checkpoint in progress covers.
     meta: SnapshotMeta,
@@ -204,7 +204,8 @@ impl<S: RaftService> Replica<S> {
         let Some(checkpoint) = self.checkpoints.pending.as_mut().filter(|_| is_due) else { return };
         match checkpoint.poll() {
             Ok(None) => progress.stage = Stage::Syncing { poll_at: now + POLL_EVERY },
-            // The state has failed meanwhile, perhaps at a page that only this checkpoint needs.
+            // The replica has failed meanwhile, perhaps on a damaged page that only this checkpoint still
+            // needs.
             Ok(Some(_)) if progress.is_abandoned => self.abandon_snapshot(),
             Ok(Some(bytes)) => {
                 progress.stage = Stage::Writing { end: bytes.len() as u64, done: true };
@@ -225,7 +226,8 @@ impl<S: RaftService> Replica<S> {
         self.raft.compaction_urgent = LogIndex::ZERO;
     }
 
-    /// If the next entry must wait for the snapshot in progress, returns until when at most.
+    /// If the next entry must wait for the snapshot in progress, returns the latest time at which the wait
+    /// ends.
     #[inline]
     pub(crate) fn waits_for_snapshot(&mut self, now: Time) -> Option<Time> {
         let written = self.snapshot_progress.written()?;

@@ -8,7 +8,7 @@ use quorate_contracts::{EntryId, LogIndex, NodeId, PendingDigest, StateMachine, 
 use crate::digests::schedule::Schedule;
 use crate::digests::{DigestMessage, Report};
 
-/// The pause between two slices of a digest. It leaves most of the thread's time to clients.
+/// The pause between two slices of a digest. It leaves most of the thread's time for client requests.
 const SLICE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A group, as one of its replicas sees it.
@@ -25,7 +25,7 @@ pub trait ReplicaSet {
     fn commit_index(&self) -> LogIndex;
 }
 
-/// What the comparisons have shown since this replica started.
+/// The results of the comparisons since this replica started.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Findings {
     /// The last index at which this replica's digest was compared with another.
@@ -52,7 +52,7 @@ pub enum Alarm {
     Contradicted,
 }
 
-/// A majority has another state than this replica.
+/// The finding that a majority has a different state than this replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Contradiction {
     /// The index of the comparison.
@@ -122,12 +122,12 @@ impl Comparison {
         self.schedule.get_or_insert_with(|| Schedule::new(now, interval));
     }
 
-    /// What the comparisons have shown.
+    /// The results of the comparisons.
     pub fn findings(&self) -> &Findings {
         &self.findings
     }
 
-    /// Whether a majority has had this replica's state, at `index` or later.
+    /// Whether this replica's digest has matched a majority's, at `index` or later.
     pub fn is_confirmed(&self, index: LogIndex) -> bool {
         self.confirmed >= Some(index)
     }

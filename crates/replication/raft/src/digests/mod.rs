@@ -1,5 +1,5 @@
-//! Notices when the replicas of a state machine diverge. Raft groups and chains both run a
-//! [`Comparison`] in each replica.
+//! Detects when the replicas of a state machine diverge. Raft groups and chains both run a [`Comparison`] in
+//! each replica.
 //!
 //! ```text
 //!   coordinator ──Take { index }──▶ everybody     an index that no replica has passed

@@ -7,7 +7,7 @@ use quorate_contracts::Time;
 /// The delay before the first comparison, and the shortest time between two, unless the interval is
 /// shorter.
 const SOON: Duration = Duration::from_secs(5);
-/// After computing a digest, a replica rests this many times as long.
+/// After computing a digest, a replica waits this many times as long as the computation took.
 const REST_FACTOR: u32 = 20;
 
 #[derive(Debug)]
@@ -35,7 +35,8 @@ impl Schedule {
         self.earliest = now + self.gap;
     }
 
-    /// Records that the coordinator has begun a comparison. It will begin the next one unasked.
+    /// Records that the coordinator has begun a comparison. The coordinator will also begin the next one, so
+    /// this replica need not ask for it.
     pub(crate) fn joined(&mut self, now: Time) {
         self.due_at = now + 2 * self.interval;
     }
