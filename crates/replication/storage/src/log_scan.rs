@@ -34,7 +34,7 @@ pub(crate) enum Step {
     NeverWritten { number: u64 },
     /// A batch with valid headers. If payloads are corrupt, a [`Step::Damage`] follows.
     Batch { location: Location, decoded: Decoded },
-    /// The mark behind the last batch, which shows that the batches up to `durable` were durable.
+    /// The mark after the last batch, which shows that the batches up to `durable` were durable.
     Mark { durable: u64, location: Location, decoded: Decoded },
     /// Data that had been written durably can no longer be read.
     Damage(Damage),
@@ -405,17 +405,20 @@ impl<D: Disk> Walk<'_, D> {
     fn durable_by(&self, header: &batch::Header, segment: u64, follows_damage: bool) -> u64 {
         let came_with_batch = header.durable + 1 < header.number;
         if came_with_batch && segment != self.newest {
-            // A restart may have discarded that batch as torn. The next segment's header tells.
+            // A restart may have discarded that batch as torn, so this mark proves nothing. The next
+            // segment's header decides.
             0
         } else if follows_damage {
-            // The damage to the previous batch explains this one better than a torn write does.
+            // The previous batch is already known to be damaged, so the same damage is a likelier cause than
+            // a torn write.
             header.number.saturating_sub(1)
         } else {
             header.durable
         }
     }
 
-    /// Reads a mark that lies some way behind the last whole batch, and returns where it ends.
+    /// Reads a mark that lies at some distance after the last complete batch, and returns the offset at which
+    /// it ends.
     fn read_later_mark(
         &mut self,
         pages: &mut Pages<'_, D>,
@@ -549,8 +552,8 @@ impl<'a, D: Disk> Pages<'a, D> {
         self.find_header(from, seed, |_, header| header.durable >= number)
     }
 
-    /// Offers each header from offset `from` on to `is_wanted`, with its offset. Returns the offset
-    /// and batch number of the first that it accepts.
+    /// Passes each header from offset `from` on to `is_wanted`, with its offset. Returns the offset and batch
+    /// number of the first that it accepts.
     fn find_header(
         &mut self,
         from: u64,

@@ -1,17 +1,17 @@
 //! Writes the *mark* at the end of the log, which shows how far the log was durable.
 //!
-//! A disk loses whole sectors, and many small batches share one. A mark in that sector would be
-//! lost with them, and the rest would look like a shorter log. The mark therefore lies in the next
-//! sector, and every batch brings a new one:
+//! A disk loses whole sectors, and many small batches share one. A mark in that sector would be lost with
+//! them, and the rest would look like a shorter log. The mark therefore lies in the next sector, and a new
+//! one is written with every batch:
 //!
 //! ```text
 //!   | ... batch 7 | batch 8 | batch 9 | zeros |  mark: next 10, durable 8  |
 //!   '--------------- a sector ----------------'------- the next one -------'
 //! ```
 //!
-//! Once the log is idle, the mark is rewritten to say that the last batch is durable too. Each write
-//! covers the header of the previous mark, so a readable mark is newer than all that was
-//! acknowledged. Recovery can therefore take terms and votes from it.
+//! Once the log is idle, the mark is rewritten to say that the last batch is durable too. Each write covers
+//! the header of the previous mark, so a readable mark is newer than every acknowledged write. Recovery can
+//! therefore take terms and votes from it.
 //!
 //! Without [`StorageOptions::sector_bytes`](crate::StorageOptions), only an idle log has a mark, and
 //! it follows the last batch directly.
@@ -20,12 +20,12 @@ use crate::batch::{self, Kind};
 use crate::storage::batch_bytes_at_most;
 use crate::{Disk, Storage, segment};
 
-/// With more groups, the mark that comes with a batch leaves out their states, so that the cost of
-/// a write does not grow with the number of groups.
+/// With more groups than this, the mark that is written with a batch leaves out their states, so that the
+/// cost of a write does not grow with the number of groups.
 const GROUPS_MAX: usize = 30;
 
 impl<D: Disk> Storage<D> {
-    /// The space that a segment must have behind a batch, for the batch's mark.
+    /// The space that a segment must have after a batch, for the batch's mark.
     pub(crate) fn mark_room(&self) -> u64 {
         let mark_bytes = batch_bytes_at_most(self.groups().len().min(GROUPS_MAX), 0);
         self.options.sector_bytes.map_or(0, |sector_bytes| sector_bytes + mark_bytes)
@@ -42,7 +42,8 @@ impl<D: Disk> Storage<D> {
         let seed = segment::seed(&self.identity, self.segment);
         let mut mark = Vec::new();
         batch::encode(Kind::Mark, &states, self.next_batch, self.next_batch - 2, seed, &mut mark);
-        // The batch may have brought new groups. Without their states, the mark always fits.
+        // The batch may have added new groups, which makes the mark larger than planned. Without the groups'
+        // states, it always fits.
         if at + mark.len() as u64 > self.segment_bytes {
             mark.clear();
             batch::encode(Kind::Mark, &[], self.next_batch, self.next_batch - 2, seed, &mut mark);

@@ -9,7 +9,7 @@
 //! This way, traffic from other groups does not force a large, idle group to rewrite its snapshot
 //! constantly.
 //!
-//! A leader may put off such a request while a follower catches up from its log. The request becomes
+//! A leader may postpone such a request while a follower catches up from its log. The request becomes
 //! *urgent* once the pinned segments exceed what the disk can afford, or four times the group's state.
 //!
 //! Each restart starts a new segment, so frequent crashes leave mostly empty segments. The unused
@@ -26,7 +26,7 @@ use crate::{Disk, Operation, Storage, StorageEvent, segment};
 
 /// The number of segments that any group may pin.
 const HELD_SEGMENTS: u64 = 4;
-/// For a follower that catches up, a group may pin this many times as much. If the link is faster
+/// While a follower catches up, a group may pin this many times the size of its state. If the link is faster
 /// than the writes, less than one snapshot's worth of entries arrives during the transfer.
 const CATCH_UP_FACTOR: u64 = 4;
 /// Even a nearly empty segment is counted as `1 / SEGMENT_PART` of a full one, because every file
@@ -143,8 +143,8 @@ impl<D: Disk> Storage<D> {
         (HELD_SEGMENTS * self.options.segment_bytes).max(snapshot_bytes)
     }
 
-    /// The smallest state for which a group may keep what it pins while a follower catches up. The
-    /// disk must retain room for the group's next snapshot and two segments.
+    /// The minimum size of a group's state that justifies keeping its pinned segments while a follower
+    /// catches up. The disk must retain room for the group's next snapshot and two segments.
     fn state_worth_keeping_for(&self, group: GroupId, index: &GroupIndex) -> u64 {
         let options = &self.options;
         let pinned = index.oldest_segment().map_or(0, |oldest| self.held.bytes_from(oldest));

@@ -394,7 +394,8 @@ impl<D: Disk> Storage<D> {
         self.then(write, Pending::Written { group, name, end, bytes: length as u32 });
     }
 
-    /// Says why the group's unfinished snapshot must not grow by this much, if it must not.
+    /// Returns an error message if growing the group's unfinished snapshot by `bytes` would use the space
+    /// reserved for another log.
     fn lack_for_snapshot(&self, group: GroupId, bytes: u64) -> Option<String> {
         let least = self.options.free_bytes_of_others;
         let applies = least > 0 && self.snapshots.unfinished.contains_key(&group);

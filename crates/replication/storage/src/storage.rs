@@ -61,7 +61,7 @@ pub struct StorageOptions {
     /// The free space that belongs to another log on the same disk. Neither segments nor snapshots
     /// take it, and `free_bytes_min` is counted on top of it.
     pub free_bytes_of_others: u64,
-    /// The most of the log that a group may keep for a follower that catches up.
+    /// The maximum size of the log that a group may pin for a follower that is catching up.
     pub catch_up_bytes_max: u64,
     /// Whether this node is the cluster's only member. If so, a damaged log cannot be repaired, so
     /// opening it fails and leaves all files unchanged.
@@ -129,8 +129,9 @@ pub enum StorageEvent {
         group: GroupId,
         /// The last entry to release.
         through: LogIndex,
-        /// A group with a smaller state must not keep these entries for a follower that catches up.
-        /// Storage cannot tell that size, because a checkpoint's file holds only a manifest.
+        /// If the group's state is smaller than this many bytes, it must not keep these entries for a
+        /// follower that is catching up. Storage does not know the state's size, because a checkpoint's file
+        /// holds only a manifest.
         urgent_below: u64,
     },
     /// The disk failed. No further write becomes durable until the node restarts and recovers.
@@ -524,7 +525,8 @@ impl<D: Disk> Storage<D> {
         );
         self.next_batch += 1;
         self.mark_at = None;
-        // If this write is torn, a mark would claim that the segment's header had been durable.
+        // A segment's first batch gets no mark. If this write were torn, a mark would wrongly claim that the
+        // segment's header had been durable.
         if !begins_segment {
             self.append_mark(&mut data);
         }

@@ -1,4 +1,4 @@
-//! The clean pages in memory, evicted by the CLOCK algorithm. A page that was used only once goes
+//! The clean pages in memory, evicted by the CLOCK algorithm. A page that was used only once is evicted
 //! first, so a long scan leaves the branches in the cache.
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use crate::pages::page::{Address, Page};
 #[derive(Default)]
 pub(crate) struct Cache {
     entries: FxHashMap<Address, Entry>,
-    /// The order of eviction. It may name pages that have been taken out.
+    /// The eviction order. It may contain pages that are not cached any more.
     queue: VecDeque<Address>,
     bytes: usize,
 }

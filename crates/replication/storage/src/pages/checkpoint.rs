@@ -65,7 +65,8 @@ impl Checkpoint {
         Ok(Some(self.store.manifest().encoded()))
     }
 
-    /// Declares that the manifest is durable, and that no other will be opened.
+    /// Declares that the manifest is durable and that no older one will be opened, so the segments that only
+    /// older checkpoints use can be deleted.
     pub fn publish(&self) {
         let pager = &self.store.pager;
         pager.pool().protect_only(|id| pager.segments.contains(id));
@@ -87,8 +88,8 @@ impl Store {
         Ok(Checkpoint { store: self.for_streaming(), syncing: Some((new, sync)) })
     }
 
-    /// Opens the newest durable checkpoint, and deletes the segments that were written after it. It
-    /// reads no page, except one that was unreadable before.
+    /// Opens the newest durable checkpoint, and deletes the segments that were written after it. It reads no
+    /// page, except to recheck one that was unreadable before.
     pub fn open(pool: Arc<Pool>, tables: usize, manifest: &[u8]) -> Result<Self, BadSnapshot> {
         let manifest = Manifest::from_slice(manifest).map_err(|it| BadSnapshot::Malformed(it.0))?;
         if manifest.tables.len() != tables {

@@ -1,5 +1,5 @@
-//! Reads that do not wait for the disk. A read that needs a page from the disk starts loading it, and
-//! is abandoned by unwinding, so the code that reads rows needs no second form.
+//! Reads that do not wait for the disk. A read that needs a page from the disk starts loading it, and is then
+//! aborted by unwinding the stack. So the code that reads rows needs no separate asynchronous version.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -24,8 +24,8 @@ pub(crate) fn abandon_read(address: Address) {
 }
 
 impl Store {
-    /// Runs `read`, unless it needs a page from the disk. It must change nothing, since it may end
-    /// at any page.
+    /// Runs `read`, unless it needs a page from the disk. `read` must have no side effects, because it may be
+    /// aborted at any page.
     pub fn without_waiting<T>(&self, read: impl FnOnce() -> T) -> Result<T, Miss> {
         let may_wait = MAY_WAIT.replace(false);
         let result = catch_unwind(AssertUnwindSafe(read));
@@ -33,7 +33,7 @@ impl Store {
         result.map_err(|cause| *cause.downcast().unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
-    /// Whether a read should be repeated, because it would not wait for that page.
+    /// Whether the missed page has been loaded, so that the read should be retried.
     pub fn has_loaded(&self, Miss(address): Miss) -> bool {
         self.pool().is_none_or(|pool| pool.has_loaded(address))
     }
@@ -51,7 +51,7 @@ impl Store {
                 self.without_waiting(|| read(item)).map_err(|miss| misses.push(miss)).is_err()
             });
             for Miss(address) in misses {
-                // The next read of a damaged page reports it.
+                // Ignore an error here. The next real read of the page reports it.
                 _ = self.pager.page(&PageRef::Stored(address));
             }
         }

@@ -13,7 +13,7 @@ use crate::pages::SegmentId;
 use crate::pages::packed::PackedRows;
 
 const ADDRESS_BYTES: usize = 16;
-/// The allocations, the spare capacity and the cache's entry of a page in memory.
+/// The memory overhead of a page: its allocations, their spare capacity and its cache entry.
 pub(crate) const OVERHEAD_BYTES: usize = 384;
 
 /// Where a page is stored, and how to verify it.
@@ -37,7 +37,7 @@ pub(crate) enum PageRef {
 pub(crate) struct Page {
     /// In a branch, each key is the lower bound of a child, and the values are empty.
     pub(crate) rows: PackedRows,
-    /// A leaf has none.
+    /// The child pages. A leaf has none.
     pub(crate) children: Vec<PageRef>,
 }
 

@@ -1,4 +1,4 @@
-//! Gives one store its pages, and counts those that it changes.
+//! Loads the pages of one store, and accounts for the dirty ones.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use crate::pages::{Options, Pool, ReadError};
 
 #[derive(Clone, Default)]
 pub(crate) struct Pager {
-    /// Without a pool, all pages stay dirty.
+    /// The shared pool. Without one, all pages stay dirty in memory.
     pub(crate) pool: Option<Arc<Pool>>,
     pub(crate) segments: Segments,
     pub(crate) dirty_bytes: usize,
-    /// The number of stored pages that have become garbage, and that cleaning has yet to make up for.
+    /// The number of stored pages that have become garbage since the last cleaning step.
     pub(crate) released: usize,
     /// Whether pages that are read stay out of the cache.
     pub(crate) bypasses_cache: bool,
@@ -65,14 +65,14 @@ impl Pager {
         result
     }
 
-    /// Counts a page that joins a tree.
+    /// Adds a page to the dirty pages, and returns a reference for its parent.
     pub(crate) fn add(&mut self, page: Arc<Page>) -> PageRef {
         self.dirty_bytes += page.memory_bytes();
         self.trim_cache();
         PageRef::Dirty(page)
     }
 
-    /// Returns a page that leaves its tree.
+    /// Removes a page from the store's accounting, and returns it.
     pub(crate) fn take(&mut self, link: PageRef) -> Arc<Page> {
         match link {
             PageRef::Stored(address) => self.release(address),

@@ -1,5 +1,5 @@
-//! What all stores in one directory share: the cache, and the knowledge of which segments are needed.
-//! It outlives a store that has panicked.
+//! The state that all stores in one directory share: the page cache, and which segments are still needed. The
+//! pool survives a panic of a store.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,9 +14,10 @@ use crate::pages::misses::abandon_read;
 use crate::pages::page::{Address, Page};
 use crate::pages::{PageVolume, SegmentId};
 
-/// Dirty pages are written all at once, so this bounds that pause.
+/// The maximum size of the dirty pages. They are all written at once, so this bounds the resulting pause.
 const DIRTY_BYTES_MAX: usize = 32 << 20;
-/// A prefetch repeats the searches of its batch, so only this many follow a wait for the disk.
+/// The number of prefetches that run after a read had to wait for the disk. A prefetch repeats the lookups of
+/// its batch, so it is wasted while all pages are in memory.
 const PREFETCHES_PER_WAIT: u64 = 64;
 
 /// Sizes that each replica may choose for itself, and change at a restart.
@@ -51,7 +52,7 @@ pub struct ReadError {
     cause: io::Error,
 }
 
-/// What a pool holds, and what it has done since it was opened.
+/// A pool's current size, and its I/O counters since it was opened.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Statistics {
     /// The size of all segments.
@@ -101,8 +102,8 @@ struct File {
 pub(crate) enum Durability {
     #[default]
     Unsynced,
-    /// A sync has begun, and has not been seen to succeed. A second one would prove nothing, because
-    /// the system reports a failed write-back only once.
+    /// A sync has begun, and has not been seen to succeed. A second sync would prove nothing, because the
+    /// system reports a failed write-back only once.
     InDoubt,
     Synced,
 }
@@ -133,7 +134,7 @@ impl Pool {
         self.cache_bytes.load(Relaxed)
     }
 
-    /// The current figures.
+    /// The current statistics.
     pub fn statistics(&self) -> Statistics {
         let State { cache, files, reads, written_bytes, .. } = &*self.state();
         Statistics {
@@ -144,7 +145,8 @@ impl Pool {
         }
     }
 
-    /// Gives up all checkpoints, because the owner's newest durable state needs no segment.
+    /// Stops protecting the segments of all checkpoints. Call this when the owner's newest durable state
+    /// needs no segment.
     pub fn forget_checkpoints(&self) {
         self.protect_only(|_| false);
     }
@@ -170,7 +172,7 @@ impl Pool {
         self.state().cache.take(address)
     }
 
-    /// Caches pages, in the memory that the dirty ones leave.
+    /// Caches pages, and evicts others until the clean and dirty pages together fit in the cache's size.
     pub(crate) fn cache(
         &self,
         pages: impl IntoIterator<Item = (Address, Arc<Page>)>,
@@ -188,7 +190,8 @@ impl Pool {
         self.verify(address, read, &bytes)
     }
 
-    /// Like [`Self::read`], for a page that a request needs.
+    /// Like [`Self::read`], for a page that a request needs. Inside `Store::without_waiting`, it aborts the
+    /// read instead of waiting for the disk.
     pub(crate) fn fetch(&self, address: Address) -> Result<Arc<Page>, ReadError> {
         let mut bytes = vec![0; address.length as usize];
         if let Some(read) = self.volume.try_read(address.segment, address.offset.into(), &mut bytes)
@@ -200,13 +203,14 @@ impl Pool {
         self.read(address)
     }
 
-    /// The page may have become garbage, so an error is left to the read that still needs it.
+    /// Whether a page can be read without waiting. An error counts as loaded: the page may have become
+    /// garbage, so only a read that still needs it should report the error.
     pub(crate) fn has_loaded(&self, address: Address) -> bool {
         let mut bytes = vec![0; address.length as usize];
         self.volume.try_read(address.segment, address.offset.into(), &mut bytes).is_some()
     }
 
-    /// Counts a prefetch, and returns whether it is worth its cost.
+    /// Uses up one of the allowed prefetches. Returns false if none is left.
     pub(crate) fn takes_prefetch(&self) -> bool {
         self.prefetches_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }

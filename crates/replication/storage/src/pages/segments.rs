@@ -22,11 +22,11 @@ pub(crate) struct Segment {
 #[derive(Default)]
 pub(crate) struct Segments {
     pub(crate) by_id: BTreeMap<SegmentId, Segment>,
-    /// The segment that may grow.
+    /// The segment to which pages are currently appended.
     open: Option<SegmentId>,
 }
 
-/// Two stores must not append to one segment.
+/// A clone has no open segment, because two stores must not append to the same one.
 impl Clone for Segments {
     fn clone(&self) -> Self {
         Self { by_id: self.by_id.clone(), open: None }
@@ -73,7 +73,7 @@ impl Segments {
 struct Writer<'a> {
     pool: &'a Pool,
     segments: Segments,
-    /// The end of the open segment, which has yet to be appended.
+    /// The buffered tail of the open segment, which has not been written yet.
     buffer: Vec<u8>,
     written: Vec<(Address, Arc<Page>)>,
 }

@@ -33,7 +33,7 @@ impl Store {
         self.pager.pool.as_ref()
     }
 
-    /// A clone for one long scan, which leaves the cache to others.
+    /// Returns a clone for one long scan. Its reads do not fill the cache, so they evict no hot pages.
     #[must_use]
     pub fn for_streaming(&self) -> Self {
         let mut clone = self.clone();
@@ -83,7 +83,8 @@ impl Store {
         Some(self.pool()?.free_bytes().saturating_sub(self.dirty_bytes() as u64))
     }
 
-    /// Why further changes should wait: pages that cannot be written have taken the whole cache.
+    /// The write error that blocks further changes, if pages that cannot be written have filled the whole
+    /// cache.
     pub fn blocked_by(&self) -> Option<&io::Error> {
         let error = self.write_error.as_deref()?;
         (self.dirty_bytes() > self.pool()?.cache_bytes()).then_some(error)

@@ -15,9 +15,9 @@ pub(crate) struct Tree {
     pub(crate) totals: Totals,
 }
 
-/// What a changed page needs from its parent.
+/// The rebalancing that a changed page needs from its parent.
 enum Imbalance {
-    /// A place for its upper part, which begins at this key.
+    /// The page was split. The parent must insert the upper half, which begins at this key.
     Split(Vec<u8>, PageRef),
     Sparse,
 }

@@ -9,7 +9,7 @@ use crate::pages::pager::or_panic;
 use crate::pages::segments::Segment;
 use crate::pages::{SegmentId, Store};
 
-/// The leaves that each call of [`Store::maintain`] passes.
+/// The number of leaves that cleaning visits in each call of [`Store::maintain`].
 const CLEANED_LEAVES: usize = 2_048;
 const SCRUBBED_LEAVES: usize = 32;
 /// A scrub begins at most once in this many calls.
@@ -20,7 +20,7 @@ const PACE_MAX: u64 = 256;
 pub(crate) struct Upkeep {
     /// The segments that are being emptied.
     victims: BTreeSet<SegmentId>,
-    /// The leaves that cleaning passes for each page that a change turns into garbage.
+    /// The number of leaves that cleaning visits for each page that a change turns into garbage.
     pace: usize,
     cleaned_to: Position,
     scrubbed_to: Option<Position>,
@@ -59,13 +59,14 @@ impl Store {
             || pool.outdated_bytes(|id| segments.contains(id)) > tolerated
     }
 
-    /// Even a tiny segment counts as this large, so that many of them are merged.
+    /// The minimum size at which a segment is counted, so that many tiny segments count as garbage and get
+    /// merged.
     fn segment_cost_min(&self) -> u64 {
         u64::from(self.pager.pool().options.segment_bytes / 16).max(1)
     }
 
-    /// Chooses victims if there is more garbage than data, or than free space. Their live pages must
-    /// fit the disk, because their space returns only after the walk.
+    /// Chooses the segments to clean, if the garbage exceeds the live data or the free space. Their live
+    /// pages must fit on the disk, because the segments are freed only after the walk.
     pub(crate) fn plan_cleaning(&mut self) {
         let cost_min = self.segment_cost_min();
         let cost = |segment: &Segment| cost_min.max(segment.bytes.into());
@@ -98,7 +99,8 @@ impl Store {
         self.clean(self.pager.released * self.upkeep.pace);
     }
 
-    /// The walk goes round until the victims are empty, because merges move pages past it.
+    /// Continues the cleaning walk. It wraps around until the victims are empty, because a merge can move a
+    /// page behind the walk's position.
     fn clean(&mut self, leaves: usize) {
         for _ in 0..leaves {
             if self.write_error.is_some() || !self.has_victims() {
