@@ -1,4 +1,4 @@
-//! What a driver provides around a group: its I/O, the adapter to its clients, and an observer.
+//! The interfaces that a driver provides for a group: its I/O, the adapter to its clients, and an observer.
 
 use std::time::Duration;
 
@@ -60,9 +60,9 @@ pub trait ClientAdapter<S: RaftService> {
     /// outage ends.
     fn set_outage(&mut self, _outage: Option<Outage>) {}
 
-    /// Gets each request during an outage, before the service has seen it. The adapter refuses those
-    /// of clients, and returns those that must wait, such as settings. An outage can last for days,
-    /// so it must return nothing that arrives regularly.
+    /// Called for each request during an outage, before the service sees it. The adapter refuses client
+    /// requests, and returns the requests that must be kept until the outage ends, such as settings. An
+    /// outage can last for days, so the adapter must not return periodic requests, which would pile up.
     fn turn_away(&mut self, request: S::Request, _outage: Outage) -> Option<S::Request> {
         Some(request)
     }

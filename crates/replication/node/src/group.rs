@@ -98,7 +98,7 @@ impl<S: RaftService, F, P> Group<S, F, P> {
         None
     }
 
-    /// Handles what a [`Proxy`](crate::Proxy) has posted.
+    /// Handles an input that a [`Proxy`](crate::Proxy) has posted.
     pub fn deliver<E: Environment>(
         &mut self,
         now: Time,
@@ -375,7 +375,7 @@ where
             Event::ChangeMembers(members) => {
                 Input::Requested(ReplicaRequest::ChangeMembers(members))
             }
-            // The group may have begun while this was on its way to the group's thread.
+            // The group may have been bootstrapped while this event was queued for the group's thread.
             Event::Announce(_) if !self.awaits_bootstrap() => return,
             Event::Announce(to) => Input::Requested(ReplicaRequest::Announce(to)),
             Event::Bootstrap(members) => Input::Requested(ReplicaRequest::Bootstrap(members)),

@@ -1,4 +1,4 @@
-//! What a node sees of each of its groups, whatever their services.
+//! The interface between a node and its groups, which is the same for all services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,8 @@ pub enum Event {
     CompactionRequest {
         /// The last entry to release.
         through: LogIndex,
-        /// A smaller state releases them even if a follower is catching up from them.
+        /// If the group's state is smaller than this many bytes, it must release the entries even if a
+        /// follower is catching up from them.
         urgent_below: u64,
     },
     /// The disk failed.
@@ -67,7 +68,7 @@ pub enum Event {
     Bootstrap(Membership),
     /// Compare digests with the other replicas at this interval from now on.
     CompareDigests(Duration),
-    /// These are all the entries of the group that an operator skips.
+    /// Replaces the set of entries that the group must skip on an operator's order.
     Skip(Skips),
 }
 

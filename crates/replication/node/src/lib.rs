@@ -5,9 +5,9 @@
 //! | --- | --- |
 //! | `gated_process` | executes a process's outputs once the writes they depend on are durable |
 //! | `group` | one Raft group: a replica behind its gate, and its client adapter |
-//! | `environment` | what a driver provides around a group |
-//! | `hosted` | what the node sees of a group |
-//! | `proxy` | stands for a group that runs on another thread, and notices when it stalls |
+//! | `environment` | the I/O, client adapter and probe that a driver provides |
+//! | `hosted` | the interface between a node and its groups |
+//! | `proxy` | represents a group that runs on another thread, and detects when it stalls |
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
 //! | `router` | gives a busy group its own connection to a member |

@@ -1,9 +1,9 @@
-//! Stands for a group that runs on another thread. The node never waits for that thread: it posts
-//! the group's inputs, and answers questions about the group from its last [`Summary`].
+//! Represents a group that runs on another thread. The node never waits for that thread: it posts the group's
+//! inputs, and answers questions about the group from its last [`Summary`].
 //!
-//! The members' connections stay alive while one group is stuck, so their failure detection says
-//! nothing about it. The proxy notices that its posts are not handled, and tells the followers of a
-//! stalled leader to elect another.
+//! The connections between members stay alive while one group is stuck, so the failure detector cannot see
+//! that. The proxy notices that the posted inputs are not handled, and tells the followers of a stalled
+//! leader to elect another.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const BACKLOG_BYTES_MAX: usize = 16 << 20;
 /// The memory of a posted message, apart from its body.
 const POST_BYTES: usize = 128;
 
-/// An input on its way to a group.
+/// An input that is queued for a group's thread.
 pub enum Delivery {
     /// See [`Hosted::step`].
     Event(Event),
@@ -34,11 +34,12 @@ pub enum Delivery {
     Follow(Box<Follow>),
 }
 
-/// A step towards a roster.
+/// A request to take the next step of a membership change.
 pub struct Follow {
     pub(crate) wanted: Roster,
     pub(crate) may_part: bool,
-    /// The step is dropped if the group has changed since, because the roster may have too.
+    /// The group's summary when the step was posted. The step is dropped if the term or the members have
+    /// changed since, because the roster may then be stale too.
     pub(crate) seen: Summary,
 }
 
@@ -51,7 +52,7 @@ pub trait DeliveryQueue {
     fn handled(&self) -> u64;
 }
 
-/// What the node must know of a group.
+/// The state of a group that its node needs, published by the group's thread.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     pub(crate) members: GroupMembers,
@@ -67,7 +68,7 @@ pub struct Summary {
     pub(crate) shutdown_steps: u32,
 }
 
-/// The group's progress while posts are unhandled.
+/// Tracks the group's progress while posted inputs are waiting.
 struct Watch {
     handled: u64,
     since: Time,
@@ -92,7 +93,7 @@ pub struct Proxy<P> {
 }
 
 impl<P: DeliveryQueue> Proxy<P> {
-    /// Stands for a new group on `node`.
+    /// Creates the proxy of a new group on `node`.
     pub fn new(id: GroupId, node: NodeId, summary: Summary, post: P) -> Self {
         Self {
             id,
@@ -112,7 +113,7 @@ impl<P: DeliveryQueue> Proxy<P> {
         &mut self.post
     }
 
-    /// Takes the group's newest summary.
+    /// Stores the group's newest summary.
     pub fn update(&mut self, summary: Summary) {
         self.summary = summary;
     }
@@ -122,7 +123,7 @@ impl<P: DeliveryQueue> Proxy<P> {
         self.summary.is_led && !self.summary.leads
     }
 
-    /// Since when the group has not handled its inputs, if that is long ago.
+    /// If the group is stalled, the time at which it was last seen to make progress.
     pub fn stalled_since(&self) -> Option<Time> {
         let watch = self.watch.as_ref().filter(|it| it.checks >= CHECKS_MAX)?;
         (self.post.handled() == watch.handled).then_some(watch.since)
@@ -157,7 +158,7 @@ impl<P: DeliveryQueue> Proxy<P> {
                 watch.check_at = now + CHECK_EVERY;
             }
         }
-        // A follower that has another leader by now ignores this.
+        // Tell the followers to elect another leader. One that already has another leader ignores this.
         if watch.checks >= CHECKS_MAX && self.summary.leads {
             let GroupMembers { voters, learners } = &self.summary.members;
             for to in voters.union(learners).filter(|it| **it != self.node) {
@@ -199,7 +200,7 @@ impl<P: DeliveryQueue, E: Environment> Hosted<E> for Proxy<P> {
             self.post(now, Delivery::Message(from, body.clone()));
         } else if self.backlog_bytes < BACKLOG_BYTES_MAX {
             self.backlog_bytes += POST_BYTES + body.len();
-            // The copy does not keep a connection's whole buffer alive.
+            // Copy the body, so that it does not keep the connection's whole buffer alive.
             self.post(now, Delivery::Message(from, Bytes::copy_from_slice(body)));
         }
         Ok(())

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use quorate_contracts::{GroupId, Time};
 
-/// A group is busy once it has sent this much within one [`PERIOD`]. At 100 Mbit/s, it delays the
-/// others by 5 ms before that.
+/// A group is busy once it has sent this much within one [`PERIOD`]. At 100 Mbit/s, that much data delays the
+/// other groups by 5 ms.
 const BUSY_BYTES: usize = 64 << 10;
 const PERIOD: Duration = Duration::from_millis(250);
-/// More than a node has groups, unless a benchmark adds some.
+/// The maximum number of dedicated connections. A node has fewer groups than this, unless a benchmark adds
+/// some.
 const CONNECTIONS_MAX: usize = 8;
 /// How long no new connection is opened after one has failed.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -19,7 +20,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Router<C> {
     own: BTreeMap<GroupId, C>,
-    /// What each other group has sent in this period.
+    /// The bytes sent in this period by each group without a connection of its own.
     sent_bytes: BTreeMap<GroupId, usize>,
     period_ends: Time,
     paused_until: Time,
@@ -64,7 +65,7 @@ impl<C> Router<C> {
         *sent
     }
 
-    /// Sends a group back to the control connection.
+    /// Moves a group back to the control connection, after its own connection has failed.
     pub fn failed(&mut self, now: Time, group: GroupId) {
         self.own.remove(&group);
         self.paused_until = now + PAUSE;

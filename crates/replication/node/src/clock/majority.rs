@@ -15,9 +15,9 @@ pub(crate) struct Bounds {
     pub(crate) latest: Timeline,
 }
 
-/// Returns a time that a majority of the voters have reached, and one that a majority have not
-/// passed, if the two are close. Any majority includes a right clock, so the true time lies between
-/// them. `clocks` holds the voters that have answered.
+/// Returns a time that a majority of the voters have reached, and one that a majority have not passed, if the
+/// two are close. Any majority includes a correct clock, so the true time lies between them. `clocks` holds
+/// the voters that have answered.
 pub(crate) fn agreed(clocks: &[Bounds], voters: usize) -> Option<Bounds> {
     let majority = voters / 2 + 1;
     let mut reached: Vec<Timeline> = clocks.iter().map(|clock| clock.earliest).collect();

@@ -16,7 +16,7 @@ pub enum Message {
     Answer(Answer),
 }
 
-/// A voter's clocks, in Unix microseconds.
+/// A voter's clock readings, in Unix microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answer {
     pub(crate) run: u64,

@@ -1,4 +1,4 @@
-//! What a node believes about the time, and what it may do with that.
+//! A node's current cluster time, and the uses that its reliability permits.
 
 use std::ops::RangeInclusive;
 
@@ -41,13 +41,13 @@ impl Reading {
         self.source < Source::Carried
     }
 
-    /// The timeline that the cluster has left by a jump that is not confirmed (rule 4).
+    /// The time before a jump that is not confirmed yet, if there was such a jump (rule 4).
     pub fn before_jump(&self) -> Option<Timeline> {
         let trusted = self.trusted.filter(|_| !self.is_provisional())?;
         (!trusted.is_within(JUMP_MAX, self.time)).then_some(trusted)
     }
 
-    /// Whether a majority vouches for the time, and it has not jumped.
+    /// Whether a majority agrees on the time, and it has not jumped.
     pub fn is_certain(&self) -> bool {
         self.source == Source::Agreed && self.before_jump().is_none()
     }
@@ -57,13 +57,14 @@ impl Reading {
         (!self.is_provisional() && self.before_jump().is_none()).then_some(self.time)
     }
 
-    /// The date of a file that is written. A file that is dated too early would expire too early.
+    /// The timestamp for a file that is being written. After an unconfirmed jump it is the later of the two
+    /// times, because a file that is dated too early would expire too early.
     pub fn file_date(&self) -> Timeline {
         self.before_jump().map_or(self.time, |before| before.max(self.time))
     }
 
-    /// The times that may turn out to be right. Without agreement, the node's own wall clock is one
-    /// of them.
+    /// The range of times that may turn out to be correct. Without agreement, the node's own wall clock is
+    /// one of them.
     pub fn plausible(&self, wall: Timeline) -> RangeInclusive<Timeline> {
         let trusted = self.trusted.unwrap_or(self.time);
         let wall = if self.source == Source::Agreed { self.time } else { wall };

@@ -1,4 +1,4 @@
-//! Stories of a few timekeepers on a perfect network. The scenario `clocks` adds faults.
+//! Tests of a few timekeepers on a perfect network. The scenario `clocks` adds faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One node's part in the protocol. The numbered rules are in `lib.rs`.
+//! One node's part in the protocol. The numbered rules are in `mod.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,11 +9,12 @@ use crate::clock::majority::{self, Bounds};
 use crate::clock::{Answer, JUMP_MAX, Message, Reading, Source, TOLERANCE, Timeline};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Without agreement, the pause between two questions grows from this to [`ASK_EVERY`].
+/// Without agreement, the pause between two requests grows from this to [`ASK_EVERY`].
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// An answer counts for this long after its question.
+/// An answer is used for this long after its request was sent.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(5);
-/// A node follows its own wall clock while that is agreed and this close to the time it carries.
+/// A node uses its own wall clock while that lies within the agreed bounds, and is this close to the carried
+/// time.
 const OWN_DISTANCE_MAX: Duration = Duration::from_millis(50);
 /// A smaller correction is noise from reading two clocks one after the other.
 const CORRECTION_MIN: Duration = Duration::from_micros(50);
@@ -37,7 +38,7 @@ pub struct BootId(pub u128);
 /// The last agreed time, which a node keeps on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stored {
-    /// The boot during which it was stored, if the machine tells boots apart.
+    /// The boot during which the time was stored, if the machine has boot ids.
     pub boot: Option<BootId>,
     /// The monotonic clock at that moment.
     pub at: Time,
@@ -67,7 +68,7 @@ struct Sample {
     trusted: Option<Timeline>,
 }
 
-/// Learns cluster time from the voters, and answers their questions.
+/// Learns cluster time from the voters, and answers other nodes' requests.
 #[derive(Debug)]
 pub struct Timekeeper {
     node: NodeId,
@@ -115,7 +116,7 @@ impl Timekeeper {
         self.ask_at
     }
 
-    /// Takes the current voters, and returns the questions to send to them.
+    /// Sets the current voters, and returns the requests to send to them.
     pub fn wake(&mut self, clocks: Clocks, voters: BTreeSet<NodeId>) -> Vec<(NodeId, Message)> {
         self.voters = voters;
         self.update(clocks);
@@ -176,7 +177,8 @@ impl Timekeeper {
         self.stored
     }
 
-    /// A question shows that its sender has become reachable, so a node without a time asks back soon.
+    /// A request shows that its sender has become reachable, so a node with only a provisional time asks it
+    /// soon.
     fn notice(&mut self, from: NodeId) {
         let is_unheard = self.voters.contains(&from) && !self.samples.contains_key(&from);
         if is_unheard && self.reading.is_provisional() {
@@ -229,7 +231,8 @@ impl Timekeeper {
         self.judge_jump();
     }
 
-    /// Takes over the time that a voter carries (rule 2), or else the time that one has stored.
+    /// Adopts a voter's cluster time (rule 2). If no voter has one, adopts the latest time that a voter has
+    /// stored.
     fn take_over(&mut self) {
         let mut samples = self.samples.values();
         if let Some(&Sample { time: Some(time), trusted, .. }) =
@@ -253,8 +256,8 @@ impl Timekeeper {
         self.reading.source = Source::Agreed;
     }
 
-    /// Chooses a provisional time (rule 3). A clock before the stored time is wrong. Of the others, the
-    /// earliest expires the fewest keys.
+    /// Chooses a provisional time (rule 3). A clock that is behind the stored time must be wrong. Of the
+    /// others, the earliest is chosen, because it expires the fewest keys.
     fn guess(&mut self, heard: &[Bounds], wall: Timeline) {
         let is_alone = heard.len() <= self.voters.len() / 2;
         self.reading.source = if is_alone { Source::Alone } else { Source::Disputed };

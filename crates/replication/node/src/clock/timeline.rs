@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_contracts::{Time, wire_format};
 
-/// A time of day, as a function of one machine's monotonic clock. Two timelines keep their distance,
-/// so they can be compared without reading a clock.
+/// A time of day, as a function of one machine's monotonic clock. The difference between two timelines is
+/// constant, so they can be compared without reading a clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeline {
     /// The Unix time at which the monotonic clock showed zero.
