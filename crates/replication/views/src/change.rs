@@ -227,8 +227,8 @@ impl Snapshottable for Views {
     }
 }
 
-/// Version 2 ends with the retired names. Version 3 has the same layout, and means that leases are
-/// short. The lowest version that will do is written, because level 14 reads only the first.
+/// Version 2 ends with the retired names. Version 3 has the same layout, and means that leases are short. The
+/// lowest sufficient version is written, because builds of level 14 read only version 1.
 impl WireFormat for Views {
     fn encode(&self, out: &mut WireWriter) {
         let version = match (self.has_short_leases, self.retired.is_empty()) {

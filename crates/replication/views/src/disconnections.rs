@@ -8,11 +8,12 @@ use quorate_contracts::{NodeId, Time};
 
 use crate::LeaseTerms;
 
-/// What one voter knows. Nothing here matters for longer than it takes a node to become silent.
+/// One voter's record of closed connections. Entries expire after one long lease, because by then a dead node
+/// counts as silent anyway.
 #[derive(Debug)]
 pub(crate) struct Disconnections {
     terms: LeaseTerms,
-    /// When this voter's connection from each node closed, unless there is a new one.
+    /// When this voter's connection from each node closed, for the nodes that have not reconnected.
     own: BTreeMap<NodeId, Time>,
     /// When each report arrived, by the node and then the voter that has reported it.
     reports: BTreeMap<(NodeId, NodeId), Time>,
@@ -53,7 +54,7 @@ impl Disconnections {
         closed_at + self.terms.short().length / 2
     }
 
-    /// Whether this voter, and with it a majority, has lost its connection from the node.
+    /// Whether this voter and enough others to form a majority have lost their connections from the node.
     pub(crate) fn is_confirmed(&self, now: Time, node: NodeId) -> bool {
         let own = self.own.get(&node).filter(|at| self.counts_from(**at) <= now);
         let has_reported =

@@ -12,7 +12,8 @@ use quorate_contracts::{LogIndex, NodeId, Time};
 
 use crate::{LeaseRequest, LeaseTerms, Nonce, View, ViewUpdate};
 
-/// The maximum number of outstanding lease requests. With short leases, they span three seconds.
+/// The maximum number of outstanding lease requests. With short leases, that covers about three seconds of
+/// requests.
 const ASKED_MAX: usize = 64;
 
 /// A node's copy of the views, and the lease that allows it to act on them.
@@ -59,8 +60,8 @@ impl Holder {
         self.until
     }
 
-    /// Until when the leader does not count this node as silent. A short lease lapses earlier, which
-    /// is no sign of a fault.
+    /// The leader does not count this node as silent before this time. A short lease expires earlier, which
+    /// does not indicate a fault.
     pub fn present_until(&self) -> Time {
         self.present_until
     }
@@ -145,8 +146,8 @@ impl Holder {
         update.granted.is_some_and(|nonce| self.asked.contains_key(&nonce))
     }
 
-    /// A node that returned to an older view could serve in a role that it has given up. A view that
-    /// has been removed gives no role.
+    /// Asserts that no view's epoch decreases. A node that returned to an older view could serve in a role
+    /// that it has given up. A view may disappear, because that gives the node no role.
     fn check_epochs(&self, views: &BTreeMap<String, View>, as_of: LogIndex) {
         for (name, View { epoch: old, .. }) in &self.views {
             let new = views.get(name).map(|view| view.epoch);

@@ -30,9 +30,9 @@
 //! 7. A log entry switches the group to *short* leases. A leader that has seen it still waits for
 //!    the long leases that were requested before.
 //!
-//! A short lease is renewed only while clients need it, so it tells nothing about its holder's
-//! health. A member is removed if it is *silent*, which means that it has not asked for as long as a
-//! long lease lasts, or if it is *disconnected* from a majority of the voters.
+//! A short lease is renewed only while clients need it, so its expiry does not indicate a failure. A member
+//! is removed if it is *silent*, which means that it has sent no lease request for as long as a long lease
+//! lasts, or if it is *disconnected* from a majority of the voters.
 //!
 //! Assertions guard these rules in release builds too. A change has a higher index than the one
 //! before it and keeps the departing nodes, a grant includes its holder's removals, and a holder's
@@ -46,7 +46,7 @@
 //! | `disconnections` | detects a killed node by its closed connections |
 //! | `message` | requests and updates |
 //! | `holder` | a replica's side: renews the lease and stores the current views |
-//! | `shared_lease` | the node's side: speaks for all its replicas, and removes one that stalls |
+//! | `shared_lease` | the node's side: renews one lease for all its replicas, and removes one that stalls |
 //! | `view_server` | the service in front of the state machine: grants leases, settles views |
 //!
 //! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and their drift must

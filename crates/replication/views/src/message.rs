@@ -15,7 +15,7 @@ use crate::view::View;
 pub struct Nonce(pub u64);
 
 impl Nonce {
-    /// The part that all nonces of one holder share.
+    /// The upper 32 bits, which identify the holder.
     pub(crate) fn holder(self) -> u64 {
         self.0 >> 32
     }

@@ -1,18 +1,18 @@
-//! Lets many replicas share their node's lease, each with its own liveness.
+//! Lets many replicas share their node's lease, and tracks the liveness of each.
 //!
-//! The leader knows only nodes. A [`LeaseRequest`] counts for the whole node, and a
-//! node is silent only if none of its replicas asks. Each replica therefore has its own
-//! [`Holder`](crate::Holder), and all their requests pass through one [`SharedLease`], which runs
-//! where no replica can stall it. A replica gets the grants of its own requests and the leader's
-//! announcements, each with only its own view. So its work does not grow with the other replicas.
+//! The leader knows only nodes. A [`LeaseRequest`] counts for the whole node, and a node is silent only if
+//! none of its replicas asks. Each replica therefore has its own [`Holder`](crate::Holder), and all their
+//! requests pass through one [`SharedLease`], which runs where no replica can stall it. A replica gets the
+//! grants of its own requests and the leader's announcements, each with only its own view. So its work does
+//! not grow with the number of replicas on the node.
 //!
 //! - The node acknowledges a change only after each replica has adopted it, has ended, or has let
 //!   its lease expire.
 //! - If a replica stalls or ends while others keep the node's lease alive, the node removes it from
 //!   its view, because the other members would never find it silent.
 //! - The node removes a replica that has ended at once, and acknowledges that removal itself.
-//! - While a replica is busy, the node asks in its place. That keeps the node from falling silent,
-//!   and gives the replica no lease.
+//! - While a replica is busy, the node sends lease requests on its behalf. That keeps the node from falling
+//!   silent, and gives the replica no lease.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +22,10 @@ use crate::{
     Change, LeaseRequest, LeaseTerms, Member, Nonce, Role, View, ViewServerRequest, ViewUpdate,
 };
 
-/// The nonce of the node's own requests. No holder reaches it, so their grants extend no replica's
-/// lease.
+/// The nonce of the node's own requests. No holder uses it, so their grants extend no replica's lease.
 const OWN_NONCE: Nonce = Nonce(u64::MAX);
 
-/// The part of a node that stands between its replicas and its view server.
+/// The component of a node that mediates between its replicas and its view server.
 #[derive(Debug)]
 pub struct SharedLease {
     node: NodeId,
@@ -35,7 +34,7 @@ pub struct SharedLease {
     replicas: BTreeMap<String, Liveness>,
     views: BTreeMap<String, View>,
     as_of: LogIndex,
-    /// The holder that has last asked for each replica.
+    /// The id of the holder that sent each replica's latest request.
     holders: BTreeMap<String, u64>,
     /// The members that are not silent, and since when.
     present_since: BTreeMap<NodeId, Time>,
@@ -95,7 +94,7 @@ impl SharedLease {
         request
     }
 
-    /// Lowers `seen` to what every replica has adopted.
+    /// Lowers `seen` to the latest index that every replica with a lease has adopted.
     fn seen_by_all(&self, now: Time, seen: LogIndex) -> LogIndex {
         // A replica without a lease can be left out, because its next lease comes with views that
         // are at least as new as those acknowledged here.
@@ -165,8 +164,9 @@ impl SharedLease {
         requests
     }
 
-    /// Whether a view waits for a replica that has ended. The node asks for no other reason, because
-    /// the other members remove such a replica only once the node is silent.
+    /// Whether a view waits for this node to acknowledge the removal of a replica that has ended. The node
+    /// sends a request of its own only then: each request keeps it from falling silent, and the other members
+    /// remove an ended replica only once its node is silent.
     fn is_awaited(&self) -> bool {
         let has_ended = |name: &String| self.replicas.get(name).is_some_and(|it| it.has_ended);
         let mut views = self.views.iter();
@@ -182,8 +182,9 @@ impl SharedLease {
         changes.map(ViewServerRequest::Change).collect()
     }
 
-    /// Removes a replica if another member can carry on. Before the replica's lease would have
-    /// expired, two must remain, so that stopping all nodes does not leave the data on one disk.
+    /// Returns the change that removes a replica, if another member can take over. Until the replica's long
+    /// lease would have expired, two such members must remain, so that stopping all nodes does not leave the
+    /// data on one disk.
     fn removal(&self, now: Time, name: &str, replica: &Liveness) -> Option<Change> {
         let view = self.views.get(name)?;
         let mut members = view.members.clone();

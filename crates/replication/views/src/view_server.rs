@@ -26,8 +26,8 @@ pub enum ViewServerRequest {
     Change(Change),
     /// Removes the view of a system that has been deleted. Its name must never be used again.
     Remove(String),
-    /// Like `Remove`, but the group also refuses to create the view again, which a node asks for
-    /// that has missed the deletion. It needs level 15.
+    /// Like `Remove`, but the group also refuses to create the view again. A node that has missed the
+    /// deletion would otherwise recreate it. It needs level 15.
     Retire(String),
 }
 
@@ -83,7 +83,7 @@ struct LeaderState {
     /// The lease requests that are waiting for this node's leadership to be confirmed, keyed by the
     /// id of their read barrier.
     asked: BTreeMap<RequestId, (NodeId, LeaseRequest)>,
-    /// The holders that are reached through a link.
+    /// The lease holders that are workers, and so are reached through a link.
     workers: BTreeSet<NodeId>,
     /// The nodes that must stop serving a view, keyed by view name and node id.
     leaving: BTreeMap<(String, NodeId), Leaving>,
@@ -413,7 +413,8 @@ impl Service for ViewServer {
 }
 
 impl RaftService for ViewServer {
-    /// If this node still leads, the new server waits for the old one's leases as any new leader does.
+    /// Restarting is safe: if this node still leads, the new server waits for the old one's leases to expire,
+    /// as any new leader does.
     fn restarted(&self, seed: u64) -> Option<Self> {
         Some(Self::new(self.node, self.terms, RequestId::first(seed)))
     }
