@@ -33,15 +33,16 @@ pub struct Change {
 }
 
 impl Change {
-    /// Checks that a node may propose a change of its roster, which its groups have taken up this far. `heard` has
-    /// the node itself, and the members that it hears.
+    /// Checks that a node may propose this change. `convergence` says how far the node's groups have applied
+    /// its current roster. `heard` holds the node itself, and the members that it hears.
     pub fn may_begin(
         &self,
         roster: &Roster,
         convergence: Convergence,
         heard: &BTreeSet<NodeId>,
     ) -> Result<(), NotChanged> {
-        // A pending change may wait for a member that never returns.
+        // Removing only unreachable members is allowed during another change, which may be stuck waiting for
+        // them.
         let removes_silent = matches!(&self.edit,
             Edit::Merge { joining, leaving } if joining.is_empty() && leaving.is_disjoint(heard));
         if convergence == Convergence::Unsettled && !removes_silent {
@@ -107,14 +108,14 @@ impl Edit {
 pub struct Departure {
     /// The nodes that leave.
     pub leaving: BTreeSet<NodeId>,
-    /// Those of them that do not run.
+    /// The leaving nodes that are down.
     pub down: BTreeSet<NodeId>,
     /// The running nodes that stay.
     pub staying: BTreeSet<NodeId>,
 }
 
 impl Departure {
-    /// Whether data with replicas on `holders` would lose one, and keep none that runs.
+    /// Whether data with replicas on `holders` would lose a replica, and keep none on a running node.
     pub fn takes_last_of(&self, holders: impl IntoIterator<Item = NodeId>) -> bool {
         let holders = BTreeSet::from_iter(holders);
         !holders.is_disjoint(&self.leaving) && holders.is_disjoint(&self.staying)
@@ -278,7 +279,8 @@ impl SystemState {
             change.apply(at, &mut members, &mut table).map_err(NotChanged::Refused)?;
             Some(members).filter(is_valid).ok_or(NotChanged::InvalidMembership)?
         } else {
-            // A survivor's log may end before the survivor's own promotion.
+            // Disaster recovery skips the check against the workers: a survivor's log may end before its own
+            // promotion, so the table may still list it as a worker.
             let is_recovery = from.is_none() && matches!(edit, Edit::Replace(_));
             let members = edited(before.clone(), edit).ok_or(NotChanged::InvalidMembership)?;
             if !is_recovery {
@@ -547,7 +549,8 @@ mod tests {
         assert_eq!(registry.roster(), None);
     }
 
-    /// A record that was created and deleted has its first version again.
+    /// After a record is created and deleted, its expected version is 0 again, so a retried creation would
+    /// pass the version check.
     #[test]
     fn a_retried_creation_does_not_bring_a_deleted_record_back() {
         let mut registry = SystemState::default();

@@ -30,7 +30,7 @@ pub struct GroupProgress {
 }
 
 impl Goal {
-    /// The stage that must be within reach before the change is logged.
+    /// The stage that must be reachable with the running nodes before the change is logged.
     pub fn reachable_stage(self) -> Convergence {
         match self {
             Self::InForce => Convergence::Settled,

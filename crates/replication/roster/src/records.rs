@@ -17,10 +17,10 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 const EDITS_MAX: usize = 64;
 const SECTION_BYTES_MAX: usize = 2 << 20;
 const BYTES_MAX: usize = 8 << 20;
-/// What a record counts besides its key and its value.
+/// The bytes that each record counts against the limits, besides its key and its value.
 const OVERHEAD_BYTES: usize = 16;
 
-/// A kind of record. Sections from 128 on stay on the voters and learners.
+/// A kind of record. Sections from 128 on are not sent to workers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Section(pub u8);
 
@@ -230,7 +230,7 @@ impl Records {
         self.filtered(Section::is_shared)
     }
 
-    /// Returns what a worker's copy at version `since` lacks.
+    /// Returns the changes that a worker's copy at version `since` lacks.
     pub fn since(&self, since: u64) -> RecordsUpdate {
         let changes = self.filtered(|it| it.is_shared() && self.section_version(it) > since);
         RecordsUpdate { since, changes }

@@ -96,10 +96,10 @@ pub struct Registrar {
     catch_up: CatchUp,
 }
 
-/// Finds out when the replica has applied all that was acknowledged before its start.
+/// Tracks whether the replica has applied every change that was acknowledged before its start.
 #[derive(Debug, Default)]
 struct CatchUp {
-    /// The id of every read barrier with that purpose.
+    /// The id of the read barrier that finds this out. Retries reuse it.
     barrier: Option<RequestId>,
     /// When to repeat the barrier, while records wait for it.
     again_at: Option<Time>,

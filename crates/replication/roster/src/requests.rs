@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::{MalformedRecord, NotChanged, RecordEdit, Records};
 
-/// How often [`update`] tries.
+/// The maximum number of attempts of [`update`].
 const ATTEMPTS: usize = 16;
 
 /// Why records were not changed.
@@ -65,12 +65,12 @@ impl std::fmt::Debug for Issued {
     }
 }
 
-/// What a service asks of its node, and a worker of a voter.
+/// A request from a service to its node, or from a worker to a voter.
 #[derive(Debug)]
 pub enum Request {
     /// Edits to apply together.
     Commit(Vec<RecordEdit>),
-    /// A name, and a lifetime in seconds.
+    /// Issues a certificate for the user with this name, with a lifetime in seconds.
     IssueUser(String, u64),
 }
 

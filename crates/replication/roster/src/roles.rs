@@ -114,7 +114,7 @@ impl Promotion {
 }
 
 impl Placement {
-    /// Says why the system group would refuse a change of roles, if it would.
+    /// Checks whether the system group would accept a change of roles, without making it.
     pub fn check(&self, change: RoleChange) -> Result<(), &'static str> {
         change.apply(LogIndex(0), &mut self.roster.members.clone(), &mut Table::clone(&self.table))
     }
@@ -131,8 +131,8 @@ impl Placement {
 }
 
 impl Roster {
-    /// Whether a member that knows this roster accepts its release by a node that knows `theirs`.
-    /// The member may have been promoted since an older roster.
+    /// Whether a member that knows this roster accepts its release by a node that knows `theirs`. A release
+    /// based on an older roster is ignored, because the member may have been promoted since.
     pub fn accepts_release(&self, theirs: &Self) -> bool {
         theirs.version >= self.version
     }

@@ -28,7 +28,7 @@ pub enum TableEdit {
     RegisterMember {
         /// The member.
         node: NodeId,
-        /// What it says about itself.
+        /// The details that it reports about itself.
         registration: Box<Registration>,
         /// The groups that it hosts.
         groups: BTreeMap<GroupId, GroupRow>,

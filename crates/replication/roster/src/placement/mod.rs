@@ -6,7 +6,7 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | here | the table, and questions about it |
+//! | here | the table, and queries on it |
 //! | `edit` | the changes that the system group applies |
 //! | `update` | the part of the table that a worker lacks |
 
@@ -25,7 +25,7 @@ use crate::roles::Promotion;
 pub use edit::{NODES_MAX, REMOVED, TableEdit};
 pub use update::TableUpdate;
 
-/// What a node holds.
+/// A node's role, which decides what Raft state it holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -49,7 +49,7 @@ impl Role {
     }
 }
 
-/// What a node says about itself.
+/// The details that a node reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Registration {
     /// Identifies the node's data directory.
@@ -82,9 +82,10 @@ impl Registration {
 /// A node's row.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeRow {
-    /// What the node says about itself.
+    /// The details that the node reports about itself.
     pub registration: Registration,
-    /// Whether the node is a worker while it is not in the roster. It has been one, or was demoted.
+    /// Whether the node counts as a worker while it is not in the roster. It is set once the node has
+    /// registered as a worker, or was demoted.
     pub may_work: bool,
     /// Whether services must move their data and work to other nodes.
     pub is_draining: bool,
@@ -117,7 +118,7 @@ pub struct GroupRow {
     pub replicas: Replicas,
 }
 
-/// The record of a removed node, which keeps its data directory from registering again.
+/// The tombstone of a removed node, which keeps its data directory from registering again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Removal {
     incarnation: Incarnation,
@@ -138,7 +139,7 @@ pub struct Table {
     /// The promotion that is under way.
     pub promotion: Option<Promotion>,
     removed: BTreeMap<NodeId, Removal>,
-    /// The newest removal that `removed` has dropped to stay small.
+    /// The index of the newest tombstone that was dropped from `removed` to bound its size.
     forgotten: LogIndex,
 }
 

@@ -14,7 +14,7 @@ pub struct TableUpdate {
 }
 
 impl Table {
-    /// Returns what a copy at version `since` lacks.
+    /// Returns the changes that a copy at version `since` lacks.
     pub fn since(&self, since: LogIndex) -> TableUpdate {
         let since = if since < self.forgotten { LogIndex(0) } else { since };
         let nodes = self.nodes.iter().filter(|(_, row)| row.changed > since);
@@ -52,7 +52,8 @@ impl Table {
             for (id, removal) in self.removed.iter().filter(|(_, it)| it.at >= changes.forgotten) {
                 changes.removed.entry(*id).or_insert(*removal);
             }
-            // The table may have forgotten only some of the nodes that one entry has removed.
+            // If one entry removed several nodes, the sender may have dropped only some of their tombstones,
+            // so drop the same ones here.
             changes.forget_oldest_removals();
         }
         Some(changes)

@@ -1,4 +1,4 @@
-//! Makes a user what a file declares.
+//! Updates a user to match its declaration in a file.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ impl User {
             }
             let kept = old.filter(|it| it.secret_key == *secret).cloned();
             self.add_access_key(kept.unwrap_or_else(|| Credential {
-                // A new id ends the logins with the old secret.
+                // Derive a new credential id, which ends the logins that used the old secret.
                 id: digest(format!("{id} {}", old.map_or("", |it| &it.id)).as_bytes())[..16].into(),
                 access_key: id.clone(),
                 secret_key: secret.clone(),

@@ -15,7 +15,7 @@ pub const MEMBERS: &str = "members";
 /// The grant to read metrics, and the dashboard without the services' data.
 pub const STATUS: &str = "status";
 
-/// Stands for a grant in a refusal that none would prevent.
+/// The placeholder for the missing grant in a refusal that no grant would have prevented.
 pub const NO_GRANT: &str = "none";
 
 const SCOPE_BYTES_MAX: usize = 256;
@@ -44,8 +44,8 @@ impl Mode {
     }
 }
 
-/// A permission, written `NAME` or `NAME:SCOPE`. A name can start with a [`Mode`], so whatever looks
-/// for a service's plain name finds only full grants.
+/// A permission, written `NAME` or `NAME:SCOPE`. A name can start with a [`Mode`], so a lookup of a service's
+/// plain name finds only full grants.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Grant {
@@ -55,7 +55,7 @@ pub struct Grant {
     pub scope: Option<String>,
 }
 
-/// Says what is wrong with a scope, if anything.
+/// Validates a scope.
 type ScopeCheck = fn(&str) -> Result<(), String>;
 
 /// A grant that a cluster can enforce.

@@ -19,7 +19,7 @@ impl User {
         if named.len() == 1 { named.first().copied() } else { None }
     }
 
-    /// Refuses a change from `old` after which such a login reaches another instance.
+    /// Refuses a change from `old` after which a login that names no instance would reach a different one.
     pub fn check_logins_stay(&self, old: &Self) -> Result<(), String> {
         let grants = old.grants.iter().chain(&self.grants);
         for (service, _) in grants.filter_map(|it| it.service().split_once('@')) {

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-/// How long a confirmation lasts, from the moment at which the node has asked for it.
+/// How long a confirmation from the voters is valid, counted from the moment at which the node requested it.
 pub const LEASE: Duration = Duration::from_secs(2);
-/// How long a node may serve a user after it has last confirmed that user, with a chain's lease.
+/// The longest time for which a node may serve a user after the last confirmation. It adds a chain's lease to
+/// [`LEASE`].
 pub const ACCESS_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
 
-/// What the voters say about a node's users.
+/// The result of comparing a node's copy of the users with the voters' copies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// They are the newest.
+    /// The node's copy is up to date.
     Current,
-    /// Too few voters have answered, and none has newer ones.
+    /// Too few voters have answered, and none has a newer copy.
     Isolated,
-    /// A voter has newer ones.
+    /// A voter has a newer copy.
     Behind,
 }

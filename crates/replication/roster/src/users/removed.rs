@@ -1,11 +1,12 @@
-//! The names of removed users. Files, jobs, ACLs and policies know a user only by name, so a new user
-//! with such a name would get all that the removed one has left.
+//! The names of removed users. Files, jobs, ACLs and policies know a user only by name, so a new user with
+//! such a name would inherit the removed user's data and permissions.
 //!
 //! Each name is a record without a value. They need cluster level 15.
 
 use crate::{RecordEdit, Records, Section};
 
-/// This many names fill half of a section. A removal must never fail for lack of room.
+/// This many names fill half of a section. The limit exists because a removal must never fail for lack of
+/// room.
 const NAMES_MAX: usize = 20_000;
 
 /// The edits that remember a name. At the limit, the oldest one is forgotten.

@@ -14,20 +14,21 @@ const CLAIM_BYTES_MAX: usize = 512;
 /// Every token of an issuer for this cluster has the same values in these claims.
 const COMMON_CLAIMS: [&str; 3] = ["iss", "aud", "email_verified"];
 
-/// What a user's record says about sessions. It needs cluster level 15.
+/// The part of a user's record that governs sessions. It needs cluster level 15.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionRules {
-    /// A session is valid only with the number that it was issued with.
+    /// The number of times that the user was logged out. A session is valid only while this equals the number
+    /// in its token.
     pub logouts: u32,
-    /// The issuers' tokens that give a session of this user.
+    /// The rules under which an OpenID issuer's token is exchanged for a session of this user.
     pub trust: Vec<TrustRule>,
 }
 
-/// Accepts an issuer's tokens that have all of some claims.
+/// Accepts an issuer's tokens that match all of the listed claims.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TrustRule {
-    /// It is random, so adding a removed rule again revives no session.
+    /// The rule's id. It is random, so adding a removed rule again revives no session.
     pub id: String,
     /// The issuer's name in the cluster.
     pub issuer: String,
@@ -83,10 +84,10 @@ impl SessionRules {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SessionClaims {
-    /// Tells it from all other sessions. It is also the id of its access key.
+    /// The session's unique id. It is also the id of its access key.
     #[serde(rename = "jti")]
     pub id: String,
-    /// Who has asked for it: an issuer's subject, or the name that the caller has chosen.
+    /// Who requested the session: an issuer's subject, or the name that the caller has chosen.
     #[serde(rename = "sub")]
     pub subject: String,
     /// When it ends.
@@ -108,7 +109,7 @@ pub struct SessionClaims {
 }
 
 impl SessionClaims {
-    /// Says why a user's record has ended this session, if it has. The time is not checked.
+    /// Checks that the user's record has not revoked this session. Expiry is not checked.
     pub(super) fn check(&self, user: &User) -> Result<(), &'static str> {
         let credentials = user.all_credentials().map(|it| &it.id);
         let mut parents = credentials.chain(user.sessions.trust.iter().map(|it| &it.id));
@@ -125,7 +126,7 @@ impl SessionClaims {
     }
 }
 
-/// A session whose signature is right.
+/// A session whose signature has been verified.
 #[derive(PartialEq, Eq)]
 pub struct Session {
     /// What its token says.
@@ -137,7 +138,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Joins the parts.
+    /// Builds a session from a verified token and its secret.
     pub fn new(claims: SessionClaims, token: &str, secret: &str) -> Self {
         let (id, access_key) = (claims.id.clone(), claims.id.clone());
         let credential =

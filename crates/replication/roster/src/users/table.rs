@@ -18,7 +18,7 @@ pub struct Users {
     pub session_key: Option<String>,
 }
 
-/// A user who has shown a valid credential.
+/// A user who has presented a valid credential.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Login {
     /// The user's record at that moment.
@@ -34,7 +34,7 @@ enum Proof {
 }
 
 impl Login {
-    /// The credential that the user has shown.
+    /// The credential that the user has presented.
     pub fn credential(&self) -> &Credential {
         match &self.proof {
             Proof::Stored(position) => self
@@ -55,7 +55,8 @@ impl Login {
     }
 }
 
-/// A credential from a file has only some of the proofs, and leaves the others empty.
+/// Indexes a login by a token digest, certificate digest or access key. An empty one is skipped, because a
+/// credential from a file has only some of the three.
 fn index(logins: &mut BTreeMap<String, Login>, proof: &str, login: &Login) {
     if !proof.is_empty() {
         logins.insert(proof.into(), login.clone());
@@ -113,7 +114,7 @@ impl Users {
         self.by_token(token).filter(|login| login.user.name == name)
     }
 
-    /// The owner of a certificate in DER, whose key the client has proved to have.
+    /// The owner of a certificate in DER, whose private key the client has proved to possess.
     pub fn by_certificate(&self, der: &[u8]) -> Option<Login> {
         self.by_certificate.get(&digest(der)).cloned()
     }
@@ -123,14 +124,14 @@ impl Users {
         self.by_access_key.get(access_key).cloned()
     }
 
-    /// A login that has been proved earlier, if its credential is still valid.
+    /// Looks up an earlier login by its credential's id, if that credential is still valid.
     pub fn by_credential(&self, name: &str, id: &str) -> Option<Login> {
         let user = self.by_name(name)?.clone();
         let position = user.all_credentials().position(|credential| credential.id == id)?;
         Some(Login { user, proof: Proof::Stored(position) })
     }
 
-    /// The login of a session, or why it has ended. The caller must still check its time and its secret.
+    /// The login of a session, or why it has ended. The caller must still check its expiry and its secret.
     pub fn by_session(&self, session: Arc<Session>) -> Result<Login, &'static str> {
         let user =
             self.by_name(&session.claims.user).ok_or("the session's user has been removed")?;
@@ -138,7 +139,8 @@ impl Users {
         Ok(Login { user: user.clone(), proof: Proof::Session(session) })
     }
 
-    /// An earlier login with the user's present record, if that has not ended its credential.
+    /// Revalidates an earlier login against the user's current record. Returns `None` if its credential has
+    /// been revoked.
     pub fn again(&self, login: &Login) -> Option<Login> {
         match &login.proof {
             Proof::Stored(_) => self.by_credential(&login.user.name, &login.credential().id),

@@ -34,15 +34,15 @@ pub struct User {
     /// Further credentials that have only an access key. Rotations leave them alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub access_keys: Vec<Credential>,
-    /// Who gets sessions of this user, and which have ended.
+    /// The rules for issuing and revoking this user's sessions.
     #[serde(default, skip_serializing_if = "SessionRules::is_empty")]
     pub sessions: SessionRules,
 }
 
-/// The proofs of a user's name that were issued together.
+/// A token, a certificate and an access key that were issued together.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
-    /// Tells the credential from all others. It is no secret.
+    /// The credential's unique id. It is not secret.
     pub id: String,
     /// The [`digest`] of the token.
     pub token_sha256: String,
@@ -57,17 +57,17 @@ pub struct Credential {
     pub access_key: String,
     /// The secret half. It is stored, because checking a signature needs it.
     pub secret_key: String,
-    /// Further valid certificates: those that a renewal has not yet seen stored, and then those that
-    /// it has replaced, oldest first. Older builds ignore them.
+    /// Further valid certificates. First come new ones that the client has not confirmed storing, and then
+    /// those that a renewal has replaced, oldest first. Older builds ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_certificates: Vec<Certificate>,
-    /// Whether a rotation has issued it, and has not yet seen it stored.
+    /// Whether a rotation has issued the credential, and the client has not confirmed storing it yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unconfirmed: bool,
     /// The lifetime of its latest certificate, which the next one keeps. It needs cluster level 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_days: Option<u64>,
-    /// When all its proofs end, if they do. It needs cluster level 15.
+    /// When the token, the certificate and the access key all expire, if they do. It needs cluster level 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<End>,
 }
@@ -102,8 +102,8 @@ pub struct Certificate {
 }
 
 impl Credential {
-    /// Begins a renewal: the certificate becomes valid beside those that have not expired. If
-    /// there are too many, those that nobody has stored end first.
+    /// Begins a renewal: the certificate becomes valid beside those that have not expired. If there are too
+    /// many, the unconfirmed ones are dropped first.
     pub fn offer(&mut self, new: Certificate, now_s: u64) {
         let others = &mut self.other_certificates;
         others.retain(|it| it.expires_unix_s >= now_s);
@@ -212,7 +212,7 @@ impl User {
         self
     }
 
-    /// The expiry of the credential that the user has.
+    /// The expiry of the user's newest confirmed credential.
     pub fn end(&self) -> Option<End> {
         self.newest_confirmed()?.end
     }
@@ -226,7 +226,7 @@ impl User {
         Ok(())
     }
 
-    /// Ends a further access key.
+    /// Revokes a further access key.
     pub fn remove_access_key(&mut self, id: &str) -> Result<(), String> {
         let at = self.access_keys.iter().position(|key| key.access_key == id);
         let missing = || {
@@ -266,8 +266,8 @@ impl User {
         Ok(())
     }
 
-    /// Begins a rotation. The new credential is valid, but ends no other before it is confirmed.
-    /// `is_held` accepts the credentials that the client is known to have.
+    /// Begins a rotation. The new credential is valid, but revokes no other before it is confirmed. `is_held`
+    /// accepts the credentials that the client is known to have.
     pub fn offer(&mut self, new: Credential, is_held: impl Fn(&Credential) -> bool) {
         let is_lost = |it: &Credential| it.is_unconfirmed && !is_held(it);
         if self.credentials.iter().filter(|it| is_lost(it)).count() >= UNCONFIRMED_MAX
@@ -329,7 +329,7 @@ impl User {
         }
     }
 
-    /// The lifetime of the certificate that the user has, if it is known.
+    /// The lifetime of the user's newest confirmed certificate, if it is known.
     pub fn lifetime_days(&self) -> Option<u64> {
         self.newest_confirmed()?.lifetime_days
     }
