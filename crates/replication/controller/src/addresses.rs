@@ -1,4 +1,5 @@
-//! A node is its id and its key. Its address and its names are data, which the node itself changes.
+//! Records a node's new address or host names. A node is identified by its id and its key, so it can change
+//! both its address and its names by itself.
 
 use quorate_contracts::NodeId;
 use quorate_roster::{Change, Edit, Member};
@@ -7,10 +8,12 @@ use crate::Refusal::{NotYet, Refused};
 use crate::joining::{Applicant, Enrolled};
 use crate::{Refusal, RunId, Survey};
 
-/// Returns the next change that records what a node says about itself, or `None` once all is
-/// recorded. `run` is the run that says it, and `moved` gives a member another address.
+/// Returns the next change that records the address and names in `claim`, or `None` once they are recorded.
+/// `run` identifies the process that sent the claim. `moved` returns a member's roster entry with a new
+/// address.
 ///
-/// The roster follows only a change of the node's own claim, so an operator's `node move` stays.
+/// The roster is updated only when the node's own claim changes, so an address that an operator has set with
+/// `node move` is not overwritten.
 pub fn next_change(
     survey: Survey<'_>,
     node: NodeId,
@@ -29,13 +32,15 @@ pub fn next_change(
     if let Some((other, _)) = others.find(|(_, taken)| taken == address) {
         return Err(Refused(format!("node {} has the address {address}", other.0)));
     }
-    // A copy of a member's directory lacks the entries that the member has acknowledged since.
+    // Refuse a second process with the same id. It runs on a copy of the data directory, which lacks the
+    // entries that the original has acknowledged since the copy was made.
     if survey.reports.get(&node).is_some_and(|report| report.run != run) {
         let listed = &enrolled.applicant.address;
         let cause = format!("node {} runs at {listed}, so this is a copy of it", node.0);
         return Err(Refused(cause));
     }
-    // The roster comes first. Otherwise an interruption would leave nothing to show that it is due.
+    // Update the roster before the node's record. In the other order, the record would match the claim after
+    // an interruption, and the roster would never be updated.
     let member = view.placement.roster.members.get(&node);
     let has_moved = enrolled.applicant.address != *address;
     if let Some(member) = member.filter(|member| has_moved && member.address != *address) {

@@ -13,25 +13,25 @@ use crate::replacer::{Replacer, has_vacancy};
 use crate::restarts::Pacer;
 use crate::{Policy, RunId, Survey, View, hosts, levels, skips};
 
-/// A change to propose.
+/// A change for the leader to propose.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// The change. It is refused if what it was derived from has changed.
+    /// The change. It is refused if the state that it was derived from has changed.
     pub change: Change,
-    /// What it does, for the log.
+    /// A description for the log.
     pub summary: String,
 }
 
-/// What the leader does next. Any step may fail or be lost; it is decided again.
+/// The leader's next action. A step that fails or is lost is derived again in a later round.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Proposes a change.
     Propose(Decision),
-    /// Tells a node to end this run and to start again. If it refuses, see `restarts::stop`.
+    /// Tells a node to restart. If it refuses, see `restarts::stop`.
     Restart {
         /// The node.
         node: NodeId,
-        /// The run.
+        /// The run of the node's process that must end.
         run: RunId,
     },
 }
@@ -45,12 +45,13 @@ pub struct Controller {
     build_level: u32,
     replacer: Replacer,
     pacer: Pacer,
-    /// The last state that needed nothing, so that an idle cluster reads no records.
+    /// The last versions for which there was no work. While they are current, an idle cluster decodes no
+    /// records.
     settled: Option<Versions>,
 }
 
 impl Controller {
-    /// Creates the controller of a build.
+    /// Creates a controller. `build_level` is the newest feature level that this build supports.
     pub fn new(build_level: u32) -> Self {
         Self { build_level, replacer: Replacer::default(), pacer: Pacer::default(), settled: None }
     }
@@ -89,7 +90,7 @@ impl Controller {
     /// Returns the steps that are due. Call it only on the system group's leader.
     pub fn next(&mut self, now: Time, policy: Policy, survey: Survey<'_>) -> Vec<Step> {
         let view = survey.view;
-        // A restarted node can win an election before it has replayed its log. Its table then lacks
+        // A restarted node can win an election before it has replayed its log. Its placement table then lacks
         // the workers, which would look removed.
         if !survey.has_converged(view.node) {
             return Vec::new();
@@ -120,17 +121,18 @@ impl Controller {
         decisions.into_iter().map(Step::Propose).chain(step).collect()
     }
 
-    /// Forgets the timers of a rolling restart. Call it while another node leads.
+    /// Resets the timers of a rolling restart. Call it while another node leads.
     pub fn follow(&mut self) {
         self.pacer = Pacer::default();
     }
 
-    /// Puts a worker at the end of the line of candidates, because its disk is too full.
+    /// Gives a worker the lowest priority among the candidates for promotion, because its disk is too full.
     pub fn pass_over(&mut self, now: Time, candidate: NodeId) {
         self.replacer.pass_over(now, candidate);
     }
 
-    /// A promotion restarts its worker, so only a dead voter is a reason for one during an operation.
+    /// Advances the promotion in progress, or begins one. A promotion restarts its worker, so during another
+    /// operation (`is_busy`) one begins only to replace a dead voter.
     fn change_roles(
         &mut self,
         now: Time,

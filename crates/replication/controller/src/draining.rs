@@ -1,4 +1,4 @@
-//! Decides when a draining node can go, and keeps Raft leadership away from it. The services move
+//! Decides when a draining node can be removed, and keeps Raft leadership away from it. The services move
 //! their own data and work.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Refusal;
 
-/// How many things of each kind are left, or `None` where that is not known at the moment.
+/// The number of remaining items of each kind, such as chunks, or `None` for a count that is currently
+/// unknown.
 pub type Counts = BTreeMap<String, Option<u64>>;
 
 /// What one voter knows about a node.
@@ -19,7 +20,7 @@ pub struct Holdings {
     pub is_up: bool,
     /// Whether the voter knows that it is draining.
     pub is_draining: bool,
-    /// What it holds.
+    /// The data and work that the node still holds.
     pub counts: Counts,
 }
 
@@ -51,7 +52,7 @@ impl DrainProgress {
         self.role == Role::Worker
     }
 
-    /// Lists what is left, as in `12 chunks, an unknown number of guests`.
+    /// Formats the remaining items, as in `chunks: 12, guests: not known`.
     pub fn left(&self) -> String {
         let words = |(what, count): (&String, &Option<u64>)| match count {
             Some(0) => None,
@@ -100,11 +101,12 @@ impl DrainProgress {
     }
 }
 
-/// The voter to which a draining leader hands a group. `followers` are the group's connected voters,
-/// with the ends of their logs. The leader still stands for election, because it may be the only
+/// Chooses the voter to which a draining leader transfers a group. `followers` are the group's connected
+/// voters, with their match indexes. The draining node still stands for election, because it may be the only
 /// voter that can win.
 ///
-/// The voters take turns, which `tried` records, because one with a full disk hands the group back.
+/// The choice rotates among the voters, because one with a full disk transfers the group back. `tried` holds
+/// the voters that have been chosen in the current rotation.
 pub fn successor(
     placement: &Placement,
     leader: NodeId,

@@ -9,33 +9,33 @@ use thiserror::Error;
 use crate::operation::Operation;
 use crate::{Impairment, Survey};
 
-/// With fewer voters, the others are no majority.
+/// With fewer voters than this, stopping one loses the quorum.
 const VOTERS_MIN: usize = 3;
 
-/// What the cluster would lose of a node.
+/// The way in which the cluster would lose a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// Its vote, for good. The node may be dead.
+    /// The node stops voting permanently. It may be dead already.
     Vote,
-    /// Its process, for a while.
+    /// The node's process is down temporarily, as in a restart.
     Process {
         /// Whether the operator accepts an outage of a cluster that has too few voters.
         allow_downtime: bool,
     },
 }
 
-/// A change of the members that a client asks for, by whatever verb or protocol.
+/// A membership change that a client has requested through any command or protocol.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberChange<'a> {
-    /// The members afterwards.
+    /// The members after the change.
     pub members: &'a List,
-    /// The stage that the groups must be able to reach with the nodes that run.
+    /// The stage that the groups must be able to reach with the running nodes.
     pub stage: Convergence,
-    /// The nodes that run and try to connect, but are not members yet.
+    /// The running nodes that try to connect, but are not members yet.
     pub applicants: &'a BTreeSet<NodeId>,
 }
 
-/// Why it is not safe.
+/// The reason why an operation is unsafe.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum Obstacle {
@@ -74,8 +74,8 @@ pub fn may_lose(survey: Survey<'_>, node: NodeId, loss: Loss) -> Result<(), Obst
     }
 }
 
-/// Checks that a change of the members can finish, and leaves a majority that is well. The survey
-/// must have asked the members. For their data, see [`departure`].
+/// Checks that a membership change can finish, and leaves a healthy majority. The survey must include the
+/// members' reports. For the check of their data, see [`departure`].
 pub fn may_change(survey: Survey<'_>, change: MemberChange<'_>) -> Result<(), Obstacle> {
     let roster = &survey.view.placement.roster;
     let old = roster.voters();
@@ -93,7 +93,8 @@ pub fn may_change(survey: Survey<'_>, change: MemberChange<'_>) -> Result<(), Ob
         _ => {}
     }
     let mut well = &well_nodes(survey) | change.applicants;
-    // A new address may be wrong. That is the operator's risk only while all voters are well.
+    // A new address may be wrong. While all voters are healthy, that is the operator's risk. Otherwise a
+    // voter whose address changes does not count towards the majority.
     let mut moving = &(&old & &new) & &well;
     moving.retain(|it| {
         !old.is_subset(&well) && roster.members[it].address != change.members[it].address
@@ -108,14 +109,14 @@ pub fn may_change(survey: Survey<'_>, change: MemberChange<'_>) -> Result<(), Ob
     keeps_majority(survey, &new, well)
 }
 
-/// What the services must check before these nodes leave the cluster.
+/// Describes the removal of these nodes, so that the services can check it for data loss.
 pub fn departure(survey: Survey<'_>, leaving: BTreeSet<NodeId>) -> Departure {
     let nodes = survey.view.placement.addresses().into_keys();
     let running = BTreeSet::from_iter(nodes.filter(|node| survey.is_up(*node)));
     Departure { down: &leaving - &running, staying: &running - &leaving, leaving }
 }
 
-/// Checks that the other voters would be a majority, if they were all well.
+/// Checks that the other voters would be a majority, if they were all healthy.
 pub(crate) fn check_voters(
     survey: Survey<'_>,
     node: NodeId,
@@ -148,11 +149,12 @@ fn keeps_majority(
     Ok(())
 }
 
-/// The pairs of staying voters that both answer, although the first does not hear the second.
+/// Finds partitions among the remaining voters: pairs that have both reported, where the first does not hear
+/// the second.
 fn cut_links(survey: Survey<'_>, staying: &BTreeSet<NodeId>) -> Vec<(NodeId, NodeId)> {
     let voters = survey.view.placement.roster.voters();
     let others = || survey.reports.iter().filter(|(id, _)| staying.contains(id));
-    // A build without a controller lists no member.
+    // A build that predates the controller reports no peers at all, which is not a partition.
     let listeners = others().filter(|(_, report)| !report.hears.is_disjoint(&voters));
     let mut cut = Vec::new();
     for (id, report) in listeners {
@@ -174,7 +176,8 @@ pub(crate) fn is_whole(survey: Survey<'_>, except: Option<NodeId>) -> Result<(),
         if let Some(impairment) = report.impairment {
             return Err(Obstacle::Impaired(node, impairment));
         }
-        // The last change of the records is the write by which a node shows that its disk works.
+        // An operation writes a record before each step. A node that has applied the latest write has shown
+        // that its disk works.
         let is_member = placement.roster.members.contains_key(&node);
         if report.records < survey.view.records.version()
             || is_member && !survey.has_converged(node)

@@ -1,5 +1,6 @@
-//! Each voter keeps an administrator for its host, with a folder in the node's directory. Whoever
-//! can read that directory has the authority's keys anyway, and so no host is the only way in.
+//! Each voter keeps an administrator user for its host, with the credentials in a folder of its data
+//! directory. So an operator can manage the cluster from any voter's host. That grants nothing new: anyone
+//! who can read the directory already has the certificate authority's keys.
 
 use quorate_roster::users::{ADMIN, Credential, User, host_user_name};
 use quorate_roster::{Change, Edit, MalformedRecord, RecordEdit, Records, Role, Section};
@@ -9,15 +10,15 @@ use crate::stored::{put, read, users};
 
 /// How long a host's certificate lasts. It is renewed after half of that time.
 pub const LIFETIME_S: u64 = 90 * 86_400;
-/// The number of users that one entry removes.
+/// The maximum number of users that one log entry removes.
 const REMOVALS_MAX: usize = 32;
 
 fn own_user(view: View<'_>) -> Result<Option<User>, MalformedRecord> {
     read(view.records, Section::USERS, &host_user_name(view.node))
 }
 
-/// Whether the viewing node must issue a credential. `held` is the id of the one in its folder, and
-/// `issuer` the CA that signs.
+/// Whether this node must issue a credential. `held` is the id of the one in its folder, and `issuer` the CA
+/// that signs.
 pub fn needs_credential(view: View<'_>, held: Option<&str>, issuer: &str) -> bool {
     let is_fresh = |credential: &Credential| {
         let left_s = credential.expires_unix_s.saturating_sub(view.unix_s);
@@ -30,9 +31,9 @@ pub fn needs_credential(view: View<'_>, held: Option<&str>, issuer: &str) -> boo
             .is_ok_and(|user| !user.is_some_and(|it| it.credentials.iter().any(is_fresh)))
 }
 
-/// The change that makes a new credential valid. The one in the folder stays valid, since the node
-/// may stop before it has written the new one. `number` is for a user that does not exist yet.
-/// Call it only if [`needs_credential`] agrees, which it does not for a malformed record.
+/// The change that makes a new credential valid. The one in the folder stays valid, since the node may stop
+/// before it has written the new one. `number` is for a user that does not exist yet. Call it only if
+/// [`needs_credential`] returns true. That rules out a malformed record, which this change would overwrite.
 pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, number: u32) -> Change {
     let name = host_user_name(view.node);
     let grants = [ADMIN.into()].into();
@@ -48,8 +49,8 @@ pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, numbe
     view.store(put(view.records, Section::USERS, &user.name, &user))
 }
 
-/// The edits that end the hosts' credentials from other CAs than `issuer`, with their tokens and S3
-/// keys. A host that has no other credential gets a new user when it next runs.
+/// The edits that revoke the hosts' credentials from other CAs than `issuer`, with their tokens and S3 keys.
+/// A host that has no other credential gets a new user when it next runs.
 pub fn revoke_other_issuers(records: &Records, issuer: &str) -> Vec<RecordEdit> {
     let is_current = |credential: &Credential| credential.issuer == issuer;
     let is_affected =

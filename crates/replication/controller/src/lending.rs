@@ -1,12 +1,12 @@
 //! Lends the memory that a service does not use to the others.
 //!
-//! One record holds each service's *claim*: its data and room to grow. The leader of a service
-//! changes only its own claim, and only if the record has not changed meanwhile. So two leaders
-//! cannot claim the same bytes. Every node derives the same *grants* from the record:
+//! One record holds each service's *claim*: the memory for its data, plus headroom. The leader of a service
+//! changes only its own claim, and only if the record has not changed meanwhile. So two leaders cannot claim
+//! the same bytes. Every node derives the same *grants* from the record:
 //!
 //! 1. A service gets its claim, and at least its floor.
-//! 2. What nobody has claimed fills the grants up to the services' shares. So until one service
-//!    claims more than its share, each has exactly its share.
+//! 2. Unclaimed memory fills the grants up to the services' shares. So until one service claims more than its
+//!    share, each has exactly its share.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,12 @@ use crate::stored;
 
 pub(crate) const RECORD: &str = "claims";
 
-/// What a service may get on the smallest voter, in bytes.
+/// A service's memory limits on the smallest voter, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// What no other service can take.
+    /// The guaranteed minimum, which is never lent to another service.
     pub floor: u64,
-    /// What the service has while nothing is lent. The pool is the sum of the shares.
+    /// The service's memory while nothing is lent. The pool is the sum of the shares.
     pub share: u64,
     /// The most that it may claim. It is at least the share.
     pub most: u64,
@@ -32,14 +32,14 @@ pub struct Terms {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Pool(pub BTreeMap<String, Terms>);
 
-/// What a service's leader asks for.
+/// The memory that a service's leader requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LoanRequest {
-    /// The memory for its data and its room to grow.
+    /// The memory for the service's data, plus headroom.
     pub bytes: u64,
-    /// The memory that a limit set by an operator would take.
+    /// The memory that the service would need to reach a limit that an operator has set.
     pub promised: u64,
-    /// Whether it holds anything.
+    /// Whether the service holds any data.
     pub is_used: bool,
 }
 
@@ -48,7 +48,8 @@ pub struct LoanRequest {
 #[serde(default)]
 pub struct Claim {
     bytes: u64,
-    /// Other services may use this up to their shares, but cannot borrow it.
+    /// The memory for a limit that an operator has set. Other services may use it up to their shares, but
+    /// cannot borrow it beyond them.
     promised: u64,
     /// Whether the service has held data since before its first claim, and so lends nothing.
     keeps_share: bool,
@@ -56,14 +57,14 @@ pub struct Claim {
     borrows: bool,
 }
 
-/// The record. A service without a claim has its share.
+/// The stored claims of all services. A service without a claim has its share.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Claims(BTreeMap<String, Claim>);
 
-/// What a service may use, in bytes.
+/// The memory that a service may use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Grant {
-    /// The memory at present.
+    /// The current limit.
     pub bytes: u64,
     /// The most that it could get while the other claims stay as they are.
     pub most: u64,
@@ -112,12 +113,12 @@ impl Pool {
         self.0.insert(name.into(), Terms { floor: bytes, share: 0, most: 0 });
     }
 
-    /// What no service has claimed or has been promised.
+    /// The memory that is neither claimed by a service nor promised to one.
     pub fn unclaimed(&self, claims: &Claims) -> u64 {
         self.left(|service| Some(self.taken(claims, service)))
     }
 
-    /// What a service has claimed or has been promised, and at least its floor.
+    /// The larger of a service's claimed and promised memory, and at least its floor.
     pub fn taken(&self, claims: &Claims, service: &str) -> u64 {
         self.held(claims, service).max(claims.0.get(service).map_or(0, |claim| claim.promised))
     }
@@ -131,7 +132,8 @@ impl Pool {
             || (claim.keeps_share && !request.is_used)
     }
 
-    /// Adapts a service's claim to its request. The claim moves in steps, and falls only if `may_fall`.
+    /// Adapts a service's claim to its request. Small differences are ignored, to limit writes. The claim
+    /// shrinks only if `may_fall`.
     pub fn claim(&self, claims: &mut Claims, service: &str, request: LoanRequest, may_fall: bool) {
         let Some(terms) = self.0.get(service) else { return };
         let wanted = request.bytes.min(self.most(claims, service)).max(terms.floor);
@@ -151,12 +153,12 @@ impl Pool {
         claims.0.insert(service.to_owned(), claim);
     }
 
-    /// What no other service can take from this one.
+    /// The memory of this service that no other service can take.
     fn held(&self, claims: &Claims, service: &str) -> u64 {
         let terms = self.0[service];
         let Some(claim) = claims.0.get(service) else { return terms.share.max(terms.floor) };
         let least = if claim.keeps_share { terms.share } else { terms.floor };
-        // The claim may come from larger hosts.
+        // The claim may have been made when the voters had more memory, so cap it.
         let most = self.left(|other| (other != service).then(|| self.0[other].floor));
         claim.bytes.min(most).max(least)
     }
@@ -169,7 +171,7 @@ impl Pool {
         self.left(held).min(unpromised.max(terms.share)).min(terms.most)
     }
 
-    /// What remains of the pool after each service has taken an amount.
+    /// The memory left in the pool after subtracting `taken` for each service.
     fn left(&self, taken: impl Fn(&str) -> Option<u64>) -> u64 {
         let all = self.0.values().map(|terms| terms.share).fold(0, u64::saturating_add);
         self.0.keys().filter_map(|service| taken(service)).fold(all, u64::saturating_sub)

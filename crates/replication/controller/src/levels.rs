@@ -1,6 +1,7 @@
-//! Raises the cluster's level once every member has a newer build, unless an operator holds it.
+//! Raises the cluster's feature level once every member has a newer build, unless an operator holds it.
 //!
-//! The level and the hold share one record, so a hold is either in time or tells the new level.
+//! The level and the hold share one record, so they cannot race: a hold either prevents the rise, or returns
+//! the level that has already risen.
 
 use quorate_contracts::NodeId;
 use quorate_roster::{Change, MalformedRecord, Records, Replicas, Section};
@@ -16,9 +17,9 @@ pub(crate) const KEY: &str = "level";
 /// The record of the level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Level {
-    /// The level that the cluster has at least.
+    /// A lower bound of the cluster's level.
     pub level: u32,
-    /// Whether it stays there until an operator finishes the upgrade.
+    /// Whether the level is pinned until an operator finishes the upgrade.
     pub is_held: bool,
 }
 
@@ -28,24 +29,25 @@ impl Level {
         Ok(read(records, Section::CONTROLLER, KEY)?.unwrap_or_default())
     }
 
-    /// The level as a node knows it. A malformed record holds it.
+    /// The level as a node knows it. If the record is malformed, the level counts as held.
     pub fn of(view: View<'_>) -> Self {
         let stored = Self::stored(view.records).unwrap_or(Self { level: 0, is_held: true });
         Self { level: stored.level.max(view.level), ..stored }
     }
 
-    /// The change that stores it.
+    /// The change that stores this level.
     pub fn store(self, view: View<'_>) -> Change {
         view.store(put(view.records, Section::CONTROLLER, KEY, &self))
     }
 }
 
-/// The level with a hold.
+/// Returns the record that pins the current level.
 pub fn hold(view: View<'_>) -> Level {
     Level { is_held: true, ..Level::of(view) }
 }
 
-/// The level without a hold. Refused while a node has an older build than another.
+/// Returns the record that finishes an upgrade and releases the hold. Refused while the nodes' builds have
+/// different levels.
 pub fn finish(survey: Survey<'_>) -> Result<Level, Refusal> {
     Level::stored(survey.view.records)?;
     let level = offered(survey)?;
@@ -70,7 +72,7 @@ pub(crate) fn raised(survey: Survey<'_>) -> Option<Level> {
     may_rise(survey.view, level).then_some(Level { level, is_held: false })
 }
 
-/// The level that all members understand, and the running workers that apply the entries of a chain.
+/// The highest level supported by all members, and by all running workers that hold a chain replica.
 fn offered(survey: Survey<'_>) -> Result<u32, Refusal> {
     let mut level = u32::MAX;
     for member in survey.view.placement.roster.members.keys() {

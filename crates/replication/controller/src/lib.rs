@@ -1,5 +1,6 @@
-//! Decides how a cluster is managed. The wanted state is in the system group: the roster, the
-//! placement table and the records. Nodes describe their actual state in [`Report`]s.
+//! Decides how a cluster is managed. The desired state is in the system group: the roster, the placement
+//! table and the records. Nodes describe their actual state in [`Report`]s, and the leader reconciles the
+//! two.
 //!
 //! ```text
 //!  a command ─request▶ any voter ──▶ system group ──▶ View ──▶ Controller, on the leader ──▶ Step
@@ -17,7 +18,7 @@
 //! | file | what it decides |
 //! | --- | --- |
 //! | `survey` | nothing: it holds the inputs |
-//! | `controller` | which nodes the leader asks, and its next steps |
+//! | `controller` | which nodes the leader polls for reports, and its next steps |
 //! | `guard` | whether it is safe to lose a node, or to change the members |
 //! | `operation`, `restarts` | demotions and rolling restarts |
 //! | `joining/` | which hosts may join, under which id and in which role |
@@ -25,8 +26,8 @@
 //! | `draining` | when a node is drained, and which voter takes over its leaderships |
 //! | `addresses` | a node's change of address or names |
 //! | `rotation` | when the former certificate authority can be retired |
-//! | `levels` | when the cluster takes up a new build's formats |
-//! | `lending` | how much of the pool of memory each service gets |
+//! | `levels` | when the cluster's feature level rises, which enables a new build's formats |
+//! | `lending` | how much of the shared memory pool each service gets |
 //! | `skips` | whether a Raft group may skip an entry that no replica can apply |
 //! | `hosts` | the administrator that each voter keeps for its host |
 //! | `backups/` | which voter takes a scheduled backup, and when |

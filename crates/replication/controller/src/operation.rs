@@ -1,6 +1,6 @@
-//! The one operation that lowers redundancy at a time, and the simplest of them: a demotion.
+//! Mutual exclusion for the operations that lower redundancy, and the simplest such operation: a demotion.
 //!
-//! An operation begins by replacing one record, so of two that begin together, one is refused.
+//! An operation begins with a compare-and-set on one record, so if two begin concurrently, one is refused.
 
 use quorate_contracts::NodeId;
 use quorate_roster::{Change, Edit, MalformedRecord, Role, RoleChange, Section};
@@ -14,12 +14,12 @@ use crate::{Refusal, Survey, View};
 
 pub(crate) const KEY: &str = "operation";
 
-/// The record of the present or the last operation.
+/// The record of the current or the last operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Operation {
     Restart(Restart),
-    /// It is over once the roster has another version, for whatever reason.
+    /// A demotion. It ends as soon as the roster's version differs from `roster`, for whatever reason.
     Demote {
         node: NodeId,
         roster: u64,
@@ -31,7 +31,7 @@ impl Operation {
         read(view.records, Section::CONTROLLER, KEY)
     }
 
-    /// The operation to carry on with. If its record is malformed, none proceeds and none begins.
+    /// The operation in progress. If its record is malformed, none proceeds and none begins.
     pub(crate) fn current(view: View<'_>) -> Option<Self> {
         Self::last(view).ok()?.filter(|operation| match operation {
             Self::Restart(restart) => restart.end.is_none() && restart.cluster == view.cluster,
@@ -39,7 +39,7 @@ impl Operation {
         })
     }
 
-    /// Refuses to begin this operation while another one is under way.
+    /// Returns the change that begins this operation. Fails while another operation is in progress.
     pub(crate) fn begin(&self, view: View<'_>) -> Result<Change, Refusal> {
         Self::last(view)?;
         match Self::current(view).filter(|current| current != self) {
@@ -60,9 +60,9 @@ impl Operation {
 /// The two changes that make a member a worker. If the second is lost, the leader makes it.
 #[derive(Clone, Debug)]
 pub struct Demotion {
-    /// Claims the turn.
+    /// Records the demotion as the current operation, which excludes all others.
     pub wish: Change,
-    /// Changes the roster. It may be proposed only once the request has been applied.
+    /// Changes the roster. It may be proposed only once the first change has been applied.
     pub change: Change,
 }
 

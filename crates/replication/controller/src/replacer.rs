@@ -1,4 +1,4 @@
-//! Decides when a worker replaces a dead voter or fills a vacancy, and takes each promotion to its end.
+//! Decides when a worker replaces a dead voter or fills a vacancy, and finishes or abandons each promotion.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +11,10 @@ use crate::levels::Level;
 use crate::stored::voters_setting;
 use crate::{Survey, View};
 
-/// A candidate is given up after this long a silence. It needs some of that time to restart.
+/// A promotion is abandoned if the candidate is unreachable for this long. That includes the time for its
+/// restart.
 const CANDIDATE_SILENCE: Duration = Duration::from_secs(15);
-/// A candidate is given up if it has not caught up in this time.
+/// A promotion is abandoned if the candidate has not caught up in this time.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3_600);
 
 /// When voters are replaced, and what a candidate needs.
@@ -21,13 +22,13 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(3_600);
 pub struct Policy {
     /// How long a voter must have been dead. With `None`, voters are not replaced.
     pub delay: Option<Duration>,
-    /// The least memory of a candidate.
+    /// A candidate's minimum memory.
     pub memory_bytes: u64,
-    /// The least size of its disk.
+    /// A candidate's minimum disk size.
     pub disk_bytes: u64,
 }
 
-/// What a leader remembers between its decisions. Losing it does no harm.
+/// The leader's local state for promotions. It is safe to lose.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replacer {
     /// When each worker last failed as a candidate. The others are tried first.
@@ -42,7 +43,7 @@ pub(crate) fn has_vacancy(view: View<'_>) -> bool {
 }
 
 impl Replacer {
-    /// Puts a worker at the end of the line of candidates.
+    /// Gives a worker the lowest priority among the candidates.
     pub(crate) fn pass_over(&mut self, now: Time, candidate: NodeId) {
         self.failed.insert(candidate, now);
     }

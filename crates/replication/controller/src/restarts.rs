@@ -4,7 +4,7 @@
 //!  waiting ──guard──▶ chosen ──guard──▶ granted ──guard──▶ told to restart ──another run──▶ done
 //! ```
 //!
-//! Each of the first two arrows is a write on every member. A disk that hangs therefore shows before
+//! Each of the first two arrows is a write on every member. A disk that hangs is therefore detected before
 //! any node stops, also in a cluster that is otherwise idle.
 
 use std::collections::BTreeSet;
@@ -19,17 +19,17 @@ use crate::guard::{self, Loss, Obstacle};
 use crate::operation::Operation;
 use crate::{Decision, Refusal, RunId, Step, Survey, View};
 
-/// How long the cluster must have been whole. Nodes need a moment to notice what a restarted one
-/// has missed.
+/// How long the cluster must have been fully healthy before the next node is chosen. The other nodes need a
+/// moment to notice which data a restarted one has missed.
 const STABLE_FOR: Duration = Duration::from_secs(1);
 
-/// What an operator asks for.
+/// An operator's request for a rolling restart.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartRequest {
     /// The nodes to restart. Empty means all.
     pub only: BTreeSet<NodeId>,
-    /// How long to wait for one node, or for the cluster to become whole.
+    /// How long to wait for one node, or for the cluster to become fully healthy.
     pub timeout_s: u64,
     /// Whether to restart the voters of a cluster that has fewer than three.
     pub allow_downtime: bool,
@@ -40,13 +40,13 @@ pub struct RestartRequest {
 /// A rolling restart.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Restart {
-    /// Tells it from earlier and later ones.
+    /// Distinguishes this restart from earlier and later ones.
     pub id: u64,
     /// The cluster's id. A recovery ends the restart.
     pub cluster: ClusterId,
-    /// What was asked for.
+    /// The operator's request.
     pub wish: RestartRequest,
-    /// The nodes that have not had their turn.
+    /// The nodes that have yet to restart.
     pub waiting: BTreeSet<NodeId>,
     /// The node that may be down.
     pub turn: Option<Turn>,
@@ -56,7 +56,7 @@ pub struct Restart {
     pub end: Option<End>,
 }
 
-/// One node's turn.
+/// The restart of one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Turn {
     /// The node.
@@ -71,13 +71,13 @@ pub struct Turn {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
-    /// All nodes are back, and the cluster is whole.
+    /// All nodes are back, and the cluster is fully healthy.
     Done,
     /// No further node is stopped, for this reason.
     Stopped(String),
 }
 
-/// The present or the last rolling restart.
+/// The current or the last rolling restart.
 pub fn last(view: View<'_>) -> Option<Restart> {
     match Operation::last(view).ok()?? {
         Operation::Restart(restart) => Some(restart),
@@ -116,14 +116,15 @@ pub fn stop(view: View<'_>, cause: &str) -> Option<Change> {
     Some(Operation::Restart(Restart { end, ..current(view)? }).store(view))
 }
 
-/// Whether the viewing node follows an order to end this run. The order may be an old one.
+/// Whether this node must obey an order to end this run. The order may be stale, so it is checked against the
+/// record.
 pub fn is_granted(view: View<'_>, run: RunId) -> bool {
     let granted = Turn { node: view.node, run, is_granted: true };
     current(view).is_some_and(|restart| restart.turn == Some(granted))
 }
 
 impl Restart {
-    /// What keeps the restart from its next step, if anything does.
+    /// The reason why the restart cannot take its next step, if there is one.
     pub fn obstacle(&self, survey: Survey<'_>) -> Option<String> {
         let blocked = self.check(survey).err().map(|obstacle| obstacle.to_string());
         let granted = self.turn.filter(|turn| turn.is_granted);
@@ -138,8 +139,9 @@ impl Restart {
         }
     }
 
-    /// Workers come first, because the level rises as soon as all members have a new build. Leaders
-    /// come last, which saves elections. An impaired node comes before all, since it blocks the others.
+    /// Chooses the next node to restart. Workers come first, because the level rises as soon as all members
+    /// have a new build. Leaders come last, which saves elections. An impaired node comes before all, since
+    /// it blocks the others.
     fn next_node(&self, survey: Survey<'_>) -> Option<NodeId> {
         let placement = survey.view.placement;
         let nodes = self.waiting.iter().copied();
@@ -151,7 +153,7 @@ impl Restart {
         })
     }
 
-    /// The restart after the node that has the turn has come back, or has left the cluster.
+    /// Returns the new state if the current node has come back, or has left the cluster.
     fn after_turn(&self, survey: Survey<'_>) -> Option<Self> {
         let turn = self.turn?;
         let node = turn.node;
@@ -160,17 +162,18 @@ impl Restart {
         if is_back && turn.is_granted {
             next.done.push(turn.node);
         } else if is_back {
-            // It has restarted by itself, perhaps before its new program was installed.
+            // The node restarted without permission, perhaps before the new binary was installed, so queue it
+            // again.
             next.waiting.insert(turn.node);
         }
         (is_back || survey.view.placement.role(node).is_none()).then_some(next)
     }
 }
 
-/// The timers of the leader. A new leader starts them again.
+/// The leader's timers for a rolling restart. A new leader starts them again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pacer {
-    /// The state of the restart, and since when it has had it.
+    /// The last seen state of the restart, and when it was first seen.
     unchanged: Option<(Restart, Time)>,
     whole_since: Option<Time>,
 }
@@ -190,7 +193,8 @@ impl Pacer {
             self.whole_since = None;
             return propose(next, "a node's turn to restart is over".into());
         }
-        // A voter has left meanwhile. Its successor is not promoted while this restart waits.
+        // Too few voters means that one has left since the restart began. No replacement is promoted during a
+        // restart, so waiting would not help.
         let is_stuck = obstacle == Some(Obstacle::TooFewVoters);
         if (is_stuck || now.since(since).as_secs() >= restart.wish.timeout_s)
             && let Some(cause) = restart.obstacle(survey)

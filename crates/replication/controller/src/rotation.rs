@@ -12,7 +12,7 @@ use crate::stored::users;
 use crate::survey::names;
 use crate::{Refusal, Survey};
 
-/// The CAs that sign.
+/// The CAs that sign new certificates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Issuers {
     /// For the member port, as in a node's report.
@@ -21,8 +21,8 @@ pub struct Issuers {
     pub clients: String,
 }
 
-/// Checks that no node and no user needs the former CAs. Returns an edit to commit with the
-/// retirement. It fails if a node has joined meanwhile, and so does a join that is still under way.
+/// Checks that no node and no user needs the former CAs. Returns an edit to commit with the retirement. The
+/// edit conflicts with a concurrent join, so whichever commits second fails.
 pub fn may_retire(survey: Survey<'_>, issuers: &Issuers) -> Result<RecordEdit, Refusal> {
     let view = survey.view;
     let mut nodes: Vec<NodeId> = view.placement.addresses().into_keys().collect();
@@ -45,7 +45,7 @@ pub fn may_retire(survey: Survey<'_>, issuers: &Issuers) -> Result<RecordEdit, R
     Ok(joining::fence(view.records)?)
 }
 
-/// Says which users need which command before only `issuer` is trusted.
+/// Lists the commands that users must run before the CAs other than `issuer` can be retired.
 fn users_steps(users: &[User], issuer: &str) -> Vec<String> {
     let commands = [
         (Remedy::Renew, "renew"),
@@ -61,7 +61,8 @@ fn users_steps(users: &[User], issuer: &str) -> Vec<String> {
     commands.into_iter().filter_map(step).collect()
 }
 
-/// A host keeps its previous credential only for the commands that are running.
+/// Whether a user has a credential from another CA that needs this remedy. For a host's user, only the newest
+/// credential counts, because the previous one is kept just for commands that are still running.
 fn needs(user: &User, remedy: Remedy, issuer: &str) -> bool {
     let in_use = if user.host().is_some() { 1 } else { usize::MAX };
     let mut credentials = user.credentials.iter().rev().take(in_use);

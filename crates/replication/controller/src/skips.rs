@@ -5,8 +5,9 @@
 //!                                             └──one may have applied it, or time is up──▶ withdrawn
 //! ```
 //!
-//! A report can be out of date: its replica may have restarted with a build that applies the entry.
-//! So each replica first stores the proposal, which is its promise not to apply the entry.
+//! A report can be out of date: its replica may have restarted with a build that applies the entry. So each
+//! replica first stores the proposal, which is its promise not to apply the entry. The skip is decided only
+//! after all have promised.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,7 +198,7 @@ fn objection(survey: Survey<'_>, record: &Record) -> Option<String> {
         if replica.is_some_and(|it| it.has_applied(record.entry())) {
             return Some(format!("{node} has applied it"));
         }
-        // It may have applied the entry in a run between the two.
+        // The node may have applied the entry in a run between the recorded one and the reported one.
         if record.runs.get(node).is_some_and(|run| *run != report.run) {
             return Some(format!("{node} has restarted"));
         }

@@ -1,5 +1,5 @@
-//! Reads and writes the records that hold JSON. A record has a content, is absent, or is malformed.
-//! A malformed record stops what depends on it, and never stands for a default.
+//! Reads and writes the records that hold JSON. A record is valid, absent or malformed. A malformed record
+//! blocks every decision that depends on it, and is never replaced by a default value.
 
 use quorate_roster::users::User;
 use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
@@ -19,8 +19,8 @@ pub fn read<T: DeserializeOwned>(
     decoded.transpose().map_err(|_| MalformedRecord::new(section, key))
 }
 
-/// Reads a record that permits something, such as a key or a token. The caller must do nothing
-/// without it, because `None` also stands for a malformed record.
+/// Reads a record that permits something, such as a key or a token. The caller must treat `None` as a denial,
+/// because `None` also stands for a malformed record.
 pub fn usable<T: DeserializeOwned>(from: &Records, section: Section, key: &str) -> Option<T> {
     read(from, section, key).ok().flatten()
 }

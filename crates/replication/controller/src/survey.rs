@@ -1,4 +1,4 @@
-//! What a decision is based on: one node's copy of the system group, and the nodes' reports.
+//! The inputs of a decision: one node's copy of the system group, and the nodes' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +19,9 @@ pub struct View<'a> {
     pub node: NodeId,
     /// The cluster's id. A recovery changes it.
     pub cluster: ClusterId,
-    /// The level that the node works at.
+    /// The feature level at which the node operates.
     pub level: u32,
-    /// The cluster's time. It decides what has expired, and measures no timeout.
+    /// The cluster's time. It is used for expiry dates, and not to measure timeouts.
     pub unix_s: u64,
     /// The roster and the table.
     pub placement: &'a Placement,
@@ -46,11 +46,11 @@ impl View<'_> {
     }
 }
 
-/// Identifies one run of a node's program.
+/// Identifies one run of a node's process, from its start to its exit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RunId(pub u64);
 
-/// What a member says about the roster. Builds without a controller report only this.
+/// A member's progress towards the roster. Builds that predate the controller report only this.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RosterReport {
     /// The version of its roster.
@@ -61,7 +61,7 @@ pub struct RosterReport {
     pub silent_ms: BTreeMap<NodeId, u64>,
 }
 
-/// Why a node that answers counts as lost.
+/// Why a node counts as unavailable although it answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum Impairment {
@@ -79,7 +79,7 @@ pub enum Impairment {
     ReplicaFailed,
 }
 
-/// What a member says about its replica of a Raft group.
+/// The state of a member's replica of a Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaReport {
     /// The last entry that its state includes.
@@ -96,14 +96,14 @@ impl ReplicaReport {
     }
 }
 
-/// What a node says about itself.
+/// A node's report of its own state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Report {
     /// Changes with each start.
     pub run: RunId,
     /// The newest level that its build understands.
     pub build_level: u32,
-    /// Whether an operator has asked on its host to hold the level.
+    /// Whether the node's data directory has a hold of the level that is not in the cluster's records yet.
     pub holds_level: bool,
     /// Its progress towards the roster.
     pub roster: RosterReport,
@@ -115,9 +115,9 @@ pub struct Report {
     pub leaderships: u32,
     /// The CA that has signed the certificate of its member port.
     pub issuer: String,
-    /// What is wrong with the node itself.
+    /// The node's own health problem, if it has one.
     pub impairment: Option<Impairment>,
-    /// Data that lacks replicas, as far as the node knows, in words for an operator.
+    /// Describes under-replicated data that the node knows of, for an operator.
     pub shortfall: Option<String>,
     /// Its replicas. Only [`Self::to_full_bytes`] encodes them, because version 0.2.0 asks workers
     /// for a report without them.
@@ -140,7 +140,7 @@ impl Report {
 /// A view, and the reports that its node has just gathered.
 #[derive(Clone, Copy, Debug)]
 pub struct Survey<'a> {
-    /// What the node knows.
+    /// The node's copy of the system group's state.
     pub view: View<'a>,
     /// The reports of the nodes that have answered, including its own.
     pub reports: &'a BTreeMap<NodeId, Report>,
@@ -159,7 +159,7 @@ impl Survey<'_> {
         self.reports.get(&self.view.node).is_some_and(|own| own.hears.contains(&node))
     }
 
-    /// Whether a node has answered, or one that has answered hears it.
+    /// Whether a node has reported, or another node's report says that it is reachable.
     pub(crate) fn is_up(self, node: NodeId) -> bool {
         self.reports.iter().any(|(id, report)| *id == node || report.hears.contains(&node))
     }
@@ -171,7 +171,7 @@ pub enum Refusal {
     /// A token or a key is not valid.
     #[error("{0}")]
     Denied(String),
-    /// Something must change first.
+    /// A retry will not help until the cause is removed.
     #[error("{0}")]
     Refused(String),
     /// The same request may be granted in a moment.

@@ -1,10 +1,10 @@
-//! Scheduled backups. One record holds the schedule, the run that is under way and the last outcomes.
-//! No node leads: a voter starts a run by changing that record, which only one of them can do.
+//! Scheduled backups. One record holds the schedule, the run that is under way and the last outcomes. There
+//! is no coordinator: a voter claims a run with a compare-and-set on that record, so only one voter wins.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | here | the records, and an operator's changes to them |
-//! | `runner` | one voter's decisions: to start a run, to renew its claim, to end its own or a silent one |
+//! | `runner` | one voter's decisions: to start a run, to renew its claim, to end its own run or one whose claim has expired |
 
 mod runner;
 
@@ -22,7 +22,8 @@ pub use runner::{CLAIM_EXPIRES, Outcome, Runner, Step};
 pub(crate) const SCHEDULE: &str = "schedule";
 /// The key of the [`Target`] in [`Section::KEYS`], which neither workers nor backups get.
 pub(crate) const TARGET: &str = "backup target";
-/// The record in [`Section::BACKUPS`] with the id of the recovery secret, while backups keep the authority.
+/// The key of the recovery secret's id in [`Section::BACKUPS`]. The record exists while backups include the
+/// certificate authority.
 pub const RECOVERY_ID: &str = "recovery secret";
 
 const EVERY_S_MIN: u64 = 10;
@@ -32,7 +33,7 @@ const REPOSITORY_BYTES_MAX: usize = 1_024;
 const S3_SCHEME: &str = "s3://";
 const OTHER_PASSWORD: &str = "this is not the password that opens the repository; if you have replaced the repository, remove the schedule first";
 
-/// How many backups stay. A backup stays if any rule keeps it, and 0 turns a rule off.
+/// The retention policy. A backup is kept if any rule selects it, and 0 turns a rule off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are the rules of `quorate backup prune`")]
@@ -49,7 +50,7 @@ impl Keep {
     }
 }
 
-/// An S3 server, and the key for it.
+/// An S3 endpoint and its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the names say it")]
@@ -61,7 +62,7 @@ pub struct S3Access {
     pub ca_pem: Option<String>,
 }
 
-/// What an operator asks for.
+/// An operator's request to schedule backups.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleRequest {
@@ -73,7 +74,7 @@ pub struct ScheduleRequest {
     pub at_s: Option<u64>,
     /// The retention.
     pub keep: Keep,
-    /// The most bytes a second that a backup reads.
+    /// The read rate limit of a backup, in bytes per second.
     pub limit_rate: Option<u64>,
     /// The repository's password.
     pub password: Option<String>,
@@ -81,7 +82,7 @@ pub struct ScheduleRequest {
     pub s3: Option<S3Access>,
 }
 
-/// Where backups go, with the secrets for it.
+/// The backup repository and its credentials.
 #[derive(Clone, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "`ScheduleRequest` describes them")]
 pub struct Target {
@@ -91,7 +92,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Reads it from a member's records.
+    /// Reads the target from a member's records.
     pub fn read(records: &Records) -> Option<Self> {
         usable(records, Section::KEYS, TARGET)
     }
@@ -114,13 +115,13 @@ pub struct Schedule {
     pub created_unix_s: u64,
     /// When the next run is due.
     pub next_unix_s: u64,
-    /// The number of the run that an operator has last asked for.
+    /// The number of the run that an operator has last requested. That run is due until it has begun.
     pub requested_run: u64,
     /// The version of [`Section::KEYS`] when the last run began.
     keys_version: u64,
     /// The number of runs that have begun.
     runs_begun: u64,
-    /// The number of runs that have failed in a row.
+    /// The number of consecutive failed runs.
     failures: u32,
     /// The run that is under way.
     pub running: Option<Claim>,
@@ -132,7 +133,7 @@ pub struct Schedule {
     pub runs: Vec<Run>,
 }
 
-/// A voter's claim to carry out the present run.
+/// A voter's claim to carry out the current run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Claim {
     /// The voter.
@@ -155,7 +156,7 @@ pub struct Run {
 }
 
 impl ScheduleRequest {
-    /// Says what is wrong with it.
+    /// Validates the request, and returns the reason if it is invalid.
     fn fault(&self) -> Option<&'static str> {
         let is_s3 = self.repository.starts_with(S3_SCHEME);
         let bucket = self.repository.strip_prefix(S3_SCHEME).and_then(|it| it.split('/').next());
@@ -195,8 +196,8 @@ impl ScheduleRequest {
         })
     }
 
-    /// The edits that store it. A run that is under way ends, and a new one is due at once, so that
-    /// a mistake shows soon. The history stays if the repository is the same.
+    /// Returns the edits that store the schedule. A run in progress ends, and a new one is due at once, so
+    /// that a misconfiguration is noticed early. The history is kept if the repository is the same.
     pub fn edits(&self, records: &Records, unix_s: u64) -> Result<Vec<RecordEdit>, Refusal> {
         if let Some(fault) = self.fault() {
             return Err(Refusal::Refused(fault.into()));
@@ -236,7 +237,7 @@ impl ScheduleRequest {
 }
 
 impl Schedule {
-    /// Reads it from the records of any node.
+    /// Reads the schedule from the records of any node.
     pub fn read(records: &Records) -> Option<Self> {
         usable(records, Section::BACKUPS, SCHEDULE).filter(|it: &Self| it.every_s > 0)
     }
@@ -256,7 +257,7 @@ impl Schedule {
         Self { requested_run: self.runs_begun + 1, next_unix_s: unix_s, ..self }.store(records)
     }
 
-    /// The edits that remove it with its secrets. A run that is under way ends.
+    /// The edits that remove the schedule with its secrets. A run that is under way ends.
     pub fn removal(records: &Records) -> Vec<RecordEdit> {
         vec![records.delete(Section::BACKUPS, SCHEDULE), records.delete(Section::KEYS, TARGET)]
     }

@@ -15,16 +15,17 @@ use super::{Claim, Run, SCHEDULE, Schedule, keeps_authority};
 use crate::View;
 
 const RENEW_AFTER: Duration = Duration::from_secs(4);
-/// How long a runner may be silent.
+/// How long a claim stays valid without a renewal.
 pub const CLAIM_EXPIRES: Duration = Duration::from_secs(20);
-/// How long each voter leaves a run to the one before it.
+/// Voters wait this long per rank before they claim a due run, so that they do not all race for it.
 const TURN: Duration = Duration::from_secs(2);
-/// How long an impaired or draining voter leaves a run to the others. If all are impaired, a backup matters most.
+/// The extra wait of an impaired or draining voter, so that a healthy one claims the run first. The wait is
+/// finite, because a backup matters most when all voters are impaired.
 const UNFIT_WAITS: Duration = Duration::from_secs(30);
-/// The pause after the first failure. It doubles with each further one.
+/// The backoff after the first failure. It doubles with each further failure.
 const RETRY_S: u64 = 5;
 const RETRY_S_MAX: u64 = 3_600;
-/// How far the time may go back before the next run's time counts as wrong.
+/// How far the clock may be set back before the stored time of the next run counts as wrong.
 const SLACK_S: u64 = 60;
 const RUNS_KEPT: usize = 20;
 const ERROR_CHARS_MAX: usize = 400;
@@ -34,18 +35,18 @@ const ERROR_CHARS_MAX: usize = 400;
 pub struct Outcome {
     /// The id of the backup that it has stored.
     pub backup: Option<String>,
-    /// What has gone wrong.
+    /// The error, if the run has failed.
     pub error: Option<String>,
 }
 
-/// What a voter must do.
+/// A voter's next action.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Propose this edit. Its result shows in a later view.
     Propose(RecordEdit),
     /// Carry out a run, and pass its outcome to [`Runner::finish`].
     Start,
-    /// The run is over: stop what is left of it, and use a new token from now on.
+    /// The run is over: cancel any remaining work, and use a new token from now on.
     Stop,
 }
 
@@ -58,7 +59,7 @@ enum State {
     Finished(Outcome),
 }
 
-/// What a voter remembers. A restart forgets it.
+/// A voter's local state for scheduled backups. It is not persisted.
 #[derive(Clone, Debug, Default)]
 pub struct Runner {
     state: State,
@@ -74,7 +75,7 @@ impl Runner {
         self.state = State::Finished(outcome);
     }
 
-    /// Decides the next step. `token` is this node's random token for its present or next run.
+    /// Decides the next step. `token` is this node's random token for its current or next run.
     pub fn next(
         &mut self,
         now: Time,
@@ -139,10 +140,10 @@ impl Schedule {
                 || has_new_keys && keeps_authority(view.records))
     }
 
-    /// How long the viewing node leaves a due run to others, or `None` if it does not vote. A node
-    /// that has succeeded comes first, and one that has failed last.
+    /// How long this node waits before it claims a due run, or `None` if it is not a voter. The node of the
+    /// last run ranks first if that run succeeded, and last if it failed.
     fn wait(&self, view: View<'_>, is_impaired: bool) -> Option<Duration> {
-        // The lowest ids tend to lead the groups, so they are asked last.
+        // The lowest ids tend to lead the Raft groups, so they rank last.
         let mut voters = Vec::from_iter(view.placement.roster.voters().into_iter().rev());
         if let Some(last) = self.runs.first()
             && let Some(at) = voters.iter().position(|it| *it == last.node)
@@ -165,7 +166,8 @@ impl Schedule {
         }
     }
 
-    /// A run that has outlasted its period is followed by the next regular one, not by those it missed.
+    /// Records the end of the current run, and schedules the next. Periods that passed during a long run are
+    /// skipped.
     fn ended(mut self, view: View<'_>, Outcome { backup, error }: Outcome) -> Self {
         let Some(Claim { node, started_unix_s, .. }) = self.running.take() else { return self };
         let mut next_unix_s = self.time_after(view.unix_s);
@@ -195,7 +197,7 @@ impl Schedule {
     }
 }
 
-/// The record must stay small, whatever a remote server has answered.
+/// Shortens an error message to one line, because a remote server's response could make the record too large.
 fn short_line(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(ERROR_CHARS_MAX).collect()
 }

@@ -10,7 +10,7 @@ use crate::guard::{Loss, may_lose};
 use crate::schema::check_section;
 use crate::{Refusal, Survey, View};
 
-/// The dead node whose place a new one takes.
+/// The dead node that a joining node replaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Replaces {
@@ -22,12 +22,12 @@ pub enum Replaces {
     SameAddress,
 }
 
-/// A request to join, from a host that has proved to have its key.
+/// A request to join, from a host that has proved possession of its private key.
 #[derive(Clone, Debug)]
 pub struct Application {
     /// Its token.
     pub token: TokenKey,
-    /// What it says about itself.
+    /// Its public key, address and host names.
     pub applicant: Applicant,
     /// The node that it replaces.
     pub replaces: Replaces,
@@ -44,7 +44,8 @@ pub struct Admitted {
     pub replaced: Option<NodeId>,
 }
 
-/// Decides on a request. A repeated request gets the same id, and costs no further use.
+/// Decides on a join request. It is idempotent: a retry gets the same id, and does not use up the token
+/// further.
 pub fn admit(view: View<'_>, application: &Application) -> Result<Admitted, Refusal> {
     let View { records, placement, .. } = view;
     let Application { token, applicant, replaces } = application;
@@ -109,12 +110,12 @@ fn find_replaced(
         Some(NodeId(id)) if id > last_id(view.records)? || id == 0 => {
             Err(Refused(format!("the cluster has no node {id}")))
         }
-        // It is gone already, perhaps after an earlier attempt.
+        // The node has been removed already, perhaps after an earlier attempt.
         _ => Ok(None),
     }
 }
 
-/// The change that removes a dead node of any role. The survey must have asked the members.
+/// The change that removes a dead node of any role. The survey must include the members' reports.
 pub fn removal(survey: Survey<'_>, node: NodeId) -> Result<Change, Refusal> {
     if survey.is_up(node) {
         return Err(Refused(format!("node {} is running; only a dead node is replaced", node.0)));

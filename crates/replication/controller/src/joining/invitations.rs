@@ -1,4 +1,4 @@
-//! What the cluster knows about a token.
+//! Invitations: the stored records of join tokens.
 
 use quorate_roster::users::MEMBERS;
 use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
@@ -9,7 +9,7 @@ use crate::stored::{put, read, usable, users};
 
 /// How long a spent or expired token is kept, so that a refusal can name the cause.
 const KEPT_S: u64 = 86_400;
-/// The number of old tokens that each new one deletes.
+/// The maximum number of old tokens that are deleted when a new one is created.
 const PRUNED_MAX: usize = 32;
 
 /// What a node becomes after it has joined.
@@ -24,7 +24,7 @@ pub enum JoinRole {
     Worker,
 }
 
-/// What a token allows.
+/// The limits of a join token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Terms {
     /// The role of the nodes that use it.
@@ -35,7 +35,7 @@ pub struct Terms {
     pub valid_s: Option<u64>,
 }
 
-/// What the cluster learns of a token's secret.
+/// The id and digest of a token. The cluster never stores the secret itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TokenKey {
     /// The public name of the token.
@@ -55,7 +55,8 @@ pub struct Invitation {
     pub uses: Option<u32>,
     /// When it expires.
     pub expires_unix_s: Option<u64>,
-    /// The number of the user who has created it. It is valid only while that user may invite.
+    /// The number of the user who has created it. The token is valid only while that user has the grant
+    /// `members`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inviter: Option<u32>,
 }

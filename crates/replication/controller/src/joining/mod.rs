@@ -4,7 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | here | the records of the cluster's shape and of its nodes |
-//! | `invitations` | what the cluster knows about a token |
+//! | `invitations` | the records of join tokens |
 //! | `admission` | admits a node, and removes the one that it replaces |
 //! | `settling` | promotes new nodes, and revokes the certificates of removed ones |
 
@@ -22,15 +22,15 @@ pub use admission::{Admitted, Application, Replaces, admit, removal};
 pub use invitations::{Invitation, JoinRole, Terms, TokenKey};
 pub use settling::{awaited, dismissal};
 
-/// The record of the highest id so far. No id is given out twice.
+/// The key of the record with the highest node id so far. Ids are never reused.
 pub(crate) const LAST_ID: &str = "last";
 
-/// What `init` has chosen for all nodes.
+/// The cluster-wide choices made by `quorate init`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shape {
     /// The number of nodes that become voters unless their tokens say otherwise.
     pub voters: usize,
-    /// The services that are on, or `None` for all.
+    /// The enabled services, or `None` for all.
     pub services: Option<Vec<String>>,
     /// Whether the cluster has begun without data. Older builds leave it out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -40,25 +40,25 @@ pub struct Shape {
 impl Shape {
     pub(crate) const KEY: &str = "shape";
 
-    /// Reads it.
+    /// Reads the shape.
     pub fn read(records: &Records) -> Result<Option<Self>, MalformedRecord> {
         read(records, Section::TRUST, Self::KEY)
     }
 
-    /// Reads it, with the setting `voters` in place of what `init` has chosen.
+    /// Reads the shape. The setting `voters`, if present, overrides the number that `init` has chosen.
     pub fn wanted(records: &Records) -> Result<Option<Self>, MalformedRecord> {
         let voters = voters_setting(records)?;
         Ok(Self::read(records)?
             .map(|shape| Self { voters: voters.unwrap_or(shape.voters), ..shape }))
     }
 
-    /// The edit that stores it.
+    /// The edit that stores the shape.
     pub fn store(&self, records: &Records) -> RecordEdit {
         put(records, Section::TRUST, Self::KEY, self)
     }
 }
 
-/// What a node says about itself.
+/// The identity and addresses that a node declares when it joins or moves.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Applicant {
     /// Its public key (PEM).
@@ -72,10 +72,10 @@ pub struct Applicant {
 /// A node's record in [`Section::NODES`], under its id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Enrolled {
-    /// What it has last said about itself.
+    /// The node's latest declaration.
     #[serde(flatten)]
     pub applicant: Applicant,
-    /// The role that it has yet to get.
+    /// The role that the node must still be given, or `None` once it has its role.
     pub pending: Option<JoinRole>,
     /// When it was admitted.
     pub joined_unix_s: u64,
@@ -89,7 +89,7 @@ impl Enrolled {
         usable(records, Section::NODES, &node.0.to_string())
     }
 
-    /// Reads all usable ones.
+    /// Reads the records of all nodes, and skips malformed ones.
     pub fn all(records: &Records) -> impl Iterator<Item = (NodeId, Self)> {
         records.list(Section::NODES).filter_map(|(id, _)| {
             Some((NodeId(id.parse().ok()?), usable(records, Section::NODES, id)?))
@@ -110,7 +110,8 @@ fn last_id(records: &Records) -> Result<u64, MalformedRecord> {
     Ok(read(records, Section::NODES, LAST_ID)?.unwrap_or(0))
 }
 
-/// An edit that changes nothing, but conflicts with every admission that this copy lacks.
+/// Returns a no-op edit that makes its transaction fail if a node has been admitted since this copy of the
+/// records.
 pub(crate) fn fence(records: &Records) -> Result<RecordEdit, MalformedRecord> {
     Ok(put(records, Section::NODES, LAST_ID, &last_id(records)?))
 }

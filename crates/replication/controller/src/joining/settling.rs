@@ -16,24 +16,24 @@ const REVOCATIONS_MAX: usize = 20_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Due {
-    /// Something is due later.
+    /// Nothing is due yet, so the node must be checked again later.
     Wait,
-    /// Replaces a time of joining that came from a clock far ahead. The wait would otherwise last
-    /// as long as that clock's error, and no CA could be retired meanwhile.
+    /// Replaces a join time that came from a clock far ahead. The wait would otherwise last as long as that
+    /// clock's error, and no CA could be retired meanwhile.
     CorrectTime,
     Promote,
-    /// Records that the node has its role, in this cluster.
+    /// Records that the node has its role under the current cluster id.
     Settle,
     Revoke,
 }
 
-/// Returns what remains to be done for a node. `voters` is the wanted number of them, unless
-/// its record is malformed.
+/// Returns what remains to be done for a node. `voters` is the desired number of voters, or `None` if the
+/// record with that number is malformed.
 fn due(view: View<'_>, node: NodeId, enrolled: &Enrolled, voters: Option<usize>) -> Option<Due> {
     let placement = view.placement;
     let is_needed = Some(placement.roster.voters().len()) < voters;
     Some(match (placement.role(node), enrolled.pending) {
-        // A recovery has given it up, and it may come back.
+        // A disaster recovery has dropped the node. It may rejoin, so it is not revoked.
         (None, _) if enrolled.cluster != view.cluster => return None,
         (None, _) if placement.table.has_removed(node) => Due::Revoke,
         (None, Some(_)) if view.unix_s + START_WITHIN_S < enrolled.joined_unix_s => {
@@ -57,7 +57,8 @@ fn all_due(view: View<'_>) -> impl Iterator<Item = (NodeId, Enrolled, Due)> {
     })
 }
 
-/// The workers that have started just as their day ran out. No node accepts them.
+/// The workers that registered although their certificates were revoked, as happens if one starts just as
+/// `START_WITHIN_S` expires. No node accepts their connections.
 fn revoked_workers(view: View<'_>) -> impl Iterator<Item = NodeId> {
     let workers = view.placement.workers().map(|(node, _)| node);
     workers.filter(move |node| view.is_revoked(*node))
@@ -72,7 +73,7 @@ pub fn awaited(placement: &Placement, records: &Records) -> Vec<NodeId> {
         .collect()
 }
 
-/// The change that revokes a node, if it is awaited.
+/// The change that revokes a node, if it has joined but has not started yet.
 pub fn dismissal(view: View<'_>, node: NodeId) -> Option<Change> {
     let is_awaited = awaited(view.placement, view.records).contains(&node);
     is_awaited.then(|| view.change(Edit::Records(revoke(view.records, node))))

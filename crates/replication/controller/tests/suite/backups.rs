@@ -44,7 +44,7 @@ struct Node {
 struct World {
     random: Random,
     now_s: u64,
-    /// What the cluster's time is ahead of the monotonic clocks.
+    /// How far the cluster's time is ahead of the monotonic clocks.
     skew_s: u64,
     placement: Placement,
     records: Records,
@@ -110,7 +110,7 @@ impl World {
         *self.node(id) = Node { token, records, down_until_s, ..Node::default() };
     }
 
-    /// Proposals on their way are lost, or reach the log much later.
+    /// Proposals in flight are lost, or reach the log much later.
     fn change_leader(&mut self, for_s: u64) {
         self.leaderless_until_s = self.now_s + for_s;
         self.proposed.retain(|_| self.random.below(2) == 0);

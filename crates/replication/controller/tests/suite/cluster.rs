@@ -23,8 +23,8 @@ fn founders() -> List {
     (1..=3).map(|id| (NodeId(id), member(id))).collect()
 }
 
-/// Voters 1 to 3 and workers 4 to 6, as leader 1 sees them. All are well. Nodes 1 and 4 are in one
-/// rack, 2 and 5 in another, and 3 and 6 in a third.
+/// Voters 1 to 3 and workers 4 to 6, as leader 1 sees them. All are healthy. Nodes 1 and 4 are in one rack, 2
+/// and 5 in another, and 3 and 6 in a third.
 pub(crate) struct Cluster {
     registry: SystemState,
     index: u64,

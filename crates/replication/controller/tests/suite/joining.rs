@@ -181,7 +181,7 @@ fn a_new_node_gets_its_role_and_a_missing_one_is_revoked() {
         (7, None, |_| {}, "revoked a node's certificates: n7"),
         // The clock that admitted it was far ahead.
         (7, Some(Auto), |it| it.unix_s -= 90_000, "corrected the time of a join: n7"),
-        // A recovery has given it up, or it has come back.
+        // A disaster recovery has dropped the node, or the node has rejoined after one.
         (7, None, |it| it.id += 1, ""),
         (4, None, |it| it.id += 1, "a new node has its role: n4"),
     ];
