@@ -28,7 +28,7 @@ impl Node {
             let is_impaired =
                 is_due && self.report().await.is_none_or(|it| it.impairment.is_some());
             match runner.next(self.now(), view, &token, is_impaired) {
-                // A later round repeats what has failed.
+                // If the commit fails, a later round proposes the edit again.
                 Some(Step::Propose(edit)) => _ = self.commit(vec![edit]).await,
                 Some(Step::Start) => {
                     let records = known.records.clone();

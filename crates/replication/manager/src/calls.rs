@@ -17,7 +17,7 @@ use crate::roles::Operation;
 pub enum Call {
     /// A request about roles.
     Roles(RoleRequest),
-    /// An encoded request about records, or a question about their version.
+    /// An encoded request about records, or a query for their version.
     Records(Bytes),
     /// Returns the `host:port` at which the receiver lists this member.
     AddressOf(NodeId),
@@ -36,9 +36,10 @@ pub enum RoleRequest {
     Holdings(NodeId),
     /// Performs an operation for a worker, and returns the result as JSON.
     Operate(Operation),
-    /// Returns the node's `Report` without its replicas. Version 0.2.0 asks workers for it.
+    /// Returns the node's `Report` without its replicas. Version 0.2.0 sends this request to workers.
     Report,
-    /// Ends this run, if it is the node's turn. Returns the cause of a refusal, or nothing.
+    /// Restarts the node, if the rolling restart has granted that for this run. Returns the cause of a
+    /// refusal, or an empty body.
     Restart(RunId),
     /// Returns the node's `Report` with its replicas.
     FullReport,
@@ -85,7 +86,7 @@ impl Node {
         }
     }
 
-    /// Starts a call at once, and returns the wait for its answer.
+    /// Starts a call at once, and returns a future for its answer.
     pub(crate) fn call(
         &self,
         to: NodeId,

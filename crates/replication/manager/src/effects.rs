@@ -1,5 +1,5 @@
-//! What the manager asks of its driver. An effect with a [`Done`] has a result, and every other one takes effect at
-//! once.
+//! The effects that the manager asks its driver to carry out. An effect with a [`Done`] has a result, and
+//! every other one takes effect at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,17 +31,18 @@ pub enum Effect {
     Renew(NodeId, RenewRequest, Done<Result<Renewed, EnrolError>>),
     /// Proposes a change to the system group, and waits until this node has applied it. The result is the new roster.
     Propose(Change, Done<Result<Roster, NotChanged>>),
-    /// Waits until this member has every change that the system group has acknowledged so far.
+    /// A read barrier: waits until this member has applied every change that the system group has
+    /// acknowledged so far.
     CatchUp(Done<Result<(), NotChanged>>),
     /// Hands the leadership of a group to another voter, and waits for the end of that attempt.
     TransferLeadership(GroupId, NodeId, Done<()>),
-    /// Asks about this node.
+    /// Queries this node's state.
     Query(Query),
-    /// Changes what the rest of this node knows.
+    /// Publishes an update to the other components of this node.
     Publish(Update),
     /// Writes a file durably.
     Write(File, Done<io::Result<()>>),
-    /// Signs something.
+    /// Signs a statement or issues a certificate.
     Sign(Signature),
     /// Acts on a link between a worker and a voter.
     Link(ConnectionId, LinkAction),
@@ -55,7 +56,7 @@ pub enum Effect {
     SwitchRole(Roster),
 }
 
-/// A question about this node. An optional result is `None` while the node shuts down.
+/// A query about this node. An optional result is `None` while the node shuts down.
 pub enum Query {
     /// The state of its groups and services.
     Status(Done<Option<Status>>),
@@ -63,37 +64,39 @@ pub enum Query {
     GroupProgress(Done<Option<GroupProgress>>),
     /// The members that it hears, but does not find at their listed addresses.
     Moved(Done<BTreeSet<NodeId>>),
-    /// What its services have yet to move off a node.
+    /// The data and work that its services have yet to move off a node.
     Holdings(NodeId, Done<Counts>),
-    /// The data that may lose its last replica, in words for an operator.
+    /// Describes, for an operator, the data that may lose its last replica in a removal.
     Losses(Departure, Done<Vec<String>>),
-    /// Why the other nodes have no room for what a drain of this one would move, if so.
+    /// Checks that the other nodes have room for the given node's data. The result is the reason if they do
+    /// not.
     LackOfRoom(NodeId, Done<Option<String>>),
     /// The free bytes on the disk of its data directory.
     FreeDisk(Done<Option<u64>>),
-    /// What its services want from the pool, unless that cannot be told from these records.
+    /// Its services' demand on the memory pool, or `None` if that cannot be derived from these records.
     MemoryDemands(Arc<Records>, Done<Option<MemoryDemands>>),
-    /// Why the installed program would not start with its files at this level, if so.
+    /// Checks that the installed binary would start with the node's files at this level. The error is the
+    /// reason why not.
     MayRestart(u32, Done<Result<(), String>>),
-    /// Its certificates, judged by this authority.
+    /// The state of its certificates, checked against this authority.
     Certificates(Option<Trust>, Done<StoredCertificates>),
     /// The id of the credential in the folder of the host's administrator. The driver first brings the addresses and
     /// the CAs in that folder up to date.
     HostCredential(Done<Option<String>>),
 }
 
-/// What a node's certificate files say.
+/// A summary of a node's certificate files.
 #[derive(Clone, Debug)]
 pub struct StoredCertificates {
     /// The generation of their authority.
     pub generation: u64,
-    /// The seconds until they have served half of their lifetime.
+    /// The seconds until half of their lifetime has passed, when renewal is due.
     pub fresh_for_s: u64,
     /// The names in the certificate of the member port.
     pub names: Vec<String>,
 }
 
-/// News for the rest of the node.
+/// An update for the other components of the node.
 pub enum Update {
     /// A worker has a newer roster.
     Roster(Roster),
@@ -101,7 +104,7 @@ pub enum Update {
     Table(Arc<Table>),
     /// A worker has newer records.
     Records(Arc<Records>),
-    /// Clients may be judged by the records from now on.
+    /// The records are recent enough to authenticate and authorize clients.
     RecordsAreUsable,
     /// The cluster's level has risen.
     Level(u32),
@@ -121,7 +124,7 @@ pub enum File {
     Roster(Roster),
     /// The cluster's level.
     Level(u32),
-    /// The operator's hold of the level is deleted.
+    /// Deletes the file with which an operator holds the level.
     NoHold,
     /// The entries that its groups skip.
     Skips(StoredSkips),
@@ -136,7 +139,7 @@ pub enum File {
 /// The names and contents of the files of a host's administrator.
 pub type HostFiles = Vec<(&'static str, String)>;
 
-/// Something to sign. The authority is the one in the given records.
+/// A signing request. The authority is the one in the given records.
 pub enum Signature {
     /// A text, with the node's own key.
     Statement(String, Done<io::Result<String>>),
@@ -162,7 +165,7 @@ pub struct NodeSubject {
 
 /// A new credential of a host's administrator.
 pub struct HostCredential {
-    /// What the user's record keeps.
+    /// The part that is stored in the user's record.
     pub credential: Credential,
     /// A free number, in case the user does not exist yet.
     pub number: u32,
@@ -172,9 +175,9 @@ pub struct HostCredential {
 
 /// A step in replacing the authority.
 pub enum Rotation {
-    /// Creates new CAs. An operator may bring the certificates and the key of the one for the client ports.
+    /// Creates new CAs. An operator may supply the certificates and the key of the one for the client ports.
     Begin(Option<(String, String)>),
-    /// Lets the former CAs sign again.
+    /// Rolls back: the former CAs sign again.
     Abandon,
     /// Ends the trust in the former CAs.
     Retire,
@@ -190,13 +193,13 @@ pub struct NewAuthority {
     pub fingerprint: String,
 }
 
-/// What to do with a link.
+/// An action on a link.
 pub enum LinkAction {
     /// Connects to the member at this address. Its messages may arrive as soon as the result has.
     Dial(NodeId, String, Done<Result<(), DialError>>),
-    /// Sends a message about the link.
+    /// Sends a control message, which concerns the link itself.
     Send(Bytes),
-    /// Offers the link to the services, in place of any older one to the same node.
+    /// Makes the link available to the services, in place of any older one to the same node.
     Admit,
     /// Closes the link once its messages are sent.
     Close,

@@ -1,4 +1,4 @@
-//! What a driver tells the manager about its node.
+//! The inputs that a driver gives the manager about its node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use quorate_roster::{
 use crate::enrolment::Claim;
 use crate::roles::StoredSkips;
 
-/// What a node finds in its files when it starts.
+/// The state that a node reads from its files when it starts.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The node's id.
@@ -49,15 +49,15 @@ pub struct Config {
     pub unannounced: Option<Claim>,
 }
 
-/// What changes while a node runs. Tasks read the connections and the time only when they act anyway. Any other
-/// change needs an input.
+/// The node's changing state. A change of the connections or the time needs no input, because tasks read
+/// those only when they run for another reason. After any other change, the driver must step the manager.
 #[derive(Clone, Debug)]
 pub struct Observation {
     /// The roster and the table.
     pub placement: Placement,
     /// The records.
     pub records: Arc<Records>,
-    /// What the node says about itself in the table.
+    /// The row that the node registers for itself in the placement table.
     pub registration: Arc<Registration>,
     /// The entry that its replica of the system group cannot apply.
     pub stuck_at: Option<EntryId>,
@@ -67,7 +67,7 @@ pub struct Observation {
     pub heard: BTreeSet<NodeId>,
     /// The nodes that it has admitted links to: a voter's workers, or a worker's voters.
     pub linked: BTreeSet<NodeId>,
-    /// The nodes that are no members, and have lately tried to connect as members.
+    /// The nodes that are not members, and have lately tried to connect as members.
     pub applicants: BTreeSet<NodeId>,
     /// The cluster's time.
     pub unix_s: u64,
@@ -82,9 +82,9 @@ pub struct Observation {
 pub struct Status {
     /// Its replicas of the Raft groups that are in use.
     pub groups: Vec<GroupState>,
-    /// What is wrong with the node itself.
+    /// The node's own health problem, if it has one.
     pub impairment: Option<Impairment>,
-    /// Data that lacks replicas, in words for an operator.
+    /// Describes under-replicated data, for an operator.
     pub shortfall: Option<String>,
     /// The CA that has signed the certificate of its member port.
     pub issuer: String,
@@ -113,7 +113,7 @@ pub struct GroupState {
     pub followers: Vec<(NodeId, LogIndex)>,
     /// Whether the replica is being rebuilt after a failure.
     pub is_rebuilding: bool,
-    /// What it has applied, and what it cannot apply.
+    /// The replica's applied index, and the entry at which it is stuck.
     pub replica: ReplicaReport,
 }
 
@@ -123,7 +123,7 @@ impl Status {
     }
 }
 
-/// The pool of memory, and what this node's services want from it.
+/// The memory pool, and the demand of this node's services.
 #[derive(Clone, Debug)]
 pub struct MemoryDemands {
     /// The pool.
@@ -132,7 +132,7 @@ pub struct MemoryDemands {
     pub services: BTreeMap<String, MemoryDemand>,
 }
 
-/// What a service wants from the pool.
+/// A service's demand on the memory pool.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryDemand {
     /// How much it needs.
@@ -155,19 +155,19 @@ pub trait Lookups {
     /// The CAs that sign, if the records have the authority's keys.
     fn issuers(&self, records: &Records) -> Result<Option<Issuers>, MalformedRecord>;
 
-    /// Says why other nodes could not dial a node, or clients would not accept its names.
+    /// Checks that other nodes can dial a node, and that clients would accept its names.
     fn check_names(&self, view: View<'_>, applicant: &Applicant) -> Result<(), String>;
 
     /// Whether the owner of a public key has signed a text.
     fn is_signed(&self, public_key: &str, text: &str, signature: &str) -> bool;
 
-    /// What the cluster stores in place of a token's secret.
+    /// Derives a join token's id and digest, which the cluster stores in place of the secret.
     fn token_key(&self, secret: &str) -> TokenKey;
 
     /// The host names and addresses in a certificate.
     fn names_in(&self, certificate: &str) -> Vec<String>;
 
-    /// A member's entry, with all its addresses on the host of a new one.
+    /// Returns a member's roster entry, with all its addresses moved to the host of `address`.
     fn moved(&self, member: &Member, address: &str) -> Member;
 
     /// The addresses of the voters' admin ports.

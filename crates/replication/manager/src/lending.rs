@@ -11,12 +11,12 @@ use crate::effects::{Effect, Query};
 use crate::inputs::MemoryDemands;
 use crate::waiting::first;
 
-/// A service gives memory back once it has had too much for this long.
+/// A service gives memory back once its claim has exceeded its demand for this long.
 const EXCESS_FOR: Duration = Duration::from_secs(4);
-/// How soon a claim is looked at again while it has an excess, or after it has failed.
+/// The interval for rechecking a claim that exceeds the demand, or that could not be committed.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Since when each service has had too much.
+/// Since when each service's claim has exceeded its demand.
 type Excesses = BTreeMap<String, Time>;
 
 impl Node {
@@ -30,13 +30,13 @@ impl Node {
                 first(demand_change, first(self.records_change(), self.placement_change()));
             let records = self.records();
             let ask = |done| Effect::Query(Query::MemoryDemands(records.clone(), done));
-            // A malformed record hides how much memory is free.
+            // If the record is malformed, the free memory is unknown, so no claim is changed.
             if let Some(demands) = self.ask(ask).await
                 && let Ok(old) = Claims::read(&records)
             {
                 let new = adapt(self.now(), &demands, old.clone(), &mut excesses);
                 if new != old && self.commit(vec![new.put(&records)]).await.is_err() {
-                    // After a conflict, the records have changed already.
+                    // After a conflict, the records have changed already, so this wait ends at once.
                     self.timeout(
                         RETRY,
                         self.until(|| self.records().version() != records.version()),

@@ -1,6 +1,6 @@
-//! Learns the cluster's level. A node stores it, and never goes back.
+//! Learns the cluster's feature level. A node stores it, and never lowers it.
 //!
-//! The controller raises the level by a record. A node also takes the level of any member, because a
+//! The controller raises the level by writing a record. A node also adopts the level of any member, because a
 //! cluster that has never been upgraded may have no record.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::Node;
 use crate::calls::Call;
 use crate::effects::{File, Update};
 
-/// The first and the longest delay between two rounds of questions.
+/// The first and the longest delay between two polls of the members.
 const ASK_AFTER: Duration = Duration::from_millis(20);
 const ASK_AFTER_MAX: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);

@@ -1,5 +1,6 @@
-//! A node's part in managing its cluster: joins, renewals, roles, workers, records, levels, loans of memory and
-//! scheduled backups. `quorate_controller` makes the decisions. This crate asks, waits, retries and carries them out.
+//! A node's part in managing its cluster: joins, renewals, roles, workers, records, feature levels, memory
+//! lending and scheduled backups. `quorate_controller` makes the decisions. This crate gathers their inputs
+//! and carries them out, with timeouts and retries.
 //!
 //! ```text
 //!  Observation, Event ──▶ Manager ──▶ Effect: a call, a proposal, a file, a signature
@@ -7,16 +8,17 @@
 //!               └─── Event::Finished ◀──┘ the driver: `quorate_management`, or the simulator
 //! ```
 //!
-//! The work is written as `async` methods of [`Node`], because most of it is a sequence of questions and answers. The
-//! [`Manager`] runs them itself, in a fixed order, so the same inputs always give the same outputs. They can wait
-//! only for an answer, for the time, or for a change of what the driver has observed.
+//! The work is written as `async` methods of [`Node`], because most of it is a sequence of requests and
+//! replies. The [`Manager`] is their executor, and polls them in a fixed order, so the same inputs always
+//! give the same outputs. They can wait only for an answer, for the time, or for a change of what the driver
+//! has observed.
 //!
 //! A driver starts the [`duties`], and a [`Task`] for each request of an operator or of another node.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `manager` | the process, and the list of a node's permanent tasks |
-//! | `inputs`, `effects` | what a driver provides, and what it carries out |
+//! | `inputs`, `effects` | the driver's inputs, and the effects that it carries out |
 //! | `waiting` | lets a task wait for an answer, a time or a condition |
 //! | `node` | the state that the tasks share; proposals |
 //! | `calls` | the calls between nodes |

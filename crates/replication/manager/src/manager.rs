@@ -1,4 +1,4 @@
-//! The process, and the list of a node's permanent tasks.
+//! The manager as a sans-IO [`Process`], and the list of a node's permanent tasks.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -12,7 +12,8 @@ use crate::inputs::{Config, Lookups, Observation};
 use crate::waiting::LocalFuture;
 use crate::{Completion, ConnectionId, Node};
 
-/// One run of a node's management. A driver carries out all effects of an input, in order, before the next input.
+/// The executor of a node's management tasks. A driver carries out all effects of an input, in order, before
+/// the next input.
 pub struct Manager {
     node: Rc<Node>,
     tasks: Vec<LocalFuture<'static>>,
@@ -20,7 +21,8 @@ pub struct Manager {
 
 /// An input.
 pub enum Event {
-    /// The node's present state. The tasks notice it with the next other input.
+    /// The node's current state. This event runs no tasks; they see the state at the next input of another
+    /// kind.
     Observed(Box<Observation>),
     /// Starts a task.
     Run(Task),
@@ -32,11 +34,11 @@ pub enum Event {
     Closed(ConnectionId),
 }
 
-/// Work for a node. A panic of it passes through [`Manager::step`], unless the work catches it.
+/// Work for a node. A panic in it unwinds through [`Manager::step`], unless the work catches it.
 pub struct Task(Box<dyn FnOnce(Rc<Node>) -> LocalFuture<'static>>);
 
 impl Task {
-    /// The work may wait only for the methods of [`Node`].
+    /// Creates a task. It may await only the methods of [`Node`], because the executor has no wakers.
     pub fn new(work: impl AsyncFnOnce(&Node) + 'static) -> Self {
         Self(Box::new(move |node| Box::pin(async move { work(&node).await })))
     }
@@ -88,12 +90,12 @@ impl Manager {
         Self { node: Rc::new(Node::new(now, config, lookups, state)), tasks: Vec::new() }
     }
 
-    /// The node, for questions that need no waiting.
+    /// The node, for queries that need no waiting.
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Takes the node's present state and then an event, if there is one. Returns the effects.
+    /// Takes the node's current state and then an event, if there is one. Returns the effects.
     pub fn handle(&mut self, now: Time, state: Observation, event: Option<Event>) -> Vec<Effect> {
         let mut out = Vec::new();
         self.step(now, Input::Requested(Event::Observed(Box::new(state))), &mut out);

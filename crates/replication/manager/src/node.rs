@@ -101,7 +101,8 @@ impl Node {
         self.effects.take()
     }
 
-    /// A task must drop the result before it waits.
+    /// Borrows the latest observation. A task must not hold the borrow across an `await`, because the next
+    /// observation would then panic.
     pub(crate) fn observed(&self) -> Ref<'_, Observation> {
         self.observed.borrow()
     }

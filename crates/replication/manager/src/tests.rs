@@ -24,7 +24,7 @@ use crate::enrolment::{Claim, EnrolError, JoinRequest};
 use crate::inputs::{Config, Lookups, Observation};
 use crate::{Event, Manager, Node, Task};
 
-/// Has an authority, and finds nothing wrong.
+/// A stub that has a certificate authority, and passes every check.
 struct Trusting;
 
 impl Lookups for Trusting {

@@ -1,5 +1,6 @@
-//! Lets a task wait for an answer, a time or a condition. Nothing wakes a single task: after each input, the manager
-//! polls them all, until none gets further. A node has about a dozen, and a voter one more for each worker.
+//! Lets a task wait for an answer, a time or a condition. There are no wakers: after each input, the manager
+//! polls all tasks until none makes progress. That is cheap, because a node has about a dozen tasks, and a
+//! voter one more for each worker.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -17,18 +18,18 @@ use crate::effects::Effect;
 
 pub(crate) type LocalFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// What the waiting tasks tell the manager.
+/// The state that waiting tasks share with the executor.
 #[derive(Default)]
 pub(crate) struct Waits {
     pub(crate) now: Cell<Time>,
-    /// The end of the shortest sleep.
+    /// The earliest time at which a sleep ends.
     pub(crate) deadline: Cell<Option<Time>>,
-    /// Whether a wait has ended. That task may have changed what another one waits for.
+    /// Whether a wait has ended. That task may have unblocked another, so all are polled again.
     pub(crate) has_progressed: Cell<bool>,
 }
 
-/// Takes the result of an [`Effect`]. Of its copies, the first to be used counts. If all are dropped unused, the
-/// waiting task panics.
+/// The sending half of a one-shot channel for the result of an [`Effect`]. If it is cloned, the first result
+/// wins. If all are dropped unused, the waiting task panics.
 pub struct Done<T>(Weak<Cell<Option<T>>>);
 
 /// The result of an effect, on its way to the manager.
@@ -99,7 +100,7 @@ impl Node {
         self.unless(self.sleep(limit), work).await
     }
 
-    /// Gives up the work, and returns `None`, once `cancelled` completes.
+    /// Drops the work, and returns `None`, once `cancelled` completes.
     pub async fn unless<T>(
         &self,
         cancelled: impl Future<Output = ()>,
@@ -112,7 +113,7 @@ impl Node {
         .await
     }
 
-    /// Emits an effect at once, and returns the wait for its result.
+    /// Emits an effect at once, and returns a future for its result.
     pub(crate) fn ask<'a, T: 'a, F: FnOnce(Done<T>) -> Effect>(
         &'a self,
         effect: F,
@@ -121,7 +122,8 @@ impl Node {
         self.emit(effect(Done(Rc::downgrade(&slot))));
         Box::pin(self.until_some(move || {
             let result = slot.take();
-            // The driver's own panic has been reported already.
+            // The driver has dropped the `Done` in a panic, which is reported already. `resume_unwind` does
+            // not report it again.
             if result.is_none() && Rc::weak_count(&slot) == 0 {
                 resume_unwind(Box::new("the work that this task waits for has failed"));
             }

@@ -14,7 +14,7 @@ use super::{Claim, EnrolError, JoinRequest, NodeCertificates, RenewRequest, Rene
 use crate::Node;
 use crate::effects::{Effect, NodeSubject, Signature};
 
-/// What the cluster gives a new node.
+/// The reply to a successful join.
 pub struct Admission {
     /// The cluster's id.
     pub cluster: ClusterId,
@@ -22,7 +22,7 @@ pub struct Admission {
     pub node: NodeId,
     /// The other nodes.
     pub placement: Placement,
-    /// What `init` has chosen.
+    /// The cluster-wide choices made by `quorate init`.
     pub shape: Shape,
     /// Its certificates.
     pub certificates: NodeCertificates,
@@ -42,7 +42,7 @@ impl Node {
         let JoinRequest { secret, applicant, replaces, .. } = request;
         let application =
             Application { token: self.lookups.token_key(&secret), applicant, replaces };
-        // The host gives up after a refusal, so that must not come from an old view.
+        // A refusal is final for the joining host, so rule out a stale view first.
         if admit(self.knowledge().view(), &application).is_err() {
             self.catch_up().await?;
         }
@@ -83,8 +83,8 @@ impl Node {
         Ok(self.ask(|done| Effect::Sign(Signature::Node(records, subject, done))).await?)
     }
 
-    /// Issues new certificates for a node's known key, and records its claim. Only that needs a
-    /// majority.
+    /// Issues new certificates for a node's known key, and records its claim. Only recording the claim needs
+    /// a majority.
     pub async fn renew(&self, request: &RenewRequest) -> Result<Renewed, EnrolError> {
         let applicant = self.verify(request)?;
         let is_recorded = match request.claim {
@@ -97,7 +97,7 @@ impl Node {
         Ok(Renewed { certificates: self.issue(request).await?, is_recorded })
     }
 
-    /// Returns what a request's node says about itself, if the signatures are right.
+    /// Checks a request's signatures. Returns the node's key, address and names, with its claim applied.
     fn verify(&self, request: &RenewRequest) -> Result<Applicant, EnrolError> {
         let RenewRequest { node, ref signature, ref claim, .. } = *request;
         let (records, _) = self.authority()?;
@@ -121,7 +121,8 @@ impl Node {
         Ok(applicant)
     }
 
-    /// The certificates also name the host in the roster, which `node move` may have changed.
+    /// Issues a node's certificates. They also name the host in the roster, which `node move` may have
+    /// changed.
     pub(super) async fn issue(
         &self,
         request: &RenewRequest,
@@ -135,7 +136,7 @@ impl Node {
 
     async fn record(&self, request: &RenewRequest, claim: &Applicant) -> Result<(), EnrolError> {
         let node = request.node;
-        // A node that is cut off has an old view, and would only wait for its proposal to time out.
+        // A partitioned node has a stale view, and its proposal would only time out, so fail early.
         let progress = self.group_progress().await;
         progress.filter(|it| it.has_converged).ok_or_else(not_ready)?;
         loop {

@@ -1,5 +1,5 @@
-//! Tells the cluster this node's new address or names. A node that has moved is not reached on its
-//! member port, so it uses a voter's admin port, and its key as the proof.
+//! Tells the cluster this node's new address or names. A node that has moved is not reached on its member
+//! port, so it uses a voter's admin port, and authenticates with its key.
 
 use quorate_roster::host_of;
 
@@ -9,8 +9,9 @@ use crate::Node;
 use crate::effects::File;
 
 impl Node {
-    /// Returns what the cluster has yet to record. A member signs for it at once, because the others
-    /// may all have moved too, and must accept each other before anything can be recorded.
+    /// Returns the address and names that the cluster has yet to record. A member issues itself certificates
+    /// for them at once: the other members may all have moved too, and must accept each other's connections
+    /// before anything can be committed.
     pub(super) async fn certify_claim(&self) -> Option<Claim> {
         let claim = self.config.unannounced.clone()?;
         let certify = async {
@@ -22,7 +23,7 @@ impl Node {
         Some(claim)
     }
 
-    /// Makes one attempt. Returns the claim if it is worth another.
+    /// Tries once to have the claim recorded. Returns the claim if it should be retried.
     pub(super) async fn announce(&self, claim: Claim) -> Option<Claim> {
         let Claim { address, names } = &claim;
         match self.have_recorded(&claim).await {

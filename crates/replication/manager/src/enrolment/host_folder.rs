@@ -10,7 +10,7 @@ use crate::Node;
 use crate::effects::{Effect, File, HostCredential, Query, Signature};
 use crate::waiting::first;
 
-/// The longest sleep, because the time may jump.
+/// The longest sleep, because the wall clock may jump.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 

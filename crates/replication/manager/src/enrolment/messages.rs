@@ -70,7 +70,7 @@ impl From<std::io::Error> for EnrolError {
 pub struct JoinRequest {
     /// The token's secret.
     pub secret: String,
-    /// What the node says about itself.
+    /// The node's public key, address and host names.
     pub applicant: Applicant,
     /// The node that it replaces.
     pub replaces: Replaces,
@@ -112,7 +112,7 @@ pub struct Renewed {
     pub(super) is_recorded: bool,
 }
 
-/// What every node knows about the authority. Certificates are in PEM.
+/// The public part of the certificate authority, which every node has. Certificates are in PEM.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Trust {
     /// Increases whenever the CAs change.
@@ -131,7 +131,7 @@ impl Trust {
     /// The key of its record, and of the record with the private keys.
     pub const KEY: &str = "authority";
 
-    /// Reads it from the records of any node.
+    /// Reads the authority from the records of any node.
     pub fn read(records: &Records) -> Option<Self> {
         usable(records, Section::TRUST, Self::KEY)
     }
@@ -153,7 +153,7 @@ pub fn is_same_host(one: &str, other: &str) -> bool {
     one.eq_ignore_ascii_case(other) || one.parse().is_ok_and(|it: IpAddr| other.parse() == Ok(it))
 }
 
-/// Where a node says that it is.
+/// The address and names that a node declares for itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Claim {
     /// The `host:port` that other nodes dial.
@@ -163,7 +163,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// What the cluster knows about the node once it has recorded this.
+    /// Returns the node's record with this claim applied.
     pub(crate) fn applied_to(&self, known: &Applicant) -> Applicant {
         let host = host_of(&self.address);
         let names = self.names.as_deref().or(known.hosts.get(1..)).unwrap_or_default();
@@ -173,17 +173,17 @@ impl Claim {
     }
 }
 
-/// What a node signs to join.
+/// The text that a node signs to join.
 pub fn join_statement(applicant: &Applicant) -> String {
     format!("quorate join {} {}", applicant.address, applicant.hosts.join(","))
 }
 
-/// What a node signs to renew.
+/// The text that a node signs to renew.
 pub(super) fn renew_statement(node: NodeId) -> String {
     format!("quorate renew {}", node.0)
 }
 
-/// What a node signs to change its address or its names.
+/// The text that a node signs to change its address or its names.
 pub(super) fn move_statement(node: NodeId, claim: &Claim) -> String {
     format!("quorate move {} {}", node.0, serde_json::json!(claim))
 }

@@ -46,7 +46,7 @@ pub use rotation::Generation;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Returns the records and the CAs that sign, if this node has the members' sections.
+    /// Returns the records and the CAs that sign, if this node is a member and has the authority's keys.
     pub fn authority(&self) -> Result<(Arc<Records>, Issuers), EnrolError> {
         self.require_member()?;
         let records = self.records();
@@ -75,8 +75,9 @@ impl Node {
         caught_up.and_then(Result::ok).ok_or_else(not_ready)
     }
 
-    /// The records by which to answer the holder of the token with this id. That host gives up if its token seems
-    /// unknown. So a worker, which has no tokens, does not answer, and a voter that lacks the token first catches up.
+    /// Returns the records against which to check the join token with this id. A joining host gives up if its
+    /// token is reported as unknown. So a worker, which stores no tokens, fails as unavailable, and a voter
+    /// that lacks the token first catches up.
     pub async fn records_for_token(&self, id: &str) -> Result<Arc<Records>, EnrolError> {
         if self.records().get(Section::TOKENS, id).is_none() {
             self.catch_up().await?;

@@ -12,9 +12,9 @@ use crate::effects::{Effect, File, Query, Signature, StoredCertificates};
 
 const RETRY: Duration = Duration::from_secs(2);
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
-/// The longest sleep, because the time may jump.
+/// The longest sleep, because the wall clock may jump.
 const SLEEP_S_MAX: u64 = 10;
-/// Before a renewal, a node without an agreed time waits this often for one.
+/// How many times a node polls for the voters to agree on the time, before it renews without that agreement.
 const AGREEMENT_WAITS: usize = 50;
 const AGREEMENT_WAIT: Duration = Duration::from_millis(200);
 
@@ -61,7 +61,8 @@ impl Node {
         self.ask(|done| Effect::Query(Query::Certificates(trust, done))).await
     }
 
-    /// Waits a while for the voters to agree on the time. Returns whether they have begun to.
+    /// Waits a while for the voters to agree on the time. Returns true only if they reached agreement during
+    /// this wait.
     async fn wait_for_agreement(&self) -> bool {
         if self.observed().is_time_agreed {
             return false;
@@ -75,7 +76,8 @@ impl Node {
         false
     }
 
-    /// A member signs for itself, so that a cluster recovers from an outage of any length.
+    /// Renews this node's certificates. A member signs them itself, so that a cluster recovers from an outage
+    /// of any length.
     pub(super) async fn renew_own(&self, claim: Option<&Claim>) -> Result<(), EnrolError> {
         let request = self.renew_request(claim).await?;
         let mut stored = async { self.store_certificates(self.issue(&request).await?).await }.await;

@@ -19,7 +19,8 @@ pub struct Generation {
 }
 
 impl Node {
-    /// Takes a step. Without `force`, the former CAs are retired only after all nodes and users have renewed.
+    /// Performs one step of a CA rotation. Without `force`, the former CAs are retired only after all nodes
+    /// and users have renewed.
     pub async fn rotate(&self, step: Rotation, force: bool) -> Result<Generation, EnrolError> {
         let (records, issuers) = self.authority()?;
         let retires = matches!(step, Rotation::Retire);

@@ -20,7 +20,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a worker waits to see its own change.
 const CATCH_UP: Duration = Duration::from_secs(3);
 
-/// The answer to another node's request. The number is a version that has all changes of the users.
+/// The reply to another node's request, with a version of the records that includes all changes of the users.
 pub(super) type Answer = (u64, Reply);
 
 impl Node {
@@ -45,7 +45,8 @@ impl Node {
         }
     }
 
-    /// Applies all edits or none. Afterwards, this node has them, or the conflicting change.
+    /// Applies all edits or none. On return, this node's copy includes them, or the change that they
+    /// conflicted with.
     pub async fn commit(&self, edits: Vec<RecordEdit>) -> Result<(), RecordError> {
         Records::check(&edits)?;
         self.lookups.check_edits(&self.records(), &edits)?;

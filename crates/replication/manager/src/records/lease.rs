@@ -1,9 +1,10 @@
-//! Confirms this node's users, and lets a revocation wait for the other nodes' leases.
+//! Confirms that this node's copy of the users is current, which renews its lease on that copy. A revocation
+//! waits until the other nodes have seen it, or their leases have expired.
 //!
-//! A check asks half of the voters for the version of their users. That needs no leader, so neither an election nor
-//! a failure of the system group stops the other services. A voter may have a revocation in its log without having
-//! applied it. So a revocation first waits until a majority of the voters has it in the file of its records. Any
-//! check that begins after that meets one of them.
+//! A check asks half of the voters for the version of their users. That needs no leader, so neither an
+//! election nor a failure of the system group stops the other services. A voter may have a revocation in its
+//! log without having applied it. So a revocation first waits until a majority of the voters has written it
+//! to their records files. Any later check overlaps with that majority.
 
 use std::time::Duration;
 
@@ -21,18 +22,19 @@ use crate::calls::Call;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a change may take to get from one node to the next.
+/// The time allowed for a change to propagate from one node to another.
 const SPREAD: Duration = Duration::from_millis(250);
 const POLL: Duration = Duration::from_millis(10);
 /// Longer than an election.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The requests that only ask for a version: that of the users, and that of the stored records. Version 0.2.0
-/// refuses the second, and names the version of the records that it has applied.
+/// refuses the second, but its refusal still carries the version of the records that it has applied.
 pub(super) const USERS_VERSION: Bytes = Bytes::new();
 pub(super) const STORED_VERSION: Bytes = Bytes::from_static(&[0]);
 
 impl Node {
-    /// Asks half of the voters, of which one belongs to the majority that has stored any acknowledged revocation.
+    /// Checks that this node's users are current. It asks half of the voters, so at least one of them belongs
+    /// to the majority that has stored any acknowledged revocation.
     pub async fn check_users(&self) -> Verdict {
         let mut voters = self.placement().roster.voters();
         let mut missing = voters.len().div_ceil(2).max(1);
@@ -66,7 +68,8 @@ impl Node {
         self.records().section_version(Section::USERS)
     }
 
-    /// Waits until every node has this node's users, or has no lease on earlier ones.
+    /// Waits until every node has stored the current version of the users, or its lease on an older version
+    /// has expired.
     pub(super) async fn outlast_leases(&self) -> Result<(), RecordError> {
         let wanted = self.users_version();
         let cause = "the change is made, but no majority of the voters has applied it, so the old access may still work";
@@ -77,7 +80,7 @@ impl Node {
                 let mut others = Vec::from_iter(self.placement().addresses().into_keys());
                 others.retain(|node| *node != self.id);
                 let mut versions = Vec::new();
-                // Relayed calls all count against the limit of one peer.
+                // Call in batches, because all relayed calls count against the limit of one peer.
                 for batch in others.chunks(CALLS_MAX / 2) {
                     let answers = self.call_all(
                         batch.to_vec(),
@@ -123,7 +126,7 @@ fn version_in(json: &Bytes) -> Option<u64> {
     serde_json::from_slice::<Answer>(json).ok().map(|(version, _)| version)
 }
 
-/// Whether a change of a user's record may end some access.
+/// Whether a change of a user's record may take away any access.
 pub(super) fn is_revocation(old: &User, new: Option<&User>) -> bool {
     !new.is_some_and(|new| {
         old.grants.is_subset(&new.grants)

@@ -1,4 +1,4 @@
-//! Changes the members, and waits for the groups. A caller that is told "done" may turn a removed node off.
+//! Changes the members, and waits for the groups. A caller that gets a success may shut a removed node down.
 //!
 //! A change is checked before it is logged, and is never rolled back: a removal revokes certificates
 //! and gives up replicas at once. If a node fails after the check, the change stays pending.
@@ -26,7 +26,7 @@ impl Node {
 
     /// Proposes a change of the members that has passed the guard.
     pub(crate) async fn carry_out(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
-        // The caller of a change of roles follows its progress.
+        // A role change does not fail if the groups are slow, because its caller tracks the progress itself.
         let changes_role = matches!(change.edit, Edit::Role(_));
         let roster = self.ask(|done| Effect::Propose(change, done)).await?;
         let is_done = self.wait_for_groups(roster.version, goal).await;

@@ -1,4 +1,4 @@
-//! Finds out what a draining node still holds, and hands its leaderships over.
+//! Finds out what a draining node still holds, and transfers its Raft leaderships.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

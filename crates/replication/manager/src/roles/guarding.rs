@@ -1,5 +1,5 @@
-//! Puts a client's change of the members before the controller's guard, and asks the services
-//! whether a removal would lose data.
+//! Checks a client's membership change with the controller's guard, and asks the services whether a removal
+//! would lose data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use quorate_roster::{Convergence, Departure, List, NotChanged};
 use crate::Node;
 use crate::effects::{Effect, Query};
 
-/// How long an obstacle may take to pass, such as an election after the previous change.
+/// How long to wait for a transient obstacle to clear, such as an election after the previous change.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long new voters may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(8);

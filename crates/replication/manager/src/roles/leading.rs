@@ -1,4 +1,5 @@
-//! Each member's round. On the system group's leader, it carries out the controller's steps.
+//! The periodic management round of each member. On the system group's leader, it also carries out the
+//! controller's steps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::Node;
 use crate::calls::{Call, RoleRequest};
 use crate::effects::{Effect, File, Query, Update};
 
-/// The first and the longest pause between two rounds. A new cluster soon has its level that way.
+/// The first and the longest pause between two rounds. The short first pauses let a new cluster raise its
+/// level soon.
 const ROUND_MIN: Duration = Duration::from_millis(20);
 const ROUND: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +38,8 @@ impl Node {
         }
     }
 
-    /// A copy of a node waits like this for ever, because the members dial the original.
+    /// Warns if no member has connected. A node started from a copy of a data directory stays in that state
+    /// for ever, because the members dial the original.
     pub(crate) async fn warn_if_alone(&self) {
         self.sleep(ALONE_FOR).await;
         let members = self.placement().roster.members;
@@ -106,8 +109,9 @@ impl Node {
         }
     }
 
-    /// Asks for the address of a member that is heard but not reached. If it has moved and leads, this
-    /// node cannot answer it, and so would never receive the roster with that address.
+    /// Asks other members for the address of one whose messages arrive, but which this node cannot dial. If
+    /// that member has moved and is the leader, this node cannot answer it, and so would never receive the
+    /// roster with that address.
     async fn find_moved_members(&self) -> Option<()> {
         let moved = self.ask(|done| Effect::Query(Query::Moved(done))).await;
         let roster = self.placement().roster;
@@ -124,7 +128,8 @@ impl Node {
         Some(())
     }
 
-    /// Turns a hold in the data directory into the cluster's, which outlasts this node.
+    /// Moves a hold of the level from the data directory into the cluster's records, so that it outlasts this
+    /// node.
     async fn pass_on_hold(&self) -> Option<()> {
         if !self.holds_level.get() || !self.group_progress().await?.has_converged {
             return None;

@@ -1,11 +1,11 @@
-//! Gathers what `quorate_controller` needs to know, and carries out what that decides. A node's own restart in
-//! another role is in `workers::switch`.
+//! Gathers the inputs of `quorate_controller`, and carries out its decisions. A node's own restart in another
+//! role is in `workers::switch`.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `reporting` | this node's report, and surveys of the others |
 //! | `leading` | each member's round, in which the system group's leader takes the next steps |
-//! | `operations` | what operators ask for; a worker forwards it to a voter |
+//! | `operations` | operators' requests; a worker forwards them to a voter |
 //! | `changing` | changes the members, and waits for the groups |
 //! | `guarding` | checks that a change of the members keeps the majority, and that a removal keeps all data |
 //! | `draining` | what a draining node holds; hands its leaderships over |

@@ -1,4 +1,4 @@
-//! What operators ask of the controller through any admin port.
+//! The operations that an operator can request from the controller through any admin port.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub enum Operation {
     Restart(String),
     /// Returns the [`RestartProgress`].
     RestartProgress,
-    /// Ends the rolling restart after the present node.
+    /// Ends the rolling restart after the current node.
     CancelRestart,
     /// Holds the level, and returns the [`Level`].
     HoldLevel,
@@ -79,7 +79,7 @@ wire_format!(enum Operation {
 /// The reply to a change that has no other result.
 #[derive(Serialize, Deserialize)]
 pub struct Completed {
-    /// What has happened, for people.
+    /// A human-readable description of the result.
     pub done: String,
 }
 
@@ -90,12 +90,12 @@ pub struct RestartBegun {
     pub id: u64,
 }
 
-/// The state of the present or the last rolling restart.
+/// The state of the current or the last rolling restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestartProgress {
     /// Its record.
     pub restart: Option<Restart>,
-    /// What keeps it from its next step.
+    /// The reason why it cannot take its next step.
     pub waits_for: Option<String>,
 }
 
@@ -246,7 +246,7 @@ impl Node {
         self.placement().role(node).ok_or(NotFound)?;
         let Demotion { wish, change } = demote(self.survey_members().await.survey(), node)?;
         self.propose(wish).await?;
-        // The leader may come first.
+        // Ignore a failure: the leader also proposes this change, and may win the race.
         _ = self.propose(change).await;
         let has_left = || !self.observed().placement.roster.members.contains_key(&node);
         if self.timeout(DEMOTION_TIMEOUT, self.until(has_left)).await.is_none() {
@@ -286,7 +286,7 @@ impl Node {
 
 /// Why one attempt at an operation has failed.
 pub(super) enum Attempt {
-    /// It was based on an old view, or something else will be over in a moment.
+    /// The attempt was based on a stale view, or hit a transient obstacle. It is retried.
     NotYet(String),
     Failed(OperationError),
 }

@@ -14,13 +14,13 @@ use crate::calls::{Call, RoleRequest};
 use crate::inputs::{GroupState, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A disk hangs if a committed entry is not on it after this many pauses.
+/// A disk counts as hung if a committed entry is not durable on it after this many pauses.
 const SYNC_PAUSES: usize = 20;
 const SYNC_PAUSE: Duration = Duration::from_millis(50);
 /// A voter that has just started is not yet connected to every live worker.
 const RECONNECT: Duration = Duration::from_secs(2);
 
-/// What this node knows at one moment.
+/// A snapshot of this node's view, with the reports that it has gathered.
 pub(crate) struct LocalState {
     node: NodeId,
     cluster: ClusterId,
@@ -43,7 +43,7 @@ impl LocalState {
 }
 
 impl Node {
-    /// What this node knows without asking others.
+    /// Returns this node's view, without any reports.
     pub(crate) fn knowledge(&self) -> LocalState {
         LocalState {
             node: self.id,
@@ -56,13 +56,13 @@ impl Node {
         }
     }
 
-    /// Asks the members, once this node has had the time to hear all that run.
+    /// Gathers the members' reports, once this node has had the time to connect to all running ones.
     pub(crate) async fn survey_members(&self) -> LocalState {
         self.wait_for_connections().await;
         self.survey(self.placement().roster.members.into_keys().collect()).await
     }
 
-    /// Asks all nodes.
+    /// Gathers the reports of all nodes.
     pub(crate) async fn survey_all(&self) -> LocalState {
         self.survey(self.placement().addresses().into_keys().collect()).await
     }
@@ -82,7 +82,7 @@ impl Node {
         for (node, body) in answers {
             reports.extend(Report::from_full_bytes(&body).ok().map(|it| (node, it)));
         }
-        // The view is read last, so it holds all that the own report has caught up with.
+        // Read the view last, so that it is at least as new as this node's own report.
         LocalState { reports, ..self.knowledge() }
     }
 
@@ -109,7 +109,7 @@ impl Node {
             () => status.impairment,
         };
         let led = status.groups.iter().filter(|group| group.leader == Some(self.id));
-        // A promise counts only if the replica has made it with the newest skips.
+        // A promise not to apply an entry counts only if the replica has received the newest skips.
         let replica = |group: &GroupState| {
             let has_promised = has_all_skips && group.replica.has_promised;
             (group.id, ReplicaReport { has_promised, ..group.replica })

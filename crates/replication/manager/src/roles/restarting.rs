@@ -17,7 +17,8 @@ impl Node {
         self.has_agreed_to_restart.get() || self.observed().is_stopping
     }
 
-    /// Follows the leader's order. Returns the cause if this node would not start again.
+    /// Handles the leader's order to restart. Returns the cause of a refusal if this node would not start
+    /// again.
     pub(crate) async fn restart_in_turn(&self, run: RunId) -> Option<String> {
         let is_due =
             || run == self.config.run && restarts::is_granted(self.knowledge().view(), run);

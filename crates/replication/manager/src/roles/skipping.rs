@@ -45,7 +45,8 @@ pub struct Skipped {
 }
 
 impl Node {
-    /// Workers do this too, so that a promoted one knows the skips before it has a log.
+    /// Stores each change of the skips, and passes it to the groups. Workers store them too, so that a
+    /// promoted one knows the skips before it has a log.
     pub(crate) async fn follow_skips(&self) {
         let mut has_failed = false;
         loop {

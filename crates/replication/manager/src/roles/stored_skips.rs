@@ -1,4 +1,5 @@
-//! A node's own copy of the skips. A group replays its log before the node knows the cluster's records.
+//! A node's own copy of the skips. It is needed because a group replays its log before the node knows the
+//! cluster's records.
 
 use std::collections::BTreeMap;
 
@@ -33,14 +34,15 @@ impl StoredSkips {
         self.groups.entry(group).or_default().insert(entry, skip);
     }
 
-    /// Takes up the skips of a version of the records, unless that version is old. A decided skip stays.
+    /// Adopts the skips of a version of the records, unless that version is old. A decided skip stays.
     pub(crate) fn follow(&mut self, records: u64, groups: BTreeMap<GroupId, Skips>) {
         if records <= self.records {
             return;
         }
         let mut next = Self { records, groups, ..*self };
         self.decided().for_each(|(group, entry)| next.insert(group, entry, Skip::Decided));
-        // An equal proposal may be a later one, whose promise an older withdrawal must not end.
+        // Keep the new version even if a proposal looks unchanged: it may have been withdrawn and proposed
+        // again, and replaying the older withdrawal must not cancel the new promise.
         if next.groups != self.groups || next.all().any(|it| it.2 == Skip::Proposed) {
             *self = next;
         }

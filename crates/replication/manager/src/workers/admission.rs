@@ -21,10 +21,10 @@ const INTERVAL_PER_WORKER: Duration = Duration::from_millis(1);
 const BATCH_MAX: usize = 256;
 const REGISTRATION_BYTES_MAX: usize = 8 << 10;
 
-/// The workers whose rows the table lacks.
+/// The workers that wait for their rows to be committed to the placement table.
 pub(crate) type Admissions = RefCell<BTreeMap<ConnectionId, (NodeId, Registration)>>;
 
-/// A worker's place among the [`Admissions`], until this is dropped.
+/// A guard that removes a worker from the [`Admissions`] when it is dropped.
 struct Waiting<'a>(&'a Admissions, ConnectionId);
 
 impl Drop for Waiting<'_> {
@@ -78,7 +78,8 @@ impl Node {
         }
     }
 
-    /// Lets a worker wait for its row, and then sends it what it lacks. Returns the reason for a refusal.
+    /// Waits until the worker's row is in the table, and then streams the changes of the table and the
+    /// records to it. The error is the reason for a refusal.
     async fn serve_worker(
         &self,
         connection: &Connection<'_>,
@@ -94,7 +95,7 @@ impl Node {
             if is_listed(&table) {
                 break;
             }
-            // A table that this member has not replayed yet is no reason for a refusal.
+            // Do not refuse a worker while this member has not replayed the table yet.
             if table.version > LogIndex(0) {
                 table.admits(&roster.members, worker, registration)?;
             }
@@ -106,7 +107,8 @@ impl Node {
             loop {
                 let changed = self.placement_change();
                 let Placement { roster, table } = self.placement();
-                // A worker whose row was removed or replaced must not register by its old message.
+                // If the worker's row was removed or replaced, end the link, so that its stale registration
+                // is not used again.
                 if !is_listed(&table) {
                     return;
                 }

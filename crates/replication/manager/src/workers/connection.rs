@@ -19,7 +19,7 @@ pub enum ConnectionId {
     Accepted(u64),
 }
 
-/// What has arrived on each open link. `None` stands for its end.
+/// The received messages of each open link. `None` marks the end of the link.
 #[derive(Default)]
 pub(crate) struct Connections {
     inboxes: RefCell<BTreeMap<ConnectionId, VecDeque<Option<Bytes>>>>,

@@ -28,7 +28,7 @@ pub(crate) use admission::Admissions;
 pub use connection::ConnectionId;
 pub(crate) use connection::Connections;
 
-/// A message about a link itself.
+/// A control message, which concerns the link itself and no service.
 enum Control {
     /// The worker's first message.
     Register { registration: Box<Registration>, version: LogIndex },
@@ -38,7 +38,8 @@ enum Control {
     Refused(String),
     /// A member's only message: may the node with this data directory become a worker?
     AskRelease(Incarnation),
-    /// It may, by this roster. Otherwise the connection just closes.
+    /// Permits the member to become a worker, on the basis of this roster. A refusal just closes the
+    /// connection.
     Released(Roster),
     /// The changes of the records.
     Records(RecordsUpdate),

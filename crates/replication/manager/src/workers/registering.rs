@@ -1,5 +1,5 @@
-//! Keeps a member's own row in the placement table, and the rows of its groups. So a cluster that is
-//! older than the table gets one that describes it.
+//! Keeps a member's own row in the placement table, and the rows of its groups. This also fills the table of
+//! a cluster that was created before the table existed.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Finds out that this node's role has changed. The node then stops, stores the role and starts again.
 //!
-//! A worker learns of its promotion from the roster. A member cannot rely on its log, because the
-//! others stop sending it once the member has left, and refuse its control connection. So it asks
-//! each member that it does not hear whether it may go, on the lane that is open to workers.
+//! A worker learns of its promotion from the roster. A member cannot rely on its log, because the others stop
+//! sending it once the member has left, and refuse its control connection. So it asks each member that it
+//! does not hear whether it may become a worker, over the kind of connection that workers use.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

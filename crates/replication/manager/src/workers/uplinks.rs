@@ -64,7 +64,7 @@ impl Node {
         loop {
             match Connection::dial(self, voter, &address).await {
                 Ok(connection) => {
-                    // Only a link's first message registers a worker.
+                    // Reconnect if the registration changes, because only a link's first message carries it.
                     first(self.registration_change(), self.follow_voter(&connection)).await;
                     if !self.refusals.borrow().contains_key(&voter) {
                         tracing::info!(%voter, "lost the connection to a voter");
@@ -137,7 +137,7 @@ impl Node {
         Ok(())
     }
 
-    /// Notes why a voter refuses this worker, or that it does not.
+    /// Records why a voter refuses this worker, or clears that with `None`.
     fn record_refusal(&self, voter: NodeId, reason: Option<String>) {
         let mut refusals = self.refusals.borrow_mut();
         if refusals.get(&voter) == reason.as_ref() {
