@@ -1,13 +1,13 @@
-//! Tells a busy replica from a dead one. A slow command or a large message can keep a replica from
-//! answering for seconds. It then counts as working, and every timeout that waits for it starts again.
+//! Distinguishes a busy replica from a dead one. A slow command or a large message can keep a replica from
+//! answering for seconds. Each report that it is busy restarts all timeouts that wait for it.
 
 use quorate_contracts::{ChainService, LogIndex, NodeId, Time};
 
 use crate::Replica;
 
 impl<S: ChainService> Replica<S> {
-    /// Restarts the timeouts that a busy member would cause. The member may be this replica, whose
-    /// inputs have waited for it.
+    /// Restarts the timeouts that a busy member would cause. The member may be this replica itself, because
+    /// its inputs were queued while it was busy.
     pub(crate) fn member_is_busy(&mut self, now: Time, member: NodeId) {
         let is_own = member == self.config.node;
         if is_own {
@@ -21,8 +21,9 @@ impl<S: ChainService> Replica<S> {
         self.service.postpone_timeouts(now);
     }
 
-    /// Stops reporting progress while a long read lets too many entries wait in memory, or a snapshot
-    /// needs time. The chain then commits nothing, and the head's own limit holds the writers back.
+    /// Applies backpressure. The replica stops reporting progress while a long read keeps too many entries
+    /// waiting in memory, or while a snapshot needs time to catch up. The chain then commits nothing, and the
+    /// head refuses writes once it reaches `in_flight_bytes_max`.
     pub(crate) fn limit_backlog(&mut self) {
         let is_full =
             self.in_flight_bytes > self.config.in_flight_bytes_max && self.service.is_reading();

@@ -43,8 +43,8 @@ pub struct Config {
     /// If the log is not stored, the tail abandons a join once the entries that it keeps for the
     /// newcomer exceed this size.
     pub join_memory_bytes: usize,
-    /// How often the replicas compare their digests while the state changes. `None` begins no
-    /// comparisons.
+    /// How often the replicas compare their digests while the state changes. With `None`, this replica starts
+    /// no comparisons.
     pub digest_interval: Option<Duration>,
     /// How long a read may wait before it is refused.
     pub read_timeout: Duration,
@@ -62,7 +62,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Sets `writes_min`. A slow replica then stays unless as many others serve, and at least two.
+    /// Sets `writes_min`. It also adjusts `replicas_min`, so a slow replica leaves only if that many
+    /// others serve, and at least two.
     pub fn set_writes_min(&mut self, count: usize) {
         self.writes_min = count;
         self.replicas_min = count.max(2);

@@ -1,10 +1,10 @@
-//! The tail's side of a copy. The tail freezes its state (copy-on-write), and encodes a piece whenever
-//! the [`SnapshotWindow`] has room for one. The copy never touches the tail's disk.
+//! The tail's side of a state transfer, or *copy*. The tail freezes its state (copy-on-write), and encodes a
+//! piece whenever the [`SnapshotWindow`] has room for one. The copy never touches the tail's disk.
 //!
-//! The newcomer's request names the offset that it has written. Only the pieces from there on are
+//! Each request of the newcomer carries the offset that it has written. Only the pieces from there on are
 //! kept. A newcomer never goes back within an epoch, so a request for an earlier piece is a delayed
-//! duplicate. It also repeats its request on every tick, which says nothing about a loss: on a slow
-//! link, the piece is still on its way. The tail resends only after a timeout that adapts to the link.
+//! duplicate. It also repeats its request on every tick, so a repeated request does not indicate a loss: on a
+//! slow link, the piece is still in flight. The tail resends only after a timeout that adapts to the link.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,19 +19,20 @@ use crate::reason::{CopyCause, Transfer};
 use crate::replica::now_reply;
 use crate::{Body, ChainReply, Replica};
 
-/// The most pieces in flight. Both sides keep as many in memory.
+/// The maximum number of pieces in flight. Each side buffers that many in memory.
 pub(crate) const PIECES_MAX: usize = 4;
-/// The first, the shortest and the longest timeout, in retry intervals.
+/// The initial, minimum and maximum retransmission timeouts, in retry intervals.
 const TIMEOUT_FIRST: u32 = 8;
 const TIMEOUT_MIN: u32 = 2;
 const TIMEOUT_MAX: u32 = 256;
 
-/// The copy for the newcomer of this epoch.
+/// The state of the transfer to the newcomer of this epoch.
 #[derive(Debug, Default)]
 pub(crate) enum CopyStream {
     #[default]
     None,
-    /// The state must first reach this index, and must not be in use by a snapshot.
+    /// The newcomer has requested a copy. It begins once the state has reached this index, and no snapshot is
+    /// being taken.
     Wanted(LogIndex),
     Sending(Box<Position>),
 }
@@ -47,23 +48,23 @@ pub(crate) struct Position {
     progress: Progress,
     window: SnapshotWindow,
     timeout: Duration,
-    /// Whether a piece was resent since the last confirmation. The time until the next one then says
-    /// nothing about the link (Karn's rule).
+    /// Whether a piece was resent since the last confirmation. The time until the next one is then not a
+    /// valid round-trip sample (Karn's rule).
     has_resent: bool,
 }
 
 impl CopyStream {
-    /// Whether the state machine's snapshot is in use.
+    /// Whether the copy is using the state machine's snapshot.
     pub(crate) fn is_frozen(&self) -> bool {
         self.frozen().is_some()
     }
 
-    /// How much the newcomer has confirmed, while the state machine's snapshot is in use.
+    /// The offset that the newcomer has confirmed, if the copy is using the state machine's snapshot.
     pub(crate) fn frozen_at(&self) -> Option<u64> {
         self.frozen().map(|position| position.offset)
     }
 
-    /// When the newcomer last confirmed a piece, while the state machine's snapshot is in use.
+    /// When the newcomer last confirmed a piece, if the copy is using the state machine's snapshot.
     pub(crate) fn advanced_at(&self) -> Option<Time> {
         self.frozen().map(|position| position.window.advanced_at())
     }
@@ -129,7 +130,8 @@ impl Position {
             let mut slice = Vec::new();
             self.progress = encode(&mut slice);
             let slice = Bytes::from(slice);
-            // A slice is usually a little longer than was asked for, and then still makes one piece.
+            // A slice is usually a little longer than requested, so split it only if it is more than twice as
+            // long.
             self.unconfirmed.extend(slice.chunks(2 * slice_bytes).map(|it| slice.slice_ref(it)));
         }
         let is_last = self.progress == Progress::Done && index + 1 >= self.unconfirmed.len();
@@ -158,7 +160,8 @@ impl<S: ChainService> Replica<S> {
                 self.send(to, Body::Behind, out)
             }
             CopyStream::None => {
-                // The newcomer marks only the copy as written offline, so it must cover all of that.
+                // The newcomer will treat only the entries in the copy as written offline, so the copy must
+                // cover all such entries.
                 let offline = self.log.written_offline().min(self.log.last().index);
                 self.copy_stream = CopyStream::Wanted(at_least.max(offline));
                 out.push(now_reply(ChainReply::Transfer(Transfer::SendsCopy(to, cause))));
@@ -194,7 +197,7 @@ impl<S: ChainService> Replica<S> {
 
     /// Sends the pieces for which the window has room.
     fn send_pieces(&mut self, now: Time, to: NodeId, out: &mut Vec<Output<Self>>) {
-        // Otherwise two contradicted replicas could rebuild each other forever.
+        // A diverged replica sends no copy. Otherwise two diverged replicas could rebuild each other forever.
         if self.must_leave() {
             return;
         }
@@ -208,7 +211,7 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Forgets the copy, and frees the old values that its frozen state holds.
+    /// Ends the copy, and frees the old values that its copy-on-write snapshot retains.
     pub(crate) fn end_copy(&mut self) {
         if std::mem::take(&mut self.copy_stream).is_frozen() {
             self.machine.cancel_snapshot();

@@ -2,9 +2,9 @@
 
 use quorate_contracts::Object;
 
-/// Objects share this many counters, as a power of two. An object whose counter another one has
-/// raised counts as dirty, which costs its readers a version query. Unlike a map, the table costs a
-/// write no search.
+/// The base-2 logarithm of the number of counters. Objects are hashed to counters, so a collision makes a
+/// clean object look dirty, which only costs its readers a version query. Unlike a map, this table needs no
+/// search on a write.
 const COUNTER_BITS: u32 = 16;
 
 /// Counts of uncommitted writes.

@@ -1,9 +1,10 @@
 //! Compares the replicas' digests (`quorate_raft::digests`), with the head as the coordinator.
 //!
-//! A replica that a majority of the serving members contradicts first leaves the chain, and only
-//! then discards its data. Leaving is a compare-and-set on a view in which a member of that majority
-//! serves, so the discarded copy is never the last one. It sends no copy meanwhile. It then joins like a new one, and
-//! a chain admits one newcomer at a time.
+//! A replica is *contradicted* if a majority of the serving members has a different digest. It first leaves
+//! the chain, and only then discards its data. Leaving is a compare-and-set on a view in which a member of
+//! that majority serves, so the discarded copy is never the last one. Until it has left, it sends no copy to
+//! a newcomer. It then joins like a new replica. A chain admits one newcomer at a time, so replicas are
+//! rebuilt one by one.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use quorate_views::{Member, View};
 
 use crate::{Body, Replica};
 
-/// The chain, as the comparison sees it.
+/// Presents the chain to the digest comparison as a [`ReplicaSet`].
 struct Chain<'a> {
     view: &'a View,
     head: Option<NodeId>,
@@ -45,7 +46,7 @@ impl ReplicaSet for Chain<'_> {
 }
 
 impl<S: ChainService> Replica<S> {
-    /// What the comparisons of digests have shown.
+    /// The results of the digest comparisons.
     pub fn findings(&self) -> &Findings {
         self.digests.findings()
     }
@@ -64,7 +65,8 @@ impl<S: ChainService> Replica<S> {
         message: DigestMessage,
         out: &mut Vec<Output<Self>>,
     ) {
-        // The head's own request may arrive too late, after the entries that follow its index.
+        // Pass the request down the chain, ahead of the entries that follow its index. The head's direct
+        // request could arrive after them, which is too late.
         if let (DigestMessage::Take { .. }, Some((successor, _))) = (message, self.place.successor)
             && self.place.predecessor == Some(from)
         {
@@ -93,7 +95,7 @@ impl<S: ChainService> Replica<S> {
         self.has_diverged() || self.leased_view.view.serving().any(is_of_majority)
     }
 
-    /// Whether this replica is contradicted and has left the chain, so that its data must go.
+    /// Whether this replica is contradicted and has left the chain, so that its data must be discarded.
     pub(crate) fn has_diverged(&self) -> bool {
         self.findings().contradiction.is_some()
             && self.leased_view.view.member(self.config.node, self.config.incarnation).is_none()

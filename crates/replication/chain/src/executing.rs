@@ -1,5 +1,6 @@
-//! Executes proposals at the head before they are logged, for a service that asks for it. An entry
-//! then exists only if one replica has survived it, and it can carry effects in place of a program.
+//! Executes proposals at the head before they are logged, for a service that asks for it. An entry is then
+//! logged only if the head has executed it without crashing, and it can carry the effects of a script instead
+//! of the script itself.
 //!
 //! The head's machine is ahead of the commit point. These rules keep that invisible:
 //!
@@ -18,14 +19,14 @@ use quorate_contracts::{
 
 use crate::Replica;
 
-/// The work of a head that has not reached the service yet.
+/// The head's executions whose results have not been delivered to the service yet.
 pub(crate) struct Executions<M: StateMachine> {
     /// The outcome and the events of each entry after `applied` and up to `executed`.
     pub(crate) held: VecDeque<(M::Outcome, Vec<M::Event>)>,
     paused: Option<Paused<M>>,
 }
 
-/// An execution that has begun to change the machine.
+/// A paused execution, which has already changed part of the machine.
 struct Paused<M: StateMachine> {
     proposal: Proposal,
     events: Vec<M::Event>,
@@ -49,7 +50,7 @@ impl<S: ChainService> Replica<S> {
         self.executions.paused.is_some()
     }
 
-    /// Whether something would begin if the state were committed.
+    /// Whether a snapshot or a copy is waiting for the machine to hold only committed entries.
     pub(crate) fn wants_committed_state(&self) -> bool {
         self.is_snapshot_due() || self.is_copy_due()
     }
@@ -77,8 +78,8 @@ impl<S: ChainService> Replica<S> {
         is_due.then_some(Time::ZERO)
     }
 
-    /// Adds a proposal to the batch. While the head cannot execute, the batch would otherwise fill
-    /// up with the retries of its own proposals.
+    /// Adds a proposal to the batch. While the head cannot execute, duplicates are dropped, so that retries
+    /// do not fill up the batch.
     pub(crate) fn enqueue(&mut self, proposal: Proposal) {
         let is_same = |it: &Proposal| (it.origin(), it.id()) == (proposal.origin(), proposal.id());
         let waits = self.executes_first() && !self.may_begin_execution();
@@ -106,8 +107,8 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Ends a paused execution before this replica stops being the head. No other replica gets the
-    /// entry, but the log must describe the machine.
+    /// Ends a paused execution before this replica stops being the head. No other replica gets the entry, but
+    /// it is still logged, because the log must match the machine's state.
     pub(crate) fn end_execution(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if let Some(Paused { proposal, events, .. }) = self.executions.paused.take()
             && let Some(entry) = self.execute_proposal(now, proposal, events, true)

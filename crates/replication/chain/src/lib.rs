@@ -17,7 +17,7 @@
 //! | `proposing` | forwards proposals to the head, which orders them | 2004, section 3 |
 //! | `executing` | executes proposals at the head before they are logged | 2004, section 3 |
 //! | `busy` | keeps a busy replica in the chain | |
-//! | `pacing` | slows writers down while a snapshot is short of memory | |
+//! | `pacing` | applies backpressure to writes while a snapshot is short of memory | |
 //! | `replication` | forwards, acknowledges and commits entries | 2004, section 3; CRAQ 2.1 |
 //! | `link` | tracks the successor's progress | 2004: `Sent` |
 //! | `reading` | clean and dirty reads, version queries, bounded staleness | CRAQ 2.3 and 2.4 |
@@ -25,16 +25,16 @@
 //! | `view_change` | adopts a new view | 2004, section 3.2 |
 //! | `plan`, `reason` | which view a replica proposes next, and why | 2004, section 3.2 |
 //! | `restoring` | which replica restarts the chain after a total outage | |
-//! | `placement` | which nodes run a replica, and when one may leave for good | |
-//! | `supervision` | what a node does for its replica's process: starts, restarts and clients' routes | |
+//! | `placement` | which nodes run a replica, and when one may leave permanently | |
+//! | `supervision` | starts and restarts the replica's process, and routes clients | |
 //! | `rejoining`, `outline` | a newcomer keeps its log, and fetches the rest | |
 //! | `state_transfer`, `copy_stream` | a newcomer copies the tail's state | 2004, section 3.2 |
 //! | `snapshots` | takes and loads snapshots, and replays the log | |
 //! | `log` | the entries in memory and on disk | |
-//! | `divergence` | compares digests; a contradicted replica leaves and starts over | |
+//! | `divergence` | compares digests; a diverged replica leaves and is rebuilt | |
 //! | `leased_replica` | combines a replica with its lease holder | |
 //! | `driver` | runs a replica on its log: recovery, durability, backups, graceful shutdown | |
-//! | `slow_links` | judges a slow link by its progress | |
+//! | `slow_links` | extends timeouts while a message is arriving, and finds slow members | |
 //! | `config`, `message` | a replica's settings, and the messages between replicas | |
 //!
 //! The 2004 paper states two invariants. A replica's log is a prefix of its predecessor's (*Update
@@ -47,9 +47,10 @@
 //!   reads under an older view.
 //! - A new tail answers version queries only after committing all entries that it inherited.
 //!
-//! A restarted replica may have lost entries that it had already forwarded, so it leaves the chain
-//! and rejoins at the tail. If no member is serving, the member with the longest log restarts the
-//! chain. It goes on without absent members only if a member with an undamaged log has answered.
+//! A *newcomer* is a replica that is joining behind the tail. A restarted replica may have lost entries that
+//! it had already forwarded, so it leaves the chain and rejoins at the tail. If no member is serving, the
+//! member with the longest log restarts the chain. It proceeds without absent members only if a member with
+//! an undamaged log has answered.
 //!
 //! Two features from the papers are not implemented: joining in the middle of the chain, and
 //! multicast.

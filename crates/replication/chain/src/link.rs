@@ -28,9 +28,9 @@ pub(crate) struct Successor {
     /// When the last acknowledgement arrived. Other messages must not postpone a probe, because
     /// they do not prove that the successor is receiving entries.
     acknowledged_at: Time,
-    /// Since when an acknowledgement has been overdue.
+    /// When the acknowledgement first became overdue.
     overdue_since: Option<Time>,
-    /// Until when the entries that the successor lacks count as still on their way.
+    /// Until this time, the entries that the successor lacks are assumed to be still in flight.
     flows_until: Time,
 }
 
@@ -81,8 +81,9 @@ impl Successor {
         self.flows_until = now + counts_for;
     }
 
-    /// Whether to heed a request to resend. On a slow link, the answer to a probe comes while the
-    /// entries behind that probe are still arriving. The successor repeats a true request.
+    /// Whether to honour a request to resend. On a slow link, the answer to a probe arrives while the entries
+    /// sent after that probe are still in flight. If entries are really lost, the successor repeats its
+    /// request.
     pub(crate) fn may_resend(&self, now: Time) -> bool {
         now >= self.flows_until
     }

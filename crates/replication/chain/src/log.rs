@@ -19,8 +19,8 @@ use crate::outline::Outline;
 #[derive(Debug)]
 pub(crate) struct Log {
     outline: Outline,
-    /// The last entry that an offline command may have written, here or on the sender of a copy. Up
-    /// to it, equal ids do not imply equal entries.
+    /// The last entry that an offline command may have written, here or on the sender of a copy. Up to this
+    /// index, equal ids do not imply equal entries.
     written_offline: LogIndex,
     base: EntryId,
     entries: VecDeque<Entry>,
@@ -109,7 +109,7 @@ impl Log {
         self.appended_bytes
     }
 
-    /// Counts an entry that recovery left on the disk.
+    /// Adds a replayed entry, which recovery did not load into memory, to the log's size.
     pub(crate) fn count_replayed(&mut self, entry: &Entry) {
         self.released_bytes += cost(entry);
     }

@@ -130,18 +130,19 @@ pub enum Body<M> {
         /// The tail's commit index.
         commit: LogIndex,
     },
-    /// Says that a message to this replica is still arriving.
+    /// Reports that a long message to this replica is still arriving, so that the members extend their
+    /// timeouts.
     Receiving {
-        /// Where that message comes from.
+        /// The sender of the long message.
         sender: NodeId,
-        /// Its speed since the last report.
+        /// The transfer rate since the last report.
         bytes_per_second: u64,
     },
-    /// Measures the speed of a link, there and back.
+    /// Measures the speed of a link with a round trip.
     Echo {
-        /// Whether this is the way back.
+        /// Whether this is the reply.
         is_reply: bool,
-        /// Zeros.
+        /// Zero bytes that give the message its size.
         padding: Bytes,
     },
     /// A message between instances of the service. It is delivered regardless of its epoch.

@@ -1,5 +1,6 @@
-//! Slows writers down while a snapshot or a copy would otherwise exceed this replica's memory. The
-//! head then executes nothing, and any other replica stops reporting progress (`busy`).
+//! Applies backpressure to writes while the copy-on-write data of a snapshot or a copy would otherwise exceed
+//! this replica's memory. The head then executes nothing, and any other replica stops reporting progress
+//! (`busy`).
 
 use std::time::Duration;
 
@@ -7,15 +8,15 @@ use quorate_contracts::{ChainService, Memory, SnapshotPace, Snapshottable, Time}
 
 use crate::Replica;
 
-/// A newcomer that holds writers back is removed if its copy does not advance for this long.
+/// If a newcomer's copy throttles writes and does not advance for this long, the newcomer is removed.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Pacing {
-    /// The last measurement.
+    /// The latest measurement of the process's memory.
     memory: Memory,
-    /// The pace of the last snapshot or copy that has begun.
+    /// The pacing state of the most recent snapshot or copy.
     pace: Option<SnapshotPace>,
-    /// While writes wait, when they go on at the latest.
+    /// If writes are paused, the latest time at which they resume.
     pub(crate) holds_until: Option<Time>,
 }
 
@@ -26,7 +27,7 @@ impl Default for Pacing {
 }
 
 impl<S: ChainService> Replica<S> {
-    /// Takes a measurement, which applies from the next step on.
+    /// Records the process's memory use and limit, which apply from the next step on.
     pub(crate) fn set_memory(&mut self, memory: Memory) {
         self.pacing.memory = memory;
     }
@@ -38,7 +39,7 @@ impl<S: ChainService> Replica<S> {
         self.machine.begin_snapshot();
     }
 
-    /// Decides whether writes wait.
+    /// Decides whether writes must pause.
     pub(crate) fn keep_pace(&mut self, now: Time) {
         let written = self.files.frozen_at().or(self.copy_stream.frozen_at());
         let Pacing { memory, pace, holds_until } = &mut self.pacing;
@@ -46,7 +47,7 @@ impl<S: ChainService> Replica<S> {
             written.and_then(|written| pace.as_mut()?.holds_until(now, *memory, written));
     }
 
-    /// Whether writers wait for a newcomer that takes no more of its copy.
+    /// Whether writes are paused for a newcomer whose copy has stalled.
     pub(crate) fn is_copy_stuck(&self, now: Time) -> bool {
         self.pacing.holds_until.is_some()
             && self.copy_stream.advanced_at().is_some_and(|at| at + STUCK_AFTER <= now)

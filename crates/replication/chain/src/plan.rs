@@ -20,7 +20,7 @@ pub(crate) struct Answer {
     pub(crate) at: Time,
 }
 
-/// This replica's last long write.
+/// The most recent disk write of this replica that took long.
 pub(crate) struct DiskLag {
     began: Time,
     /// The commit index during the write.
@@ -30,16 +30,16 @@ pub(crate) struct DiskLag {
 }
 
 impl<S: ChainService> Replica<S> {
-    /// A member with a lagging disk stays silent, so that no other leaves in its favour. When all
-    /// disks are slow at once, a shorter chain is no faster.
+    /// Answers a roll call, unless this member's disk lags. Its silence keeps another slow member from
+    /// leaving: when all disks are slow at once, a shorter chain is no faster.
     pub(crate) fn answer_roll_call(&self, now: Time, from: NodeId, out: &mut Vec<Output<Self>>) {
         if !self.is_serving() || self.disk_lag.as_ref().is_none_or(|lag| now >= lag.until) {
             self.send(from, self.presence(), out);
         }
     }
 
-    /// A disk lags from before it is slow until some time afterwards, because the members' writes
-    /// neither begin nor end at the same moment.
+    /// Detects a lagging disk. A disk counts as lagging from half of `slow_disk` on, and for some time after
+    /// the write ends, because the members' slow writes do not begin and end at the same moment.
     pub(crate) fn check_disk_lag(&mut self, now: Time) {
         let Some(began) = self.log.waits_since() else { return };
         // If the last long write has ended and nothing has committed, another disk is to blame.
@@ -168,8 +168,8 @@ impl<S: ChainService> Replica<S> {
         Some((members, Reason::CaughtUp(next_tail)))
     }
 
-    /// Removes the members that are disconnected, without waiting until they are silent. Enough
-    /// members must remain, so that killing all nodes in a row does not leave the data on one disk.
+    /// Removes the members that are disconnected, without waiting for their leases to expire. Enough members
+    /// must remain, so that killing all nodes in a row does not leave the data on one disk.
     fn without_disconnected(&self) -> Option<Plan> {
         let LeasedView { view, disconnected, .. } = &self.leased_view;
         let is_gone = |node| node != self.config.node && disconnected.contains(&node);

@@ -7,12 +7,12 @@
 //! excludes the replica. The local log therefore contains every committed write, and any write that
 //! has not been applied yet marks its object as dirty.
 //!
-//! A read must see the writes that had committed when it arrived, so the lease must cover only that
-//! moment. A grant that took longer than its lease lasts still serves the reads that waited for it.
+//! A read must see the writes that had committed when it arrived, so the lease must cover only that moment. A
+//! lease that has already expired when its grant arrives still covers the reads that were waiting for it.
 //!
-//! A head that executes first cannot return to the committed version of a dirty object. Under its
-//! lease it has every committed write, so it lets the read see the newer version, and the service
-//! holds the reply until that version has committed.
+//! A head that executes first (see `executing`) does not keep the committed version of a dirty object. Under
+//! its lease it has every committed write, so it lets the read see the newer version, and the service holds
+//! the reply until that version has committed.
 
 use std::time::Duration;
 
@@ -93,7 +93,8 @@ impl Reads {
         self.waiting.iter_mut().for_each(|read| read.is_query_due = true);
     }
 
-    /// The queries of an earlier view are never answered.
+    /// Drops the other replicas' held queries, and schedules this replica's queries to be resent, because
+    /// queries from an earlier view are never answered.
     pub(crate) fn begin_epoch(&mut self) {
         self.held_queries.clear();
         self.ask_again();
@@ -190,8 +191,8 @@ impl<S: ChainService> Replica<S> {
         self.send(tail, Body::AskVersion { number }, out);
     }
 
-    /// Takes a version query, if this tail knows the chain's commit index. The step ends by answering
-    /// it, unless it must wait for a lease.
+    /// Queues a version query, if this tail knows the chain's commit index. It is answered at the end of the
+    /// step, unless it must wait for a lease.
     pub(crate) fn take_version_query(&mut self, now: Time, from: NodeId, number: u64) {
         if self.is_answering_tail() && self.reads.held_queries.len() < HELD_QUERIES_MAX {
             self.reads.held_queries.push(HeldQuery { from, number, since: now });

@@ -24,12 +24,12 @@ use crate::replica::now_reply;
 use crate::view_change::ReplicaState;
 use crate::{Body, ChainReply, Replica};
 
-/// What a replica remembers about its own joins and those of others.
+/// A replica's state for its own joins and those of other replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Joins {
     /// Why this replica has given up its join in this epoch.
     pub(crate) abandoned: Option<Reason>,
-    /// The number of copies in a row that did not fit on the disk.
+    /// The number of consecutive copies that did not fit on the disk.
     pub(crate) failed_copies: u32,
     /// Until when the log is kept for a member that has left.
     keep_log_until: Time,
@@ -190,7 +190,8 @@ impl<S: ChainService> Replica<S> {
         let kept_bytes = self.config.kept_bytes;
         match self.successor.as_ref().filter(|link| link.joins) {
             None => self.log.release(applied, kept_bytes),
-            // A newcomer that gets only what has been evicted would never reach the end of the log.
+            // Keep more in memory. Otherwise entries would be evicted as fast as the newcomer reads them from
+            // the disk, and it would never reach the end of the log.
             Some(_) if self.config.stores_log => {
                 self.log.release(applied, kept_bytes + 2 * self.config.append_bytes);
             }
@@ -201,7 +202,7 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// How much the log may grow for the sake of one newcomer or one absent member.
+    /// How much the log may grow while it is retained for a newcomer or an absent member.
     fn log_growth_max(&self) -> u64 {
         (16 * self.config.in_flight_bytes_max as u64).max(self.machine.snapshot_bytes_estimate())
     }

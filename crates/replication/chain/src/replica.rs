@@ -67,9 +67,10 @@ pub struct Replica<S: ChainService> {
     /// Whether this tail has committed all entries up to `inherited`. Only then is its commit index
     /// authoritative.
     pub(crate) knows_commits: bool,
-    /// Whether a read or a commit has used the lease or waited for it, since the holder last looked.
+    /// Whether a read or a commit has used the lease or waited for it, since `LeasedReplica` last cleared
+    /// this flag.
     pub(crate) needs_lease: bool,
-    /// When this tail began to wait for a lease, and what all replicas had synced by then.
+    /// When this tail began to wait for a lease, and the index that all replicas had synced by then.
     pub(crate) awaits_lease: Option<(Time, LogIndex)>,
     /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
@@ -142,7 +143,8 @@ impl<S: ChainService> Process for Replica<S> {
             Input::CompactionRequest { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
             Input::Read { entries, .. } => self.take_read(entries, out),
-            // One lost connection proves little, so the configuration service detects failures.
+            // One lost connection does not prove a failure. Failure detection is left to the configuration
+            // service.
             Input::MemberLost { .. } => {}
         }
         self.finish_step(now, known_commit, out);
@@ -268,8 +270,8 @@ impl<S: ChainService> Replica<S> {
         self.leased_view.view.epoch
     }
 
-    /// Whether a lease covers this time. It may be in the past: a grant comes with the current view,
-    /// so it also proves that the replica had not been removed before it asked.
+    /// Whether a lease covers this time. The time may be in the past: a grant comes with the current view, so
+    /// it also proves that the replica had not been removed before it asked.
     pub(crate) fn has_lease(&self, at: Time) -> bool {
         at < self.leased_view.lease_until
     }

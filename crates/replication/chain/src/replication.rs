@@ -169,9 +169,10 @@ impl<S: ChainService> Replica<S> {
         self.knows_commits |= self.commit >= self.inherited;
     }
 
-    /// What all replicas had synced at a time that a lease covers. On a slow network or a busy host,
-    /// every short lease may have expired when its grant arrives. The tail then commits what was
-    /// ready when it began to wait, as if it had done so then and been paused since.
+    /// Returns the index that all replicas had synced at a time that a lease covers. On a slow network or a
+    /// busy host, every short lease may have expired by the time its grant arrives. The tail then commits the
+    /// entries that were synced when it began to wait. That is equivalent to having committed them at that
+    /// time, and having been paused since.
     fn synced_under_lease(&mut self, now: Time) -> Option<LogIndex> {
         let has_work = self.commit < self.log.last().index || !self.knows_commits;
         self.needs_lease |= has_work;
@@ -189,11 +190,11 @@ impl<S: ChainService> Replica<S> {
         waited.map(|(_, synced_then)| synced_then.min(synced))
     }
 
-    /// Returns the newcomer if it is ready to become the tail. This requires that it has all
-    /// committed entries and that new commits wait for it. The old tail can keep committing until
-    /// the view changes, because the new tail commits only entries that this replica forwards in
-    /// the new view. A tail that cannot commit what it inherited, because its disk is full, counts
-    /// all of that as committed.
+    /// Returns the newcomer if it is ready to become the tail. This requires that it has all committed
+    /// entries and that new commits wait for it. The old tail can keep committing until the view changes,
+    /// because the new tail commits only entries that this replica forwards in the new view. If the tail
+    /// cannot commit its inherited entries, because its disk is full, the newcomer must have all of those
+    /// too.
     pub(crate) fn next_tail(&self) -> Option<NodeId> {
         let newcomer = self.successor.as_ref().filter(|link| link.is_close)?;
         let inherited = if self.knows_commits { LogIndex::ZERO } else { self.inherited };
@@ -237,7 +238,7 @@ impl<S: ChainService> Replica<S> {
         self.successor = Some(link);
     }
 
-    /// How long the entries on their way to the successor may need to get there.
+    /// How long the entries in flight to the successor may need to get there.
     pub(crate) fn transit_time(&self) -> Duration {
         // A newcomer also gets entries that are committed, one message at a time.
         let newcomer = self.successor.as_ref().filter(|link| link.joins);

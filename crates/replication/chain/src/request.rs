@@ -12,13 +12,13 @@ use crate::{Assignment, Reason, Recovery, Transfer};
 pub struct LeasedView {
     /// The chain's membership.
     pub view: View,
-    /// Members that have stopped asking for leases, and hold none.
+    /// Members that have stopped renewing their leases, and whose leases have expired.
     pub silent: BTreeSet<NodeId>,
     /// Members that are disconnected from a majority of the voters.
     pub disconnected: BTreeSet<NodeId>,
     /// When this node's lease expires, according to the node's own clock.
     pub lease_until: Time,
-    /// Until when the others do not count this node as silent.
+    /// The other members do not count this node as silent before this time.
     pub present_until: Time,
 }
 
@@ -36,7 +36,7 @@ pub enum ChainRequest<R> {
     Arriving {
         /// Where the message comes from.
         sender: NodeId,
-        /// Its speed in that time.
+        /// The transfer rate during that interval.
         bytes_per_second: u64,
     },
     /// Every member of the cluster understands [`Body::Intact`](crate::Body::Intact).
@@ -45,7 +45,7 @@ pub enum ChainRequest<R> {
     Recover(Recovery),
     /// The head refuses writes while fewer replicas than this are serving.
     WritesMin(usize),
-    /// What the placement table says about the chain, or `None` if the chain has no row.
+    /// The chain's assignment from the placement table, or `None` if the chain has no row.
     Assign(Option<Assignment>),
 }
 
@@ -89,7 +89,7 @@ pub struct Status {
     pub applied: EntryId,
     /// The last entry that the replica's newest snapshot covers.
     pub snapshot: Option<EntryId>,
-    /// Until when the others do not count the replica as silent.
+    /// The other members do not count the replica as silent before this time.
     pub present_until: Time,
     /// The number of times that the replica has asked the tail for the commit index.
     pub version_queries: u64,

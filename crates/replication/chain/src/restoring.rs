@@ -1,8 +1,8 @@
 //! Decides which replica restarts the chain after a total outage (CR-12).
 //!
-//! Every member of the last view had every acknowledged write. But one disk cannot tell a write that
-//! the outage has torn from damage to its last batch, which may have been acknowledged (Alagappan et
-//! al., FAST '18). So a member returns in one of three conditions:
+//! Every member of the last view had every acknowledged write. But a replica alone cannot distinguish a write
+//! torn by the outage, which was never acknowledged, from later corruption of its last batch, which may have
+//! been acknowledged (Alagappan et al., FAST '18). So a member returns in one of three conditions:
 //!
 //! | condition | its log | what it proves |
 //! | --- | --- | --- |
@@ -10,11 +10,11 @@
 //! | *torn* | ended with a batch that recovery has discarded | nothing about the last writes |
 //! | *lost* | is damaged or gone; the replica has a new incarnation, and is no member | nothing |
 //!
-//! The member with the longest log restores the chain once all members have answered. It goes on
-//! without absent ones after [`Config::restore_wait`](crate::Config::restore_wait), but only if an
-//! intact member has answered. Otherwise the chain waits for them, or for an operator's [`Recovery`].
+//! The member with the longest log restores the chain once all members have answered. It proceeds without
+//! absent ones after [`Config::restore_wait`](crate::Config::restore_wait), but only if an intact member has
+//! answered. Otherwise the chain waits for them, or for an operator's [`Recovery`].
 //!
-//! The condition needs no record. A restarted replica writes nothing while it is a member of the last
+//! The condition need not be stored. A restarted replica writes nothing while it is a member of the last
 //! view, so another restart finds the same torn tail.
 
 use std::collections::BTreeSet;
@@ -25,10 +25,10 @@ use quorate_views::{Epoch, Member};
 use crate::view_change::ReplicaState;
 use crate::{Body, Replica};
 
-/// An operator's order to restart a chain from one replica's data, whatever it lacks.
+/// An operator's order to restart a chain from one replica's data, even if it lacks acknowledged writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovery {
-    /// The view in which the operator has found the chain down. The order lapses with it.
+    /// The epoch in which the operator found the chain down. The order is void in any other epoch.
     pub epoch: Epoch,
     /// The nodes that have told the operator that they do not serve in that view.
     pub idle: BTreeSet<NodeId>,
@@ -49,7 +49,8 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Whether this restarted member may restore the chain, given that no other has said that it serves.
+    /// Whether this restarted member may restore the chain, given that no other member has reported that it
+    /// is serving.
     pub(crate) fn may_restore(&self, now: Time) -> bool {
         let others = || self.view().serving().filter(|member| member.node != self.config.node);
         let answer = |member: &Member| self.roll.get(&member.node);

@@ -1,6 +1,7 @@
-//! Judges a slow link by its progress. A replica tells the members while a message is on its way
-//! in, and their timeouts wait. If the message arrives slowly, a third member exchanges an echo with
-//! both ends of the link. An end is removed only if the other end proves to be much faster.
+//! Handles slow links by their progress instead of a fixed timeout. While a long message is arriving, the
+//! receiver reports that to the members, which extend their timeouts. If the message arrives slowly, a third
+//! member times an echo to each end of the link. An end is removed only if the other end proves to be much
+//! faster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +13,24 @@ use crate::{Body, Replica};
 
 /// How often a driver reports a message that is still arriving.
 pub const ARRIVAL_INTERVAL: Duration = Duration::from_millis(50);
-/// The slow reports in a row after which the ends of a link are tested. Time is not counted, because
-/// one stall of the receiver would look like a slow link.
+/// The number of consecutive slow reports after which the ends of a link are tested. Reports are counted
+/// instead of time, because one stall of the receiver would look like a slow link.
 const REPORTS_PER_TEST: u64 = 12;
 /// How many times as fast as the slow link an end must be to count as fast.
 const FAST_FACTOR: u64 = 4;
-/// How many tests in a row must blame the same end.
+/// How many consecutive tests must blame the same end.
 const BLAMES_MIN: u32 = 2;
-/// An echo carries what the slowest healthy link moves in 1/32 s, up to this size.
+/// The maximum size of an echo. Below it, an echo has the size that the slowest healthy link transfers in
+/// 1/32 s.
 const ECHO_BYTES_MAX: u64 = 256 << 10;
-/// Echoes load the links, so the pause doubles after each test that blames nobody, up to this.
+/// The maximum pause between tests. Echoes add load to the links, so the pause doubles after each test that
+/// blames neither end.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// What this replica knows of the slow links between other members, in this epoch.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLinks {
-    /// By their two ends, in the order of their ids.
+    /// The slow links, keyed by the sorted ids of their two ends.
     links: BTreeMap<[NodeId; 2], SlowLink>,
     /// The last echo to each member.
     echoes: BTreeMap<NodeId, Echo>,
@@ -42,7 +45,7 @@ struct SlowLink {
     is_under_test: bool,
     next_test_at: Time,
     pause: Duration,
-    /// The end that the last tests have blamed, and how many they were.
+    /// The end that the last tests have blamed, and the number of those tests.
     blamed: Option<(NodeId, u32)>,
 }
 
@@ -53,7 +56,7 @@ struct Echo {
 }
 
 impl SlowLinks {
-    /// Whether this member alone holds the others up.
+    /// Whether the tests have shown that this member alone slows the chain down.
     pub(crate) fn blames(&self, member: NodeId) -> bool {
         let mut blamed = self.links.values().filter_map(|link| link.blamed);
         blamed.any(|(end, tests)| end == member && tests >= BLAMES_MIN)
@@ -82,9 +85,9 @@ impl<S: ChainService> Replica<S> {
         bytes_per_second: u64,
         out: &mut Vec<Output<Self>>,
     ) {
-        // The sender's answers wait behind that message.
+        // The sender's other messages are queued behind the long one.
         self.wait_for_transfer(now, sender, true);
-        // Nobody but the tail waits for a newcomer.
+        // Only the tail waits for a newcomer, so a newcomer reports only to the sender.
         let serving = self.view().serving().map(|member| member.node);
         let waiting = serving.filter(|to| *to == sender || self.is_serving());
         for to in waiting.filter(|to| *to != self.config.node) {
@@ -122,7 +125,7 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Answers an echo, or notes how long this replica's own has taken.
+    /// Replies to an echo, or records the round-trip time of one that this replica has sent.
     pub(crate) fn take_echo(
         &mut self,
         now: Time,
@@ -150,7 +153,8 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Whether this replica is the first member outside a link, and the chain could spare an end.
+    /// Whether this replica tests the link. The tester is the first serving member that is not one of its
+    /// ends, and it tests only if the chain has enough replicas to remove an end.
     fn judges(&self, ends: [NodeId; 2]) -> bool {
         let serving = || self.view().serving().map(|member| member.node);
         self.is_serving()
@@ -182,7 +186,8 @@ impl<S: ChainService> Replica<S> {
         }
         link.is_under_test = true;
         for end in ends {
-            // An end that still owes an echo is slow, unless the echo has been lost.
+            // Do not send another echo to an end that has not replied yet, unless the echo is old enough to
+            // count as lost. That end counts as slow.
             let owes = |echo: &Echo| echo.took.is_none() && now.since(echo.sent_at) < PAUSE_MAX;
             if !self.slow_links.echoes.get(&end).is_some_and(owes) {
                 self.slow_links.echoes.insert(end, Echo { sent_at: now, took: None });

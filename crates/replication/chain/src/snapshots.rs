@@ -272,7 +272,7 @@ impl<S: ChainService> Replica<S> {
         }
     }
 
-    /// Tells the service that the state changes by other means than the entries that it is told of.
+    /// Tells the service that the state was replaced, without `Applied` inputs for the entries in between.
     fn announce_state(&mut self, now: Time) {
         self.serve(now, ServiceInput::Restored);
         self.announce_head(now);

@@ -1,6 +1,6 @@
-//! The newcomer's side of a copy. It writes the pieces of the tail's state to a snapshot file, loads
-//! that file, and then receives the log entries that follow. The chain keeps accepting writes during
-//! the transfer.
+//! The newcomer's side of a state transfer, or *copy*. It writes the pieces of the tail's state to a snapshot
+//! file, loads that file, and then receives the log entries that follow. The chain keeps accepting writes
+//! during the transfer.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ use crate::replica::now_reply;
 use crate::view_change::ReplicaState;
 use crate::{Body, ChainReply, Replica};
 
-/// How often the delay doubles if copies keep failing for lack of disk space.
+/// The maximum number of times that the rejoin delay doubles if copies keep failing for lack of disk space.
 const DOUBLINGS_MAX: u32 = 4;
 
 /// The progress of a transfer.

@@ -48,7 +48,8 @@ pub(super) struct LogStore<D> {
     writing: Option<WriteMark>,
     /// The newest record that has not yet been reported to the replica as durable.
     unreported: Option<WriteMark>,
-    /// A record that is not reported, nor any after it, until it is on the disk.
+    /// The mark of a record that must be synced even in `everysec` mode. No record is reported as durable
+    /// until this one is on the disk.
     awaited: Option<WriteMark>,
     /// The lowest index in the buffered records, and in the batch that is being written.
     held_from: Option<LogIndex>,
@@ -93,13 +94,14 @@ impl<D: Disk> LogStore<D> {
         Ok((log, identity.incarnation, groups.remove(&config.group).unwrap_or_default()))
     }
 
-    /// Whether recovery has discarded a write that may have been acknowledged. In `memory` mode, the
-    /// disk promises nothing.
+    /// Whether recovery has discarded a write that may have been acknowledged. In `memory` mode, nothing is
+    /// expected to be durable, so this is false.
     pub(super) fn has_torn_tail(&self) -> bool {
         self.durability != Durability::Memory && self.storage.has_discarded_write()
     }
 
-    /// `must_sync` says whether a command has to be on the disk before it commits, even in `everysec` mode.
+    /// Stores a record according to the durability mode. `must_sync` says whether a command has to be on the
+    /// disk before it commits, even in `everysec` mode.
     pub(super) fn persist(
         &mut self,
         mark: WriteMark,

@@ -1,13 +1,12 @@
-//! Keeps the first messages of an epoch that this replica has not adopted yet. The members learn of
-//! a view at slightly different times. Without these messages, the chain would stand still until
-//! their senders retry.
+//! Buffers the first messages of an epoch that this replica has not adopted yet. The members learn of a view
+//! at slightly different times. Without these messages, the chain would stall until their senders retry.
 
 use quorate_contracts::NodeId;
 use quorate_views::Epoch;
 
 use crate::{Body, Message};
 
-/// Further messages are dropped. The senders retry them.
+/// The capacity of the buffer. Further messages are dropped, and their senders retry them.
 const MESSAGES_MAX: usize = 8;
 
 pub(super) struct EarlyMessages<M>(Vec<(NodeId, Message<M>)>);
@@ -19,7 +18,8 @@ impl<M> Default for EarlyMessages<M> {
 }
 
 impl<M> EarlyMessages<M> {
-    /// Keeps a copy of a message that a member sends when it adopts a newer view than `known`.
+    /// Buffers a copy of a message from a newer epoch than `known`, if it is of a kind that members send
+    /// right after adopting a view.
     pub(super) fn keep(&mut self, known: Epoch, from: NodeId, message: &Message<M>) {
         if message.epoch <= known || self.0.len() >= MESSAGES_MAX {
             return;

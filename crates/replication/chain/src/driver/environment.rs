@@ -1,4 +1,4 @@
-//! What a driver needs from the server or the simulator.
+//! The I/O that a [`ChainDriver`](super::ChainDriver) needs from the Redis process or the simulator.
 
 use std::io;
 
@@ -23,7 +23,7 @@ pub trait ChainEnvironment {
     /// Opens the replica's directory. If there is none, creates one with a new incarnation.
     fn open_directory(&mut self) -> io::Result<LogDirectory<Self::Disk>>;
 
-    /// Moves the directory aside. Its disk has been dropped.
+    /// Moves the directory aside. The driver has already dropped its `Disk`.
     fn quarantine(&mut self, reason: &str) -> io::Result<()>;
 
     /// Takes the finished operations of the disk that was opened last.

@@ -1,4 +1,4 @@
-//! Runs a replica on its log. The server and the simulator both run this code, and each provides a
+//! Runs a replica on its log. The Redis process and the simulator both run this code, and each provides a
 //! [`ChainEnvironment`]: the disk, the connections and the clients.
 //!
 //! The caller must read the clock for a round after that round's client requests have arrived, and
@@ -65,7 +65,8 @@ pub struct DriverConfig {
 pub enum End {
     /// The graceful shutdown is complete.
     Stopped,
-    /// The replica has writes that the chain has lost, or a state that a majority contradicts. Call [`ChainDriver::start_over`].
+    /// The replica has writes that the chain has lost, or its state has diverged from the majority's. Call
+    /// [`ChainDriver::start_over`].
     Ahead,
     /// The replica is placed on another node and has left the chain. Delete its files.
     Retired,
@@ -151,7 +152,7 @@ impl<E: ChainEnvironment> ChainDriver<E> {
         self.process.process().replica()
     }
 
-    /// The state machine, for work that changes nothing that is replicated, and the environment.
+    /// Returns the state machine and the environment, for maintenance that changes no replicated state.
     pub fn upkeep(&mut self) -> (&mut <E::Service as Service>::Machine, &mut E) {
         (self.process.process_mut().replica_mut().machine_mut(), &mut self.sink.env)
     }
@@ -196,7 +197,7 @@ impl<E: ChainEnvironment> ChainDriver<E> {
         }
     }
 
-    /// Tells the replica the time of day at once, because it has been corrected.
+    /// Passes the wall-clock time to the replica at once. Call this after the clock has been corrected.
     pub fn read_wall_clock(&mut self, now: Time) {
         self.set_time(now);
         self.step(Input::WallClock { unix_ms: self.sink.env.unix_ms(self.now) });
@@ -299,7 +300,8 @@ impl<E: ChainEnvironment> ChainDriver<E> {
         }
     }
 
-    /// The time in which this replica read no input says nothing about the others or its disk.
+    /// Advances the time. After a long gap between rounds, this replica was itself stalled, so it restarts
+    /// its timeouts instead of blaming other members or its disk.
     fn set_time(&mut self, now: Time) {
         if now.since(std::mem::replace(&mut self.now, now)) > ROUND_GAP_MAX {
             self.member_is_busy(now, self.config.replica.node);
@@ -311,7 +313,7 @@ impl<E: ChainEnvironment> ChainDriver<E> {
         self.process.step(self.now, input, &mut self.sink);
     }
 
-    /// Lets the neighbours work while this replica applies entries.
+    /// Sends the queued messages before entries are applied, so that the neighbours can work in parallel.
     fn flush_before_applying(&mut self) {
         if self.replica().has_entries_to_apply() {
             self.sink.env.flush_messages();
@@ -391,7 +393,8 @@ impl<E: ChainEnvironment> ChainDriver<E> {
         }
     }
 
-    /// A replica that is stopping does not start over, because the new replica would keep running.
+    /// Returns why the replica has ended, if it has. A replica that is stopping does not start over, because
+    /// the new replica would keep running.
     fn end(&self) -> Option<End> {
         let Some(Stopping { deadline, .. }) = self.stopping else {
             let is_useless = self.replica().status().ahead || self.replica().has_diverged();

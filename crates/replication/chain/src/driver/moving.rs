@@ -7,18 +7,19 @@ use crate::leased_replica::LeasedRequest;
 use crate::{Assignment, ChainRequest, Reason};
 
 impl<E: ChainEnvironment> ChainDriver<E> {
-    /// Tells the replica what the placement table says. Call this before the first update. A round
+    /// Passes the replica's assignment from the placement table. Call this before the first update. A round
     /// must follow.
     pub fn assign(&mut self, now: Time, assignment: Option<Assignment>) {
         self.set_time(now);
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Assign(assignment))));
-        // The replica has turned its clients away, so a new one must take its place.
+        // The node was placed again after the replica had begun to refuse clients. Stop it, so that a new
+        // process takes its place.
         if self.is_moving() && self.replica().is_placed() && self.stopping.is_none() {
             self.stop(now);
         }
     }
 
-    /// Whether the replica has begun to leave for good. It must then take no more client requests.
+    /// Whether the replica has begun to leave permanently. It must then take no more client requests.
     pub fn is_moving(&self) -> bool {
         self.moving.is_some()
     }

@@ -1,4 +1,4 @@
-//! Keeps a lasting fault from filling the operator's log with the same line.
+//! Rate-limits notices, so that a persistent fault does not flood the operator's log with the same line.
 
 use std::time::Duration;
 

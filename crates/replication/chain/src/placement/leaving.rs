@@ -1,4 +1,4 @@
-//! Decides when a replica that is not placed may leave the chain, when its files may go, and when the
+//! Decides when a replica that is not placed may leave the chain, when its files may be deleted, and when the
 //! chain stops waiting for nodes that have left the cluster.
 
 use quorate_contracts::{ChainService, NodeId, Time};
@@ -16,8 +16,8 @@ impl<S: ChainService> Replica<S> {
         self.is_serving() && self.is_replaced(now, |node| self.is_present(now, node))
     }
 
-    /// Whether this replica has left, and the chain has its length without it. It can enter a view
-    /// only by joining, so its files are of no use.
+    /// Whether this replica has left, and the chain has enough replicas without it. It can enter a view again
+    /// only as a newcomer, so its files are not needed.
     pub(crate) fn has_retired(&self, now: Time) -> bool {
         let view = self.view();
         self.is_replaced(now, |_| true)

@@ -1,8 +1,8 @@
 //! Decides which nodes run a chain's replicas.
 //!
-//! The chain's row in the placement table names those nodes, and its view says which of them have
-//! the data. Two different Raft groups store the two, so any node may see either one late. The row
-//! is therefore only a target, and the data is protected by rules that rest on the view alone:
+//! The chain's row in the placement table names those nodes, and its view says which of them have the data.
+//! Two different Raft groups store the two, so any node may see either one late. The row is therefore only a
+//! target, and the data is protected by rules that depend on the view alone:
 //!
 //! 1. A node that has a replica's files runs that replica, whether or not the row names it. So the
 //!    members of the last view can restore the chain after a total outage.
@@ -16,7 +16,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | here | what nodes publish about their replicas, and what the table assigns to a node |
-//! | `planner` | creates the row and keeps it: finds dead replicas |
+//! | `planner` | creates and maintains the row; detects dead replicas |
 //! | `selection` | chooses the nodes |
 //! | `leaving` | rules 2, 3 and 5 |
 //! | `instances` | the chains of named instances, which have their rows in a record and are placed together |
@@ -41,7 +41,7 @@ pub use planner::Planner;
 
 /// The length of a new chain.
 pub const LENGTH_DEFAULT: u32 = 3;
-/// The longest chain that can be configured. A view needs room for one newcomer more.
+/// The longest chain that can be configured. It leaves room in a view for one newcomer.
 pub const LENGTH_MAX: u32 = 15;
 
 /// Identifies a chain in the placement table.
@@ -56,24 +56,24 @@ pub struct ChainKey {
 /// The files of a replica that a node found when it started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StoredReplica {
-    /// A build without placement created them, so every member holds a replica.
+    /// They were created by a build that predates placement, in which every member held a replica.
     Inherited,
     /// A build with placement created them.
     Placed,
 }
 
-/// What a node's row in the table says about its part in a chain.
+/// The details about a chain that a node publishes in its row of the placement table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Published {
     /// The length that the node's configuration sets.
     pub length: Option<u32>,
-    /// The number of replicas without which the node refuses writes.
+    /// The node refuses writes while fewer replicas than this are serving.
     pub length_min: u32,
     /// The files that the node had when it started.
     pub stored: Option<StoredReplica>,
 }
 
-/// What the table tells a node about a chain.
+/// A chain's placement, as it applies to one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
     /// The nodes that must run a replica.
@@ -89,7 +89,7 @@ pub struct Assignment {
 wire_format!(struct Assignment { nodes, length, may_create, removed });
 
 impl ChainKey {
-    /// Encodes a node's part for its registration.
+    /// Encodes a node's details about the chain for its registration.
     pub fn publish(self, published: Published) -> BTreeMap<String, String> {
         let stored = published.stored.map(|stored| match stored {
             StoredReplica::Inherited => "inherited".to_owned(),
@@ -159,8 +159,8 @@ impl ChainKey {
         recorded.is_some_and(|holders| !holders.contains(','))
     }
 
-    /// The nodes that are known to have files. An import gives them files before the chain has a
-    /// view, and the recovery of a cluster discards the view.
+    /// The nodes that are known to have files. The view cannot tell: an import creates files before the chain
+    /// has a view, and disaster recovery discards the view.
     fn holders(self, placement: &Placement) -> impl Iterator<Item = NodeId> {
         let recorded = placement.table.settings.get(&self.key("holders")).into_iter();
         let recorded = recorded.flat_map(|text| text.split(',')).flat_map(str::parse).map(NodeId);

@@ -1,5 +1,5 @@
-//! Creates a chain's row and keeps it. Several nodes may plan at once, each from its own copies of
-//! the table and the view, because a change of the row is a compare-and-set.
+//! Creates and maintains a chain's row in the placement table. Several nodes may plan at once, each from its
+//! own copies of the table and the view, because a change of the row is a compare-and-set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use super::{ChainKey, LENGTH_DEFAULT, StoredReplica};
 
 /// How long the first row waits for members that have not registered.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(3);
-/// A longer time between two plans counts only as this much, because nothing was observed.
+/// The maximum time that one plan adds to an absence. A longer gap between plans is capped, because nothing
+/// was observed during it.
 const STEP_MAX: Duration = Duration::from_secs(2);
 /// A running node whose replica did not join is avoided for this many replacement delays.
 const AVOIDED_DELAYS: u32 = 10;
@@ -25,12 +26,13 @@ pub struct Planner {
     replace_after: Duration,
     used_since: Option<Time>,
     planned_at: Option<Time>,
-    /// For each placed node that does not serve: for how long that has been its own fault.
+    /// How long each placed node has not been serving. Time spent copying the data or queued for a copy does
+    /// not count.
     absences: BTreeMap<NodeId, Duration>,
     avoided_until: BTreeMap<NodeId, Time>,
 }
 
-/// What a planner knows.
+/// The inputs of a planner.
 #[derive(Clone, Copy)]
 pub(super) struct Facts<'a> {
     pub(super) placement: &'a Placement,
@@ -48,8 +50,8 @@ impl Facts<'_> {
         self.members(Role::Serving).any(|member| member == node)
     }
 
-    /// Whether the chain waits for a member of its last view, or for one of the `placed` nodes after
-    /// those have been removed. No other node can join until then.
+    /// Whether the chain is down, and waits for a member of its last view, or for one of the `placed` nodes
+    /// after those have been removed. No other node can join until then.
     pub(super) fn is_down(&self, placed: &BTreeSet<NodeId>) -> bool {
         let mut holders = self.members(Role::Serving).chain(placed.iter().copied());
         self.view.is_some()
@@ -57,7 +59,7 @@ impl Facts<'_> {
             && !holders.all(|it| self.placement.table.has_removed(it))
     }
 
-    /// Whether a node is copying the data, or is up and waits for its turn.
+    /// Whether a node is copying the data, or is up and waits for its turn to copy.
     fn is_copying_or_queued(&self, node: NodeId) -> bool {
         match self.members(Role::Joining).next() {
             Some(newcomer) if newcomer == node => true,
@@ -116,7 +118,8 @@ impl Planner {
         now.since(self.planned_at.replace(now).unwrap_or(now)).min(STEP_MAX)
     }
 
-    /// Makes the first row. A chain that is older than the table keeps a replica on every member.
+    /// Creates the chain's first row. A chain that predates the placement table keeps a replica on every
+    /// member.
     fn create(&mut self, now: Time, facts: Facts<'_>) -> Option<TableEdit> {
         let chain = self.chain;
         let placement = facts.placement;
@@ -140,8 +143,8 @@ impl Planner {
         (!nodes.is_empty()).then(|| self.place(placement, length, nodes))
     }
 
-    /// The largest length that a node's configuration sets or needs. So a chain grows as soon as one
-    /// node asks for that, and shrinks only when no node objects.
+    /// The largest length that a node's configuration sets or needs. So a chain grows as soon as one node
+    /// asks for that, and shrinks only when no node is configured for the greater length.
     fn length(&self, placement: &Placement, current: u32) -> u32 {
         let published = || self.chain.published(placement).map(|(_, published)| published);
         let set = published().filter_map(|it| it.length).max();

@@ -23,7 +23,7 @@ pub(super) enum Fitness {
 pub(super) struct Candidate<'a> {
     pub(super) node: NodeId,
     pub(super) fitness: Fitness,
-    /// An empty rack is a failure domain of its own.
+    /// The node's rack. A node with an empty rack name counts as a failure domain of its own.
     pub(super) rack: &'a str,
     pub(super) role: Role,
     pub(super) is_placed: bool,
@@ -32,8 +32,8 @@ pub(super) struct Candidate<'a> {
     pub(super) load: u64,
 }
 
-/// Returns the best `length` nodes. While some of them do not serve yet, as many placed replicas
-/// that do serve stay in the row with them.
+/// Returns the best `length` nodes. For each of them that does not serve yet, one placed replica that does
+/// serve also stays in the row.
 pub(super) fn select(mut candidates: Vec<Candidate<'_>>, length: usize) -> BTreeSet<NodeId> {
     let mut chosen = Vec::new();
     while chosen.len() < length && take_best(&mut candidates, &mut chosen) {}

@@ -8,7 +8,8 @@ use super::{Placer, ViewKnowledge};
 use crate::Assignment;
 
 impl Placer {
-    /// 1 if a replica has yet to move off a node, 0 if not, and `None` if that is not known.
+    /// The number of replicas that have yet to move off a node, which is 0 or 1, or `None` if that is not
+    /// known.
     pub fn replicas_on(&self, node: NodeId, views: ViewKnowledge<'_>) -> Option<u64> {
         let ViewKnowledge { view, is_current } = views;
         let is_member = view.iter().flat_map(|view| &view.members).any(|it| it.node == node);
@@ -32,8 +33,8 @@ pub fn lacks_replica(is_serving: Option<bool>, missing: &[NodeId]) -> bool {
     is_serving.is_some_and(|is_serving| !is_serving || !missing.is_empty())
 }
 
-/// Names the chains that may lose their last replica. A chain that serves drops a failed member
-/// within seconds. So one that still lists such a member is down, and may need that member's disk.
+/// Names the chains that a removal of nodes may leave without a replica. A working chain drops a failed
+/// member within seconds. So one that still lists such a member is down, and may need that member's disk.
 pub fn check_removal(
     departure: &Departure,
     views: &[(String, View)],

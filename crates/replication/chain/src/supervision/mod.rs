@@ -1,10 +1,10 @@
-//! What a node does for its replica, which runs in a child process.
+//! A node's supervision of its replica, which runs in a child process.
 //!
 //! | file | what it decides |
 //! | --- | --- |
 //! | `placer` | whether a replica must run here, where clients go, and which node plans |
 //! | `supervisor` | when the process is started and killed, and when its files are deleted |
-//! | `notices` | the way of a notice to the chain's other nodes |
+//! | `notices` | how a notice is routed to the chain's other nodes |
 //! | `holdings` | whether the chains still need a node |
 //!
 //! A directory has at most one process, and is deleted only while it has none.

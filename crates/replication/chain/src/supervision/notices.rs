@@ -1,7 +1,7 @@
 //! Routes the notices between a chain's nodes, such as "my replica is busy".
 //!
-//! Members tell each other directly. A worker has links only to the voters, so they pass on the
-//! notices between it and the other workers and learners of the chain.
+//! Members send notices to each other directly. A worker has links only to the voters, so the voters relay
+//! the notices between it and the other workers and learners of the chain.
 
 use quorate_contracts::NodeId;
 use quorate_roster::{Placement, Role};

@@ -22,7 +22,7 @@ pub struct ChainRoute {
     pub replicas: Vec<NodeId>,
 }
 
-/// What a node knows when it starts.
+/// The settings of a [`Placer`], which are fixed when the node starts.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacerConfig {
     /// The chain.
@@ -145,7 +145,7 @@ impl Placer {
         self.route = ChainRoute { is_local: is_ready && self.must_run, replicas };
     }
 
-    /// What the table says about the chain, once the chain has a row.
+    /// The chain's assignment from the placement table, once the chain has a row.
     pub fn assignment(&self) -> Option<&Assignment> {
         self.assignment.as_ref()
     }
@@ -189,7 +189,8 @@ impl Placer {
         self.planner.plan(now, placement, views.view, &reachable)
     }
 
-    /// Learners plan only if no voter has the service, because they do not see the workers.
+    /// Whether this node runs the planner. Voters always do. Learners plan only if no voter has the service,
+    /// because they do not see the workers.
     fn is_planner(&self, placement: &Placement) -> bool {
         let PlacerConfig { chain, node, is_worker, .. } = self.config;
         let mut voters = placement.roster.members.iter().filter(|(_, member)| member.votes);

@@ -1,4 +1,4 @@
-//! The life of a replica's process: start, watchdog, restart with back-off, and retirement.
+//! The lifecycle of a replica's process: start, watchdog, restart with back-off, and retirement.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 /// The delay before a restart doubles between these bounds while processes keep dying.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(10);
-/// During a delay of this length, clients are disconnected, so that they try another node.
+/// During a restart delay of at least this length, clients are disconnected, so that they try another node.
 const LONG_DELAY: Duration = Duration::from_secs(1);
 
 /// The reasons to run a process.
@@ -46,9 +46,9 @@ pub enum LifecycleAction {
 /// The files to delete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Deletion {
-    /// The directory of a replica that has left for good.
+    /// The directory of a replica that has left permanently.
     Replica,
-    /// What an interrupted deletion has left.
+    /// The remains of an interrupted deletion.
     Leftovers,
 }
 
@@ -59,18 +59,18 @@ pub enum Exit {
     Graceful,
     /// It has died, was killed, or could not be started.
     Failed,
-    /// Its replica has left the chain for good.
+    /// Its replica has left the chain permanently.
     Retired,
 }
 
 /// What to do about a process that is in a long round of its event loop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It is working. Renew its lease, and tell the other nodes to wait for it.
+    /// The process is making progress. Renew its lease, and tell the other nodes to wait for it.
     Busy,
-    /// It is waiting, so the chain may continue without it.
+    /// The process is blocked, so the chain may continue without it.
     Stalled,
-    /// Kill it.
+    /// The round has exceeded its time limit. Kill the process.
     Overdue,
 }
 
@@ -154,7 +154,8 @@ impl Lifecycle {
         delay
     }
 
-    /// Records the end of a deletion. Files that remain get a process again, which retires again.
+    /// Records the end of a deletion. If it has failed, a process is later started on the remaining files.
+    /// That process retires again, which retries the deletion.
     pub fn deleted(&mut self, now: Time, has_succeeded: bool) {
         assert!(matches!(self.phase, Phase::Deleting(_)), "no deletion runs: {:?}", self.phase);
         let delay = if has_succeeded { Duration::ZERO } else { DELAY_MAX };

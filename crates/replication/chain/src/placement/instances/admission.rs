@@ -12,7 +12,7 @@ use crate::placement::planner::Facts;
 use crate::placement::selection::{Fitness, select};
 use crate::{ChainKey, Planner};
 
-/// What a node knows about the cluster when it places replicas.
+/// A node's knowledge of the cluster, which is the input for placing replicas.
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster<'a> {
     /// The service whose nodes can run a replica.
@@ -53,7 +53,7 @@ impl Cluster<'_> {
     }
 }
 
-/// The nodes' memory, while rows change.
+/// Tracks each node's capacity and reserved memory during planning.
 pub(super) struct Memory<'a> {
     room: &'a BTreeMap<NodeId, u64>,
     reserved: BTreeMap<NodeId, u64>,
@@ -76,7 +76,7 @@ impl<'a> Memory<'a> {
         self.reserved(node).saturating_add(more_bytes) <= self.room(node)
     }
 
-    /// How full a node would be with more bytes, in billionths of its room.
+    /// A node's utilization after adding `more_bytes`, in billionths of its capacity.
     pub(super) fn load(&self, node: NodeId, more_bytes: u64) -> u64 {
         let bytes = u128::from(self.reserved(node)) + u128::from(more_bytes);
         let load = bytes * 1_000_000_000 / u128::from(self.room(node).max(1));
@@ -103,7 +103,8 @@ impl<'a> Memory<'a> {
         select(candidates, instance.replicas as usize)
     }
 
-    /// Gives a shard new nodes. Those that it loses count until their replicas have left.
+    /// Assigns new nodes to a shard. The nodes that it loses keep their reservations until their replicas
+    /// have left.
     pub(super) fn place(&mut self, shard: &mut Shard, nodes: BTreeSet<NodeId>, bytes: u64) {
         for node in nodes.difference(&shard.nodes) {
             self.reserved.insert(*node, self.reserved(*node).saturating_add(bytes));
@@ -134,7 +135,8 @@ impl Instances {
             return Err(no_room());
         }
         if old.is_none_or(|old| old.replicas < instance.replicas) {
-            // The heads of the chains that these replace will go.
+            // Do not count the heads of the chains that are being replaced, because those chains will be
+            // deleted.
             others.live.remove(ChainsRole::of(name).0);
             let mut primaries = others.primaries();
             add_replicas(name, &mut instance, cluster, &mut memory).ok_or_else(no_room)?;
@@ -150,7 +152,8 @@ impl Instances {
     }
 }
 
-/// Returns `None` if a shard gets fewer replicas than the cluster has nodes for.
+/// Chooses the nodes of each shard. Returns `None` if a shard gets fewer replicas than the cluster has nodes
+/// for.
 fn add_replicas(
     name: &str,
     instance: &mut Instance,

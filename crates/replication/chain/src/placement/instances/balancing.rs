@@ -1,5 +1,5 @@
-//! Evens out the nodes' memory and heads. Each step lowers the higher load of two nodes by more than
-//! it raises the lower, so the steps end. A node takes part in one step at a time.
+//! Balances memory and chain heads across the nodes. Each step lowers the higher load of two nodes by more
+//! than it raises the lower, so balancing terminates. A node takes part in one step at a time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +10,9 @@ use super::admission::Memory;
 use super::{ChainsRole, Cluster, Instance, Instances, Shard};
 use crate::Planner;
 
-/// A replica moves only if its new node is then emptier than the old one was, by this fraction. The
-/// nodes' room varies with the other services' data, and that must not move replicas back and forth.
+/// Hysteresis: a replica moves only if its new node's load would be lower than the old node's by `1 / MARGIN`
+/// of that load. A node's capacity varies with the other services' data, and that must not move replicas back
+/// and forth.
 const MARGIN: u64 = 9;
 
 /// Whether exactly the placed nodes serve, and all of them are up.
@@ -20,7 +21,8 @@ fn is_whole(shard: &Shard, cluster: &Cluster<'_>) -> bool {
         && shard.nodes.is_subset(cluster.reachable)
 }
 
-/// The instances that may be balanced. A move during a change of shards would fail its attempt, and the next one's too.
+/// The instances that may be balanced. One that is being resharded is excluded, because a move would fail
+/// both the current attempt and the next.
 fn movable(instances: &mut Instances) -> impl Iterator<Item = (&String, &mut Instance)> {
     instances.live.iter_mut().filter(|(key, it)| {
         ChainsRole::of(key).1 == ChainsRole::Current
@@ -81,8 +83,8 @@ fn is_better(
         && memory.load(to, instance.replica_bytes) < load - load / MARGIN
 }
 
-/// Asks heads to step down on nodes that have at least two more than another node of the chain. Two
-/// replicas must go on without the head.
+/// Asks a head to step down if its node has at least two more heads than another node of the chain. At least
+/// two replicas must remain while it rejoins.
 pub(super) fn move_heads(instances: &mut Instances, cluster: &Cluster<'_>) {
     let counts = instances.primaries();
     let heads = |node: &NodeId| counts.get(node).copied().unwrap_or(0);

@@ -1,7 +1,8 @@
 //! The instance `default` begins on the service's *first chain*, which has its row in the placement table.
 //!
-//! It needs no record there. It gets one for its policy, or for a change of its shards, and that record only mirrors
-//! the table. The first switch moves `default` to chains like those of any other instance, for good.
+//! While it uses that chain, it needs no instance record. It gets one to store its policy, or for resharding,
+//! and that record only mirrors the table. The first completed resharding permanently moves `default` to
+//! chains like those of any other instance.
 
 use super::planner::record_view;
 use super::{ChainsRole, Cluster, Instance, Instances};

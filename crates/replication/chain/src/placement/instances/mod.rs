@@ -4,16 +4,16 @@
 //! The record holds the rows of the instance's chains. So one compare-and-set creates an instance,
 //! places its replicas and reserves their memory. The rules of the parent module protect the data.
 //!
-//! A chain's name ends with its instance's random id, so an instance that is created again shares no
-//! view and no file with the old one. A node deletes a chain's files only if the id is listed as
-//! deleted. A missing record is no reason, because the node's copy of the records may be old.
+//! A chain's name ends with its instance's random id, so an instance that is created again shares no view and
+//! no file with the old one. A node deletes a chain's files only if the id is listed as deleted. A missing
+//! record is not enough, because the node's copy of the records may be old.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | here | the records |
 //! | `admission` | places a new or changed instance, or says why it does not fit |
-//! | `planner` | keeps the rows: records the views, and replaces failed and draining nodes |
-//! | `balancing` | evens out the nodes' memory and heads |
+//! | `planner` | maintains the rows: records the views, and replaces failed and draining nodes |
+//! | `balancing` | balances memory and heads across the nodes |
 //! | `resharding` | replaces an instance's chains |
 //! | `first_chain` | the record of the instance `default`, while the placement table has its chain |
 
@@ -37,14 +37,15 @@ pub use first_chain::DEFAULT_INSTANCE;
 pub use planner::InstancePlanner;
 pub use resharding::{ChainsRole, Duty, Resharding};
 
-/// The most shards of one instance.
+/// The maximum number of shards of one instance.
 pub const SHARDS_MAX: usize = 64;
-/// The most chains of all instances. It is limited because every lease is sent with all views.
+/// The maximum number of chains of all instances. It is limited because every lease is sent with all views.
 pub const CHAINS_MAX: usize = 128;
 
 /// The key of the record with the deleted ids. No instance can have this name.
 const DELETED: &str = ".deleted";
-/// A node that is down while more instances are deleted keeps the files of the oldest.
+/// The number of deleted ids to remember. A node that is down while more instances than this are deleted
+/// never removes the files of the oldest ones.
 const DELETED_MAX: usize = 4_096;
 const VERSION: u8 = 1;
 /// A record of this version is followed by the instance's [`Resharding`].
@@ -65,7 +66,7 @@ pub struct Instance {
     pub shards: Vec<Shard>,
     /// The service's own settings.
     pub settings: String,
-    /// The changes of its number of shards.
+    /// The state of its resharding.
     pub resharding: Resharding,
 }
 
@@ -78,11 +79,11 @@ pub struct Shard {
     pub serving: Vec<NodeId>,
     /// The node that clients are sent to, which is the head if that is up. It creates a new chain.
     pub primary: NodeId,
-    /// The replicas that a write needs.
+    /// The number of serving replicas that a write needs.
     pub writes_min: u32,
     /// The node whose replica moves to a node with more room.
     pub leaving: Option<NodeId>,
-    /// The head of the view with this epoch must leave, and join again as the tail.
+    /// If set, the head of the view with this epoch must leave, and rejoin as the tail.
     pub step_down: Option<Epoch>,
 }
 
@@ -91,7 +92,8 @@ wire_format!(struct Shard { nodes, serving, primary, writes_min, leaving, step_d
 /// All named instances.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Instances {
-    /// The records, by their keys. [`Self::current`] has those of the instances.
+    /// The valid records, by their keys. They include new and retired chains; [`Self::current`] leaves those
+    /// out.
     pub live: BTreeMap<String, Instance>,
     /// The ids of deleted instances, oldest first.
     deleted: Vec<u32>,
@@ -100,7 +102,8 @@ pub struct Instances {
 }
 
 impl Instance {
-    /// The name of a shard's chain, which is also that of its view and of its directories. `key` is the record's.
+    /// The name of a shard's chain, which is also that of its view and of its directories. `key` is the key
+    /// of this record.
     pub fn chain(&self, key: &str, shard: usize) -> String {
         format!("{}-{shard}-{:08x}", ChainsRole::of(key).0, self.id)
     }
@@ -144,8 +147,8 @@ impl Instance {
 }
 
 impl Shard {
-    /// Whether a node may create the chain, if that has no view. The recovery of a cluster discards
-    /// the views, and the chain must then start from a node that has served in it.
+    /// Whether a node may create the chain, when it has no view. Disaster recovery discards the views, and
+    /// the chain must then start from a node that has served in it.
     pub(crate) fn may_create(
         &self,
         node: NodeId,
@@ -277,7 +280,8 @@ impl Instances {
         })
     }
 
-    /// The memory that the replicas reserve on each node. One that moves out counts while it serves.
+    /// The memory that the replicas reserve on each node. A replica that is moving away counts as long as it
+    /// serves.
     pub fn reserved(&self) -> BTreeMap<NodeId, u64> {
         let mut reserved = BTreeMap::new();
         for instance in self.live.values() {

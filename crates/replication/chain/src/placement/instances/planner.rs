@@ -1,5 +1,5 @@
-//! Keeps the rows of all instances. Every voter plans, so that each has the timers, but only one
-//! should store its plans. Several at once are safe, because each edit is a compare-and-set.
+//! Maintains the rows of all instances. Every voter runs the planner, so that each has up-to-date timers, but
+//! only one should commit its plans. It is safe if several do, because each edit is a compare-and-set.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use super::{ChainsRole, Cluster, Instance, Instances, Shard, balancing};
 use crate::Planner;
 use crate::placement::planner::Facts;
 
-/// Nothing is evened out until no view has changed for this long.
+/// Balancing waits until no view has changed for this long.
 const QUIET_FOR: Duration = Duration::from_secs(3);
-/// One transaction of records has room for this many instances.
+/// The maximum number of instances that one plan changes, so that it fits in one transaction of records.
 const CHANGES_MAX: usize = 60;
-/// Retired chains stay for longer than a gateway tries to resume a connection.
+/// How long retired chains are kept. It is longer than a gateway tries to resume a connection.
 const RETIRED_FOR: Duration = Duration::from_secs(30);
 
 /// One node's planner for all instances. It keeps only timers, which start again with the node.
@@ -25,7 +25,7 @@ const RETIRED_FOR: Duration = Duration::from_secs(30);
 pub struct InstancePlanner {
     /// The timers of each chain, by its name.
     chains: BTreeMap<String, Planner>,
-    /// The chains' epochs, and since when they have had them.
+    /// The chains' epochs at the last plan. `quiet_since` is reset when they change.
     epochs: Vec<Option<Epoch>>,
     quiet_since: Time,
     /// When this node first saw each record of retired chains.
@@ -136,7 +136,8 @@ fn keep_placed(
     }
 }
 
-/// Copies what the nodes without the view must know into the row.
+/// Copies the serving members and the primary from the view into the row, for the nodes that do not have the
+/// view.
 pub(super) fn record_view(
     shard: &mut Shard,
     replicas: u32,
@@ -150,7 +151,7 @@ pub(super) fn record_view(
     let could_need = shard.nodes.len().min(replicas as usize).min(2) as u32;
     let has_served_twice = shard.serving.len() > 1;
     shard.writes_min = if has_served_twice { could_need } else { could_need.min(shard.writes_min) };
-    // Any node passes clients on, so one that is up stands in for a chain that is down.
+    // Any node can forward clients, so if the chain is down, any running node can act as its primary.
     let mut order = shard.serving.clone();
     let is_down = !shard.serving.is_empty();
     order.extend((is_down || shard.nodes.contains(&shard.primary)).then_some(shard.primary));

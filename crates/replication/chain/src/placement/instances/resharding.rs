@@ -9,28 +9,29 @@
 //! | `shop.next` | are being filled |
 //! | `shop.old-ID` | are retired. They still hand back late requests, and hold the replies that gateways have missed |
 //!
-//! One node, the *mover*, fills the new chains in a numbered *attempt*. Each attempt ends once, by a compare-and-set
-//! on the instance's record: it is switched or cancelled. No timeout and no other node's belief ends it.
+//! One node, the *mover*, fills the new chains in a numbered *attempt*. Each attempt ends once, by a
+//! compare-and-set on the instance's record: it is switched or cancelled. Neither a timeout nor another
+//! node's suspicion ends it without that write.
 
 use quorate_contracts::{NodeId, wire_format};
 
 use super::{Cluster, Instance, Instances, NoRoom, Shard};
 
-/// A change ends after this many failed attempts.
+/// A resharding is given up after this many failed attempts.
 const FAILURES_MAX: u32 = 20;
 
-/// An instance's history of changes.
+/// The state and history of an instance's resharding.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Resharding {
-    /// The id that the instance was created with, once it has another.
+    /// The instance's original id, if a resharding has given it another.
     pub first_id: Option<u32>,
     /// How often its chains have been replaced.
     pub switches: u32,
-    /// Whether a change is under way.
+    /// Whether a resharding is in progress.
     pub is_changing: bool,
-    /// The number of the last attempt, and the node that makes it, until it ends.
+    /// The number of the latest attempt.
     pub attempts: u32,
-    /// See `attempts`.
+    /// The node that runs the latest attempt, or `None` once that has ended.
     pub mover: Option<NodeId>,
     /// How many attempts of the last change have failed.
     pub failures: u32,
@@ -40,10 +41,10 @@ pub struct Resharding {
 
 wire_format!(struct Resharding { first_id, switches, is_changing, attempts, mover, failures, failure });
 
-/// What a record's chains are for.
+/// The role of a record's chains in a resharding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChainsRole {
-    /// They serve.
+    /// They serve clients.
     Current,
     /// They are being filled.
     Next,
@@ -62,7 +63,7 @@ impl ChainsRole {
     }
 }
 
-/// What a node must do about a change.
+/// A node's next action in a resharding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Duty {
     /// Call [`Instances::begin_attempt`].
@@ -82,7 +83,7 @@ impl Instance {
         self.resharding.first_id.unwrap_or(self.id)
     }
 
-    /// The attempts to replace these chains are cancelled up to this number.
+    /// The highest attempt number up to which all attempts to replace these chains are cancelled.
     pub fn cancelled_attempts(&self) -> u32 {
         self.resharding.attempts - u32::from(self.resharding.mover.is_some())
     }
@@ -93,7 +94,7 @@ fn next_key(name: &str) -> String {
 }
 
 impl Instances {
-    /// The instances that clients know, by their names.
+    /// The records whose chains serve clients, by instance name.
     pub fn current(&self) -> impl Iterator<Item = (&String, &Instance)> {
         self.live.iter().filter(|(key, _)| ChainsRole::of(key).1 == ChainsRole::Current)
     }
@@ -111,7 +112,7 @@ impl Instances {
         self.live.get(&next_key(name))
     }
 
-    /// Begins a change of an instance that has none under way. The shards of `next` have no nodes yet.
+    /// Begins to reshard an instance that is not being resharded yet. The shards of `next` have no nodes yet.
     pub fn begin_change(
         &mut self,
         name: &str,
@@ -134,12 +135,12 @@ impl Instances {
         Ok(())
     }
 
-    /// What a node must do about an instance's change, if anything.
+    /// A node's next action in an instance's resharding, if it has one.
     pub fn duty(&self, name: &str, node: NodeId, cluster: &Cluster<'_>) -> Option<Duty> {
         let old = self.live.get(name)?;
         let Resharding { attempts, mover, .. } = old.resharding;
         let next = self.next(name)?;
-        // The keys must not end up on fewer replicas than a write needs now.
+        // The keys must not move to fewer replicas than a write currently needs.
         let needed = old.shards.iter().map(|it| it.writes_min as usize).max().unwrap_or(0);
         let has_started = |shard: &Shard| {
             let is_missing =
@@ -206,7 +207,7 @@ impl Instances {
         let failures = resharding.failures + 1;
         if let Some(id) = retry_id.filter(|_| failures < FAILURES_MAX) {
             let shards = vec![Shard::default(); failed.shards.len()];
-            // Without room for them, the change ends.
+            // If the new chains do not fit, the resharding ends.
             _ = self.begin_change(name, Instance { id, shards, ..failed }, cluster);
         }
         if let Some(Instance { resharding, .. }) = self.live.get_mut(name) {
@@ -214,7 +215,7 @@ impl Instances {
         }
     }
 
-    /// Ends a change, and deletes its chains. Returns their record.
+    /// Ends a resharding, and deletes its new chains. Returns their record.
     pub fn cancel_change(&mut self, name: &str) -> Option<Instance> {
         let Instance { resharding, .. } = self.live.get_mut(name)?;
         (resharding.is_changing, resharding.mover) = (false, None);
