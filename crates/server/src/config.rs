@@ -92,7 +92,8 @@ impl ServeConfig {
         Some(self.services.all_mut().swap_remove(at))
     }
 
-    /// Divides what a process has among the services. By default, the process is this one.
+    /// Divides a process's resources, such as memory and descriptors, among the services. Without `pid`, the
+    /// process is this one.
     pub fn plan(&self, pid: Option<u32>) -> Plan {
         let found = Resources::read(pid, &self.data_dir, self.budget.nodes_per_host.unwrap_or(1));
         let claims = CATALOG.services().zip(self.services.all()).map(|(service, config)| Claim {

@@ -24,7 +24,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// Whether running nodes take up a change.
+    /// Whether running nodes apply a change without a restart.
     pub fn applies_at_once(&self) -> bool {
         self.setting.applies == Applies::AtOnce
     }

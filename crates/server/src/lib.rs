@@ -1,5 +1,5 @@
-//! Puts a node together: the runtime, the admin port and the list of services. This is the only
-//! crate that names all services, so it also reads their configuration and status.
+//! Assembles a node from the runtime, the admin port and the list of services. This is the only crate that
+//! names all services, so it also reads their configuration and status.
 //!
 //! Out of scope: running anything.
 
@@ -78,7 +78,8 @@ pub fn serve(
     stop: impl Future<Output = Stop>,
 ) -> Result<Ended, ServeError> {
     config.check()?;
-    // Even the lock would change a directory that this build refuses.
+    // Check the level first, because even taking the lock would modify a directory that this build must
+    // refuse.
     StoredLevel::read(&config.data_dir)?;
     let (config, cluster_settings) = settings::apply_stored(config)?;
     let mut config = config.with_one_rack();

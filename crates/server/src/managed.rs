@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{CATALOG, MemberAddress};
 
-/// The largest offset with which every port is valid.
+/// The largest port offset with which every port is valid.
 pub const OFFSET_MAX: u16 = 30_000;
 
 const HEAD: &str = "# Written by `quorate init` or `quorate join`. You may edit it: configuration.md lists the keys.";
@@ -27,20 +27,20 @@ pub struct NewNode<'a> {
     pub tls: &'a TlsFolder,
     /// Its address and names. The first name is the advertised one.
     pub applicant: &'a Applicant,
-    /// What the cluster has answered.
+    /// The cluster's reply to the join.
     pub welcome: &'a Welcome,
     /// The wildcard address to listen on.
     pub listen: IpAddr,
-    /// What to add to each usual port.
+    /// The offset that is added to each default port.
     pub port_offset: u16,
     /// Its failure domain.
     pub rack: Option<&'a str>,
 }
 
 impl NewNode<'_> {
-    /// The usual member port.
+    /// The default member port.
     pub const MEMBER_PORT: u16 = 7400;
-    /// The usual admin port.
+    /// The default admin port.
     pub const ADMIN_PORT: u16 = 8080;
     /// The data directory's name in the node's directory.
     pub const DATA: &'static str = "data";

@@ -13,7 +13,7 @@ macro_rules! services {
     ($($(#[$in_status:meta])* $name:ident: $service:ident,)*) => {
         /// All services, in the order in which they start.
         pub const CATALOG: Catalog = Catalog(&[$(&$service::DESCRIPTOR,)*]);
-        /// What the services add to the admin port.
+        /// The services' additions to the admin port.
         pub const WEB: &[&Web] = &[$(&$service::WEB,)*];
 
         /// The services' tables in the configuration.

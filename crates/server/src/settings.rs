@@ -20,15 +20,15 @@ fn with_values(file: &ServeConfig, values: &Values) -> Result<ServeConfig, Strin
     Ok(config)
 }
 
-/// Fills in the defaults that follow the number of voters. That of Redis also depends on its chain,
-/// so the chain derives it.
+/// Fills in the defaults that depend on the number of voters. Redis's `min_replicas` also depends on its
+/// chain, so the chain derives that one.
 pub(crate) fn with_defaults(mut config: ServeConfig, has_one_voter: bool) -> ServeConfig {
     let copies = if config.managed && has_one_voter { 1 } else { 2 };
     config.services.files.min_replicas.get_or_insert(copies);
     config
 }
 
-/// Also fills in the defaults that follow from how the cluster has begun.
+/// Like `with_defaults`, and also fills in the defaults that depend on whether the cluster began empty.
 fn with_cluster_defaults(mut config: ServeConfig, facts: &Facts) -> ServeConfig {
     let compacts = &mut config.services.etcd.compact_when_full;
     *compacts = compacts.or(facts.began_empty.then_some(true));
@@ -49,7 +49,8 @@ fn check_change(file: &ServeConfig, before: &Values, after: &Values) -> Result<(
     let mut new = after.keys().filter(|key| !before.contains_key(*key));
     new.try_for_each(|key| cluster_key(key).map(drop))?;
     with_values(file, after)?;
-    // A lease lasts as long as the others refuse to vote, so all members must change at once.
+    // A read lease lasts as long as the other voters refuse to vote, so all members must change this timeout
+    // at once.
     let key = "election_timeout_min_ms";
     if file.read_lease_drift_ppm.is_some() && before.get(key) != after.get(key) {
         return Err(format!(
@@ -66,8 +67,8 @@ struct InUse {
 }
 
 impl InUse {
-    /// Takes up the values of some keys. Values that contradict the file are left out together,
-    /// because a node that did not start could never learn better ones.
+    /// Adopts the cluster's values for the keys that `is_due` selects. If they conflict with the file, all of
+    /// them are ignored. The node must still start, or it could never receive corrected values.
     fn take_up(
         &mut self,
         facts: &Facts,
@@ -82,7 +83,8 @@ impl InUse {
         let (config, refused) = match with_values(&file, &wanted) {
             Ok(config) => {
                 self.values = wanted;
-                // The next start would run without any of the values.
+                // Also check all the cluster's values: after a conflict, the next start would ignore them
+                // all.
                 (config, with_values(&file, &facts.values).err())
             }
             Err(cause) => (self.unchanged(&file), Some(cause)),

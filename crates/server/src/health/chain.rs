@@ -1,4 +1,5 @@
-//! The chain of the default Redis. There is none until a client has used it.
+//! Health rules for the chain of the default Redis instance. The chain does not exist until a client has used
+//! it.
 
 use quorate_contracts::NodeId;
 
@@ -33,7 +34,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         found.limit(0, "Redis");
     }
     found.limit(states.len().saturating_sub(needs.max(1)), "Redis");
-    // A cluster without a row has a replica on every node with Redis.
+    // If the chain has no row in the placement table, there is a replica on every node with Redis.
     let is_behind = |node: &&NodeStatus| match node.services.redis.state {
         RedisState::Serving => !view.serving.contains(&node.id),
         state => state == RedisState::Unused,

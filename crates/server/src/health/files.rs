@@ -1,4 +1,4 @@
-//! Chunks that lack replicas, the disks that hold them, quotas, erasure and the scrub.
+//! Health rules for the file system: under-replicated chunks, disks, quotas, erasure and the scrub.
 
 use quorate_runtime::status::{bytes, duration, names};
 
@@ -41,7 +41,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         ),
     }
     examine_space(files, found);
-    // A chunk that lacks replicas may have only one left.
+    // An under-replicated chunk may have only one replica left, so no further failure counts as safe.
     let is_whole = files.missing + files.under_replicated == 0;
     if let Some(spare) = files.spare_chunkservers.filter(|_| files.chunks > 0) {
         found.limit(if is_whole { spare.into() } else { 0 }, "the files");
@@ -126,7 +126,7 @@ fn examine_objects(node: &NodeStatus, found: &mut Findings) {
     }
 }
 
-/// Older builds report no scrub.
+/// Checks a node's scrub. Older builds report none.
 fn examine_scrub(node: &NodeStatus, found: &mut Findings) {
     let FilesStatus { scrub, replicas, .. } = &node.services.files;
     let period_s = scrub.period_seconds;

@@ -37,7 +37,7 @@ impl<'a> GuestSurvey<'a> {
         self.reports.values().filter_map(|report| report.address.as_deref()).collect()
     }
 
-    /// What keeps nodes from running the guest.
+    /// The problems that keep nodes from running the guest.
     pub fn problems(&self) -> impl Iterator<Item = String> {
         self.reports
             .iter()
@@ -56,7 +56,7 @@ impl<'a> GuestSurvey<'a> {
         self.record.phase.as_deref() == Some(phase)
     }
 
-    /// Why a guest in the state `unprotected` is so.
+    /// Explains why a guest is in the state `unprotected`.
     pub fn exposure(&self) -> String {
         let live = self.record.primary.and_then(|node| self.reports.get(&node));
         match self.record.backup {
@@ -67,7 +67,7 @@ impl<'a> GuestSurvey<'a> {
         }
     }
 
-    /// The word for its state.
+    /// The name of the guest's state, as shown to operators.
     pub fn state(&self, cluster: &Cluster<'_>) -> &'static str {
         let nodes = &cluster.nodes;
         let groups = || nodes.iter().filter_map(|node| node.status).flat_map(|node| &node.groups);
@@ -76,7 +76,7 @@ impl<'a> GuestSurvey<'a> {
             match nodes.iter().find(|node| node.id == Some(id)).map(|node| node.status) {
                 Some(Some(status)) => !is_member && !status.is_worker(),
                 Some(None) => true,
-                // An address that does not answer has no id.
+                // A node that does not answer is listed without an id, so it may be this one.
                 None => !is_member || nodes.iter().any(|it| it.id.is_none() && it.status.is_none()),
             }
         };

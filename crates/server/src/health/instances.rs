@@ -93,7 +93,8 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     }
 }
 
-/// Names an instance that will soon refuse writes. One that evicts is meant to be full.
+/// Reports an instance that will soon refuse writes for lack of memory. One with an eviction policy is
+/// expected to be full.
 fn examine_memory(name: &str, shards: &[Shard<'_>], found: &mut Findings) {
     let replicas =
         shards.iter().filter_map(Shard::newest).filter(|it| !it.evicts && it.maxmemory > 0);

@@ -29,7 +29,7 @@ pub use quorate_management::health::{
 
 use crate::{FilesState, FilesStatus, NodeStatus, RedisState, RedisStatus, ServicesStatus};
 
-/// The nodes that have been asked.
+/// The statuses that were gathered from the cluster's nodes.
 pub type Cluster<'a> = quorate_management::health::Cluster<'a, ServicesStatus>;
 
 pub(crate) const MODEL: HealthModel =
@@ -37,7 +37,8 @@ pub(crate) const MODEL: HealthModel =
 
 /// The code of the alarm NOSPACE in etcd's API.
 const NO_SPACE: i32 = 1;
-/// The budgets that stored data fills. A full Redis may be a cache that evicts, so it is not here.
+/// The memory budgets that stored data can fill. Redis is left out, because a full one may be a cache that
+/// evicts.
 const STORES: [(&str, &str, &str); 4] = [
     ("zookeeper", "data", "ZooKeeper's data"),
     ("etcd", "quota", "etcd's data"),
@@ -120,9 +121,9 @@ fn examine_stores(status: &NodeStatus, found: &mut Findings) {
     }
 }
 
-/// Whether a load balancer should send this node the clients of a protocol, if there is such a one.
-/// `node` stands for all that the node offers. A group that is parked everywhere does not count
-/// against it, or one service would take the others' clients away.
+/// Whether a load balancer should send the clients of a protocol to this node, or `None` if the protocol is
+/// unknown. The protocol `node` stands for all services of the node. A group that is parked on all nodes does
+/// not make `node` unready, because one failed service would then cut off the clients of all others.
 fn is_ready(
     status: &quorate_runtime::status::NodeStatus<Sections>,
     protocol: &str,

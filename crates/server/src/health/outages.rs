@@ -16,7 +16,7 @@ pub struct ChainOutage<'a> {
     pub replicas: BTreeMap<NodeId, IdleReplica<'a>>,
 }
 
-/// A replica that runs, but does not serve.
+/// A replica that is running, but not serving.
 pub struct IdleReplica<'a> {
     /// Its node.
     pub node: &'a NodeStatus,
@@ -57,7 +57,7 @@ impl<'a> ChainOutage<'a> {
         self.view.serving.iter().copied().filter(|id| !self.replicas.contains_key(id)).collect()
     }
 
-    /// What an operator can do about it.
+    /// Advice for an operator on how to end the outage.
     pub(super) fn advice(&self) -> String {
         let instance = Instances::parse_chain(&self.view.name);
         let instance = instance.map_or("default", |it| it.0);

@@ -91,7 +91,7 @@ fn rules_and_dashboard_name_metrics_that_exist() {
     assess(&Cluster { nodes: Vec::new() }).add_metrics(&mut metrics);
     let exported = metrics.to_string();
     let asked: Vec<String> = asked.iter().flat_map(|expression| names(expression)).collect();
-    // Those of S3 appear with the first request, so tests/dashboard/test_actions.py checks them.
+    // The S3 metrics appear only after the first request, so tests/dashboard/test_actions.py checks them.
     let asked = Vec::from_iter(asked.into_iter().filter(|name| !name.starts_with("quorate_s3_")));
     assert!(asked.len() > 15, "{asked:?}");
     // The admin port adds the metrics of backups, so tests/backup/test_drill.py checks those.
