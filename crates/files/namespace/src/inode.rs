@@ -60,7 +60,8 @@ impl WireFormat<Ordered> for Inode {
             modified_ms: field(input)?,
             accessed_ms: field(input)?,
             xattrs: if input.clone().u8() == Ok(XATTRS_TAG) {
-                input.u8().and(field(input))?
+                input.u8()?;
+                field(input)?
             } else {
                 Xattrs::new()
             },

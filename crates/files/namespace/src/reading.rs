@@ -62,7 +62,8 @@ impl Namespace {
                 caller.check(&version.0, EXECUTE, pair[0].path)?;
             }
             let entered = self.enter(&version, pair[1].name);
-            let entered = entered.filter(|_| caller.superuser || !is_hidden(pair[1].name));
+            let is_visible = caller.superuser || !is_hidden(pair[1].name);
+            let entered = if is_visible { entered } else { None };
             version = entered.ok_or_else(|| match ask {
                 QueryKind::List { .. } => error!(NotFound, "File {path} does not exist."),
                 QueryKind::Access { .. } => error!(NotFound, "Path not found: {path}"),

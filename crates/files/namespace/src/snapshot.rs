@@ -205,7 +205,9 @@ impl Namespace {
         self.store = Store::new(self.pages().pool().cloned());
         self.counters = counters;
         self.source = Some(Source { is_checkpoint: found == CHECKPOINT, checksum });
-        if let Some(pool) = self.pages().pool().filter(|_| found == WHOLE) {
+        if found == WHOLE
+            && let Some(pool) = self.pages().pool()
+        {
             pool.forget_checkpoints();
         }
         Ok(Progress::More)

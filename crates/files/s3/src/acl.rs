@@ -105,8 +105,10 @@ pub(crate) fn of_header(request: &Request) -> Result<Option<Access>> {
 /// to leave that to the bucket.
 pub(crate) fn of_new_object(request: &Request) -> Result<Option<bool>> {
     let access = of_header(request)?;
-    let is_left_open = request.header(HEADER) == Some("bucket-owner-full-control");
-    access.filter(|_| !is_left_open).map(Access::of_object).transpose()
+    if request.header(HEADER) == Some("bucket-owner-full-control") {
+        return Ok(None);
+    }
+    access.map(Access::of_object).transpose()
 }
 
 /// What a list allows everyone. Its other grants must be to `owners`.

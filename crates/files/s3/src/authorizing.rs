@@ -248,7 +248,7 @@ impl<E: Exchange> Call<'_, E> {
             Denial::Blocked => Some("the bucket blocks public access".into()),
         };
         // Do not reveal a bucket's rules to a key that has no grant in that bucket.
-        let cause = cause.filter(|_| is_insider || matches!(denial, Denial::Blocked));
+        let cause = if is_insider || matches!(denial, Denial::Blocked) { cause } else { None };
         self.exchange.note_refusal(Refusal {
             operation: self.operation,
             bucket,

@@ -119,7 +119,8 @@ impl<E: Exchange> Call<'_, E> {
         self.identity = verifier.identify(&mut self.request)?;
         let operation = Operation::of(&self.request)?;
         self.operation = operation.name();
-        let version = self.request.parameter("versionId").filter(|_| operation.takes_version());
+        let version =
+            if operation.takes_version() { self.request.parameter("versionId") } else { None };
         self.version = version.map(parse_version).transpose()?;
         self.exchange.note_request(self.step(None));
         self.authorize(operation).await?;
@@ -132,7 +133,11 @@ impl<E: Exchange> Call<'_, E> {
             operation: self.operation,
             user: self.identity.key.as_ref().map(|key| &*key.user),
             bucket,
-            key: self.request.parameter("prefix").filter(|_| key.is_empty()).unwrap_or(key),
+            key: if key.is_empty() {
+                self.request.parameter("prefix").unwrap_or_default()
+            } else {
+                key.as_str()
+            },
             error,
         }
     }

@@ -90,10 +90,10 @@ impl Chunks {
 
     /// Ends the body, and returns the value of a header in its trailer.
     pub(crate) fn finish(mut self, wanted: Option<&str>) -> Result<Option<String>> {
-        let text = str::from_utf8(&self.text)
-            .ok()
-            .filter(|_| self.state == State::Trailer)
-            .ok_or_else(malformed)?;
+        if self.state != State::Trailer {
+            return Err(malformed());
+        }
+        let text = str::from_utf8(&self.text).map_err(|_| malformed())?;
         let lines = text
             .lines()
             .filter(|it| !it.is_empty())

@@ -43,9 +43,9 @@ fn check_rule(rule: &Element) -> Result<()> {
         Texts("ExposeHeader"),
         Text("MaxAgeSeconds"),
     ])?;
-    rule.required("AllowedOrigin")
-        .and(rule.required("AllowedMethod"))
-        .and(rule.number::<u32>("MaxAgeSeconds"))?;
+    rule.required("AllowedOrigin")?;
+    rule.required("AllowedMethod")?;
+    rule.number::<u32>("MaxAgeSeconds")?;
     let is_method =
         |it: &Element| ["GET", "HEAD", "PUT", "POST", "DELETE"].contains(&it.text.as_str());
     ensure!(
@@ -102,7 +102,7 @@ pub(crate) fn add_headers(response: Response, request: &Request, rule: &Element)
 
 /// Answers a browser's `OPTIONS` request. The caller adds the rule's headers.
 pub(crate) fn preflight(request: &Request, rule: Option<&Element>) -> Result<Response> {
-    let is_complete = request.header("origin").and(request.header(METHOD)).is_some();
+    let is_complete = request.header("origin").is_some() && request.header(METHOD).is_some();
     ensure!(
         is_complete,
         BadRequest,

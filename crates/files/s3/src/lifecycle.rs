@@ -187,10 +187,10 @@ impl<S: ObjectStore> Sweep<'_, S> {
             .await
             .into_iter()
             .try_for_each(|result| self.pass_over(result))?;
-        Ok(entries
-            .last()
-            .filter(|_| has_more)
-            .map(|(key, _)| Selection { after: key.clone(), ..selection }))
+        if !has_more {
+            return Ok(None);
+        }
+        Ok(entries.last().map(|(key, _)| Selection { after: key.clone(), ..selection }))
     }
 
     /// The conditions protect an object that has been written since it was listed.

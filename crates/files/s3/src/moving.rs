@@ -248,8 +248,11 @@ pub(crate) async fn check_files_below(
             listing => listing?,
         };
         answer!(Answer::Listing { entries, remaining } = listing);
-        let last = entries.last().filter(|_| remaining > 0);
-        pages.extend(last.map(|(name, _)| (rest.clone(), name.clone())));
+        if remaining > 0
+            && let Some((name, _)) = entries.last()
+        {
+            pages.push((rest.clone(), name.clone()));
+        }
         for (name, inode) in entries {
             let rest = format!("{rest}/{name}");
             match inode.is_directory() {

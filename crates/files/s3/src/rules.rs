@@ -179,7 +179,7 @@ impl Rule {
     /// When an object expires, if it has the rule's tags. Its age counts from its arrival.
     pub(crate) fn due_ms(&self, key: &str, object: &Object) -> Option<i64> {
         let due_ms = self.date_ms.or(self.days.map(|days| after_days(object.created_ms(), days)));
-        due_ms.filter(|_| self.selects(key, object))
+        if self.selects(key, object) { due_ms } else { None }
     }
 
     /// When an old version expires, if it has the rule's tags. Its age counts from its replacement.
@@ -192,14 +192,18 @@ impl Rule {
     ) -> Option<i64> {
         let due_ms =
             self.noncurrent_days.map(|days| after_days(replaced_ms.max(object.created_ms()), days));
-        due_ms.filter(|_| newer >= self.noncurrent_kept && self.selects(key, object))
+        if newer >= self.noncurrent_kept && self.selects(key, object) { due_ms } else { None }
     }
 
     /// The expiry time of a delete marker that has no older versions behind it.
     pub(crate) fn marker_due_ms(&self, key: &str, marker: &Object) -> Option<i64> {
-        let by_age =
-            self.days.and_then(|_| self.due_ms(key, marker)).filter(|_| self.tags.is_empty());
-        self.removes_markers.then_some(i64::MIN).or(by_age)
+        if self.removes_markers {
+            Some(i64::MIN)
+        } else if self.days.is_some() && self.tags.is_empty() {
+            self.due_ms(key, marker)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn has_tags(&self, object: &Object) -> bool {

@@ -82,7 +82,10 @@ impl Element {
                 other => open.last_mut().map_or(Ok(()), |inner| inner.add_text(other))?,
             }
         }
-        let mut roots = open.pop().filter(|_| open.is_empty()).unwrap_or_default().children;
+        let mut roots = match open.pop() {
+            Some(document) if open.is_empty() => document.children,
+            _ => Vec::new(),
+        };
         roots
             .pop()
             .filter(|it| it.name == root && roots.is_empty())

@@ -204,7 +204,7 @@ impl Inspect<Master> for MasterAdapter {
                 replica.raft().leader() == Some(node.id) && spare.is_some_and(isize::is_negative);
             let most = replication.saturating_sub(1).into();
             status.spare_chunkservers =
-                spare.filter(|_| !health.loading).map(|spare| spare.clamp(0, most) as u8);
+                if health.loading { None } else { spare.map(|spare| spare.clamp(0, most) as u8) };
             node.groups.push(GroupStatus::new("files", &replica.status()));
         }
         node.services.set(status);

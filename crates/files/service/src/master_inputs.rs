@@ -68,7 +68,9 @@ pub(super) fn open_link(
         GroupLink::open(&node.links, GROUP, group_waker.clone(), move |event| match *event {
             LinkEvent::Connected(worker) => {
                 shared.redirects().linked.insert(worker);
-                if let Some(link) = for_events.get().filter(|_| shared.is_started()) {
+                if let Some(link) = for_events.get()
+                    && shared.is_started()
+                {
                     link.send(worker, &FromVoter::START);
                 }
             }

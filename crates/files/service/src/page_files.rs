@@ -164,7 +164,7 @@ impl PageVolume for PageFiles {
     fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let written = self.write(segment, offset, bytes);
         let was_failing = self.is_failing.swap(written.is_err(), Relaxed);
-        if let Some(error) = written.as_ref().err().filter(|_| !was_failing) {
+        if !was_failing && let Err(error) = &written {
             let file = self.path(segment);
             tracing::warn!(file = %file.display(), %error, "the namespace's pages cannot be written");
         }

@@ -100,7 +100,9 @@ pub(super) async fn check_removal(
     let Departure { leaving, staying, .. } = departure.clone();
     let loses = async {
         // A master that has just started knows no chunks yet.
-        catch_up(inbox).await.then_some(())?;
+        if !catch_up(inbox).await {
+            return None;
+        }
         match inbox.query(GROUP, IsUsed).await? {
             true => file_system.would_lose_data(Removal { leaving, staying }).await.ok(),
             false => Some(false),

@@ -139,10 +139,14 @@ impl NodeService for Config {
         let s3_port =
             config.s3.listen.map(|address| Port::bind(address, "S3 clients")).transpose()?;
         // S3 ignores certificates, and a request for one makes browsers show a dialog.
-        let s3_tls = match config.tls.as_ref().filter(|_| s3_port.is_some()) {
-            Some(tls) if tls.client_certificate == ClientCertificate::Want => Some(
-                node.loader.acceptor_without_clients(TLS_LABEL, tls).map_err(ConfigError::from)?,
-            ),
+        let s3_tls = match &config.tls {
+            Some(tls) if s3_port.is_some() && tls.client_certificate == ClientCertificate::Want => {
+                Some(
+                    node.loader
+                        .acceptor_without_clients(TLS_LABEL, tls)
+                        .map_err(ConfigError::from)?,
+                )
+            }
             _ => options.tls.clone(),
         };
         let s3_options = PortOptions { tls: s3_tls, ..options.clone() };
@@ -332,10 +336,11 @@ impl Running for RunningFiles {
     ) -> LocalFuture<'a, ()> {
         Box::pin(async {
             node.services.get::<Status>().add_metrics(&self.shared.activity(), metrics);
-            self.namespace
-                .iter()
-                .filter(|_| self.files.is_some())
-                .for_each(|it| it.add_metrics(metrics));
+            if self.files.is_some()
+                && let Some(namespace) = &self.namespace
+            {
+                namespace.add_metrics(metrics);
+            }
             buckets(&self.inbox).await.iter().for_each(|it| BucketUsage::add_metrics(it, metrics));
         })
     }

@@ -93,7 +93,10 @@ impl Spreading {
     }
 
     fn subdirectory(&self, directory: &Path, name: &str) -> Option<PathBuf> {
-        let id = name.strip_suffix(".chunk").filter(|_| self.0.load(Ordering::Relaxed))?;
+        let id = name.strip_suffix(".chunk")?;
+        if !self.0.load(Ordering::Relaxed) {
+            return None;
+        }
         Some(directory.join(id.get(id.len().checked_sub(2)?..)?))
     }
 }

@@ -224,9 +224,8 @@ impl Status {
                 activity.data_connections as u64,
             ),
         ];
-        for (name, help, value) in
-            of_node.into_iter().chain(of_cluster.into_iter().filter(|_| !self.is_local))
-        {
+        let of_cluster: &[_] = if self.is_local { &[] } else { &of_cluster };
+        for &(name, help, value) in of_node.iter().chain(of_cluster) {
             metrics.gauge(&format!("quorate_fs_{name}"), help, value);
         }
         if !self.is_local {

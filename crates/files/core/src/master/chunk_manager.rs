@@ -212,7 +212,9 @@ impl ChunkManager {
     ) -> Option<()> {
         let cluster = self.cluster(now, state);
         let (server, replica) = self.servers.holders(id).find(|(server, _)| server.node == node)?;
-        repair::can_delete(&cluster, id, server, fence.term).then_some(())?;
+        if !repair::can_delete(&cluster, id, server, fence.term) {
+            return None;
+        }
         repair::check_deletion(&cluster, id, node, fence.term);
         let server = self.servers.by_id.get_mut(&node)?;
         server.used = server.used.saturating_sub(replica.length.into());
@@ -345,8 +347,11 @@ impl ChunkManager {
     }
 
     pub(super) fn spare_servers(&self, replication: usize) -> Option<isize> {
+        if self.deadline.is_none() || self.is_passive() {
+            return None;
+        }
         let placement = Placement { node: self.node, servers: &self.servers, config: &self.config };
-        placement.spare(replication).filter(|_| self.deadline.is_some() && !self.is_passive())
+        placement.spare(replication)
     }
 }
 

@@ -173,7 +173,9 @@ impl Compaction {
             } else if let Some(node) = self.free_node(cluster, chunk, random) {
                 self.sparse.remove(at);
                 let extents = next_ranges(cluster, chunk);
-                if let Some(known) = cluster.names.chunk(chunk).filter(|_| !extents.is_empty()) {
+                if let Some(known) = cluster.names.chunk(chunk)
+                    && !extents.is_empty()
+                {
                     let replication = known.replication;
                     return Some(PlannedStep {
                         node,

@@ -55,7 +55,10 @@ impl GrowthLimits {
     /// A refused edit is an entry too, so the leader gets fresh reports while clients keep trying, and an
     /// idle group sends none.
     pub(super) fn report(&mut self, now: Time, names: &Namespace) -> Option<(NodeId, u64)> {
-        let leader = self.leader.filter(|_| self.report_at <= now)?;
+        let leader = self.leader?;
+        if now < self.report_at {
+            return None;
+        }
         self.report_at = now + REPORT_EVERY;
         Some((leader, own_room(names)?))
     }

@@ -159,7 +159,9 @@ impl Servers {
             let role = info.map(|info| info.role);
             server.is_voter = role == Some(Role::Voter);
             server.is_worker = role == Some(Role::Worker);
-            if let Some(info) = info.filter(|_| !server.is_heard()) {
+            if let Some(info) = info
+                && !server.is_heard()
+            {
                 server.last.rack.clone_from(&info.rack);
             }
             server.growing.retain(|_, grew| now.since(*grew) < config.heartbeat * 2);

@@ -159,7 +159,8 @@ impl Sweep {
         }
         let counts = std::mem::take(&mut self.finding.counts);
         let is_settled = !std::mem::take(&mut self.finding.unsettled);
-        self.blocks.record(Some(counts).filter(|_| !chunks.is_empty()), is_settled);
+        let counts = if chunks.is_empty() { None } else { Some(counts) };
+        self.blocks.record(counts, is_settled);
         (chunks.len() + stripes.len() + with_fragments_here) as u32
     }
 

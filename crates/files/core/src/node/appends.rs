@@ -76,12 +76,15 @@ impl Appends {
     }
 
     fn create(&mut self, cx: &mut Context, store: &mut Store, route: &Route) {
-        let is_new =
-            !store.replicas.contains_key(&route.chunk) && !store.locked.contains(&route.chunk);
-        let Some(disk) = store.choose_disk().filter(|_| is_new) else { return };
+        if store.replicas.contains_key(&route.chunk) || store.locked.contains(&route.chunk) {
+            return;
+        }
+        let Some(disk) = store.choose_disk() else { return };
         // If too many chunks are open, abandon the oldest one, because its primary has probably
         // died.
-        if let Some(&oldest) = self.open.keys().next().filter(|_| self.open.len() >= OPEN_MAX) {
+        if self.open.len() >= OPEN_MAX
+            && let Some(&oldest) = self.open.keys().next()
+        {
             self.fail(cx, store, oldest);
         }
         self.close(store, route.chunk);
@@ -134,9 +137,11 @@ impl Appends {
         cx.counters.written_bytes += u64::from(length - replica.size);
         let intact = if replica.intact == replica.size { length } else { replica.intact };
         store.set(chunk, Some(Replica { size: length, intact, ..replica }));
-        match self.open.get(&chunk).filter(|_| replica.growing) {
-            Some(open) => cx.send_head(open.route.primary, Head::Synced { chunk, length }),
-            None => self.fail(cx, store, chunk),
+        match self.open.get(&chunk) {
+            Some(open) if replica.growing => {
+                cx.send_head(open.route.primary, Head::Synced { chunk, length })
+            }
+            _ => self.fail(cx, store, chunk),
         }
     }
 

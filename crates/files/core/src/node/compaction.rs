@@ -68,7 +68,7 @@ impl Compaction {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.paid_until.filter(|_| self.unread.is_empty() && self.writing == 0)
+        if self.unread.is_empty() && self.writing == 0 { self.paid_until } else { None }
     }
 
     pub(super) fn wake(&mut self, cx: &mut Context) {

@@ -86,7 +86,10 @@ impl Copies {
         let in_place = in_place.filter(|disk| store.has_room(*disk) && !store.hangs(*disk));
         let disk = in_place.or_else(|| store.choose_disk());
         let is_needed = (1..=CHUNK_BYTES_MAX).contains(&length) && !store.has(chunk, length);
-        let Some(disk) = disk.filter(|_| is_needed && store.locked.insert(chunk)) else { return };
+        let Some(disk) = disk else { return };
+        if !is_needed || !store.locked.insert(chunk) {
+            return;
+        }
         let name = staged_name(chunk, cx.serial());
         let due = Some(self.paid_until);
         self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), check, due });

@@ -64,7 +64,10 @@ impl Decodings {
             length = length.min(BLOCK_BYTES);
         }
         let rank = |other: usize| {
-            let holder = map.holders[other].filter(|_| other != index)?;
+            if other == index {
+                return None;
+            }
+            let holder = map.holders[other]?;
             Some(((holder.is_ready, !cx.suspects(holder.node), holder.node == cx.node), other))
         };
         // Among equally ranked holders, prefer data fragments to parity fragments.

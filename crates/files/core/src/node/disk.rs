@@ -175,8 +175,11 @@ impl Disk {
     }
 
     fn hangs_at(&self, config: &Config) -> Option<Time> {
+        if self.health.hangs {
+            return None;
+        }
         let oldest = self.queues().into_iter().filter_map(|it| it.oldest(Work::is_short)).min();
-        oldest.filter(|_| !self.health.hangs).map(|started| started + config.slow_after)
+        oldest.map(|started| started + config.slow_after)
     }
 
     fn queues(&self) -> [&DiskQueue; 2] {

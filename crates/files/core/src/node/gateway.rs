@@ -118,8 +118,8 @@ impl Gateway {
         }
         self.received.insert(from, id);
         let mut input = WireReader::new(edit);
-        let edit = Edit::read_versioned(&mut input).ok().filter(|_| input.is_empty());
-        edit.filter(is_record).map(Command::from)
+        let edit = Edit::read_versioned(&mut input).ok()?;
+        if input.is_empty() && is_record(&edit) { Some(Command::from(edit)) } else { None }
     }
 
     /// Handles the primary's reply. If the append failed, this node retries it locally. The retry

@@ -287,8 +287,8 @@ impl DataNode {
             Head::Fetched { id } => self.downloads.fetches.fetched(cx, from, id, payload),
             Head::Record { id, replication, edit } => {
                 let job = Job::Record(from, id);
-                if let Some(command) =
-                    gateway.admit(from, id, &edit).filter(|_| !uploads.contains(job))
+                if let Some(command) = gateway.admit(from, id, &edit)
+                    && !uploads.contains(job)
                 {
                     uploads.write(cx, job, replication as u16, payload, Some(command));
                 }
@@ -383,7 +383,7 @@ impl DataNode {
                 appends.unlock(store, chunk)
             }
             Work::Append { chunk, pieces, .. } => {
-                let last = pieces.last().filter(|_| result.is_ok());
+                let last = if result.is_ok() { pieces.last() } else { None };
                 appends.written(cx, store, chunk, last.map(|piece| piece.tail.length));
             }
             Work::Stage { chunk, .. } if result.is_err() => {

@@ -192,7 +192,9 @@ impl Stream {
         self.active = now;
         self.strikes = 0;
         let mut shares = Vec::new();
-        while let Some((job, left)) = self.owners.front_mut().filter(|_| durable.length > 0) {
+        while durable.length > 0
+            && let Some((job, left)) = self.owners.front_mut()
+        {
             let length = (*left).min(durable.length as usize) as u32;
             shares.push((*job, Extent { length, ..durable }));
             durable.offset += length;
@@ -244,7 +246,7 @@ impl Stream {
     /// queueing.
     pub(super) fn awaited_replica(&self, cx: &Context) -> Option<NodeId> {
         let chain = self.chain.as_ref()?;
-        chain.laggard().filter(|_| cx.now.since(chain.progressed) < cx.config.timeout * 6)
+        if cx.now.since(chain.progressed) < cx.config.timeout * 6 { chain.laggard() } else { None }
     }
 
     pub(super) fn should_give_up(&self, cx: &Context) -> bool {

@@ -78,7 +78,9 @@ impl Streams {
     }
 
     pub(super) fn push(&mut self, now: Time, id: u64, job: Job, bytes: Bytes) {
-        if let Some(stream) = self.all.get_mut(&id).filter(|_| !bytes.is_empty()) {
+        if let Some(stream) = self.all.get_mut(&id)
+            && !bytes.is_empty()
+        {
             stream.push(now, job, bytes);
             self.due.insert(id);
         }

@@ -39,7 +39,10 @@ struct Upload {
 impl Upload {
     /// Returns the shared lane to use for a fully received upload, if any.
     fn lane(&self, cx: &Context) -> Option<Lane> {
-        match self.command.as_ref().filter(|_| self.own_stream.is_none())? {
+        if self.own_stream.is_some() {
+            return None;
+        }
+        match self.command.as_ref()? {
             Command::Edit(edit) if matches!(edit.change, Change::Append { .. }) => {
                 Some(Lane::File(crc32c(edit.path.as_bytes())))
             }
@@ -131,13 +134,15 @@ impl Uploads {
         let is_large = upload.own_stream.is_some()
             || upload.held > cx.config.small_bytes as usize
             || is_scarce;
-        let (stream, parts) = match upload.lane(cx).filter(|_| upload.held > 0) {
-            Some(lane) => (self.streams.share(cx, lane, upload.replication), upload.body.clone()),
-            None if is_large => {
+        let (stream, parts) = match upload.lane(cx) {
+            Some(lane) if upload.held > 0 => {
+                (self.streams.share(cx, lane, upload.replication), upload.body.clone())
+            }
+            _ if is_large => {
                 let create = || self.streams.create(cx, upload.replication);
                 (*upload.own_stream.get_or_insert_with(create), std::mem::take(&mut upload.body))
             }
-            None => return self.proceed(cx, job),
+            _ => return self.proceed(cx, job),
         };
         for bytes in parts {
             upload.unsynced += bytes.len();

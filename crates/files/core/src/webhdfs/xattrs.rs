@@ -16,8 +16,10 @@ pub(crate) fn parse_name(text: &str) -> Result<String> {
     let (prefix, rest) = text.split_once('.').unwrap_or_default();
     let known = PREFIXES.iter().find(|known| known.eq_ignore_ascii_case(prefix));
     let why = "An XAttr name must be prefixed with user/trusted/security/system/raw, followed by a '.' and a name";
-    let known = known.filter(|_| !rest.is_empty()).ok_or_else(|| invalid("xattr.name", why))?;
-    Ok(format!("{known}.{rest}"))
+    match known {
+        Some(known) if !rest.is_empty() => Ok(format!("{known}.{rest}")),
+        _ => Err(invalid("xattr.name", why)),
+    }
 }
 
 /// Decodes `"text"`, `0xHEX` or `0sBASE64`. Anything else stands for itself.
@@ -48,7 +50,11 @@ pub struct XattrsReply {
 impl XattrsReply {
     pub(crate) fn reply(&self, xattrs: &Xattrs) -> Response {
         let visible = xattrs.keys().filter(|name| self.caller.check_xattr(name).is_ok());
-        let names = Vec::from_iter(visible.filter(|_| self.names.is_empty()).chain(&self.names));
+        let names = if self.names.is_empty() {
+            Vec::from_iter(visible)
+        } else {
+            Vec::from_iter(&self.names)
+        };
         let Some(encoding) = self.encoding else { return list(&names) };
         if !names.iter().all(|name| xattrs.contains_key(*name)) {
             let class = "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException";

@@ -19,7 +19,10 @@ pub(crate) fn all() -> Vec<PathBuf> {
 /// If `line` is a request, runs it and returns the reply as one line. Also checks that any JSON in
 /// the reply is valid.
 pub(crate) fn play(server: &mut Server, line: &str) -> Option<String> {
-    let (method, rest) = line.split_once(' ').filter(|_| !line.starts_with(['#', ' ']))?;
+    if line.starts_with(['#', ' ']) {
+        return None;
+    }
+    let (method, rest) = line.split_once(' ')?;
     let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let Response { status, location, body, .. } = server.call(method, target, body.as_bytes());
     let mut text = location.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());

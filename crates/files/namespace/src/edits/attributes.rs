@@ -55,7 +55,8 @@ impl Namespace {
         let user = &trail.caller.user;
         let owner = owner.unwrap_or(&inode.owner);
         let group = group.unwrap_or(&inode.group);
-        check_principal(owner).and(check_principal(group))?;
+        check_principal(owner)?;
+        check_principal(group)?;
         ensure!(caller.acts_for(owner), Denied, "Non-super user cannot change owner: user={user}");
         let member = caller.superuser || group == inode.group || caller.is_in(group);
         ensure!(member, Denied, "User {user} does not belong to {group}");
@@ -142,7 +143,8 @@ impl Namespace {
         if finished.is_ok() || (is_lower && has_begun) {
             self.update(trail, |inode| inode.kind = Kind::File(file));
         }
-        finished.and(DONE)
+        finished?;
+        DONE
     }
 
     pub(super) fn set_quota(

@@ -37,7 +37,10 @@ impl Namespace {
         let caller = &edit.caller;
         let allowed = recursive || !trail.target().is_some_and(Inode::has_children);
         ensure!(allowed, NotEmpty, "`{path} is non empty': Directory is not empty");
-        let Some(inode) = trail.target().filter(|_| path != "/") else {
+        if path == "/" {
+            return Ok(Done::Bool(false));
+        }
+        let Some(inode) = trail.target() else {
             return Ok(Done::Bool(false));
         };
         trail.check_entry()?;

@@ -243,7 +243,12 @@ impl WireFormat<Ordered> for Object {
     fn decode(input: &mut WireReader<'_>) -> std::result::Result<Self, Malformed> {
         let has_arrival = input.clone().u8() == Ok(ARRIVAL_TAG);
         Ok(Self {
-            arrived_ms: has_arrival.then(|| input.u8().and(field(input))).transpose()?,
+            arrived_ms: if has_arrival {
+                input.u8()?;
+                Some(field(input)?)
+            } else {
+                None
+            },
             id: field(input)?,
             version: field(input)?,
             modified_ms: field(input)?,

@@ -102,8 +102,11 @@ impl Trial {
             self.is_enabled == Some(true),
             "Versions match the model: the id {id}"
         );
-        let retention =
-            self.default.filter(|_| byte.is_some()).map(|mode| self.kept(mode, 24 * HOUR_MS));
+        let retention = if byte.is_some() {
+            self.default.map(|mode| self.kept(mode, 24 * HOUR_MS))
+        } else {
+            None
+        };
         let versions = self.model.entry(key).or_default();
         versions.retain(|it| it.id != VersionId::Null || is_numbered);
         if byte.is_some() || self.is_enabled.is_some() {
@@ -372,13 +375,16 @@ impl Trial {
             let Ok(ObjectAnswer::Versions { entries, has_more }) = answer else {
                 panic!("{answer:?}")
             };
-            let last = entries.last().cloned().filter(|_| has_more);
+            let last = if has_more { entries.last().cloned() } else { None };
             all.extend(
                 entries
                     .into_iter()
                     .map(|(key, it)| (key, it.map(|it| (it.stamp.id(), it.is_latest)))),
             );
-            let Some((key, version)) = last.filter(|_| all.len() < 1_000) else { return all };
+            if all.len() >= 1_000 {
+                return all;
+            }
+            let Some((key, version)) = last else { return all };
             selection.after = key;
             after_version = version.map(|it| it.stamp.id());
         }

@@ -122,7 +122,7 @@ impl Namespace {
                 break None;
             };
             let current = file.as_ref().and_then(Inode::file);
-            let below = from.below.filter(|_| key == from.key).unwrap_or(u64::MAX);
+            let below = if key == from.key { from.below.unwrap_or(u64::MAX) } else { u64::MAX };
             // If the key has no version that is old enough, it may have been erased completely and then
             // written again.
             let mut is_lost = current.is_some()
@@ -136,8 +136,9 @@ impl Namespace {
                     break;
                 }
                 if inode.modified_ms <= *to_ms {
-                    wanted =
-                        inode.file().filter(|_| !stamp.is_marker).map(|file| (stamp.id(), file));
+                    if !stamp.is_marker {
+                        wanted = inode.file().map(|file| (stamp.id(), file));
+                    }
                     is_lost = false;
                     break;
                 }

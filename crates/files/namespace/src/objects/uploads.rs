@@ -41,8 +41,10 @@ fn describe(id: &str, inode: &Inode) -> Result<Upload> {
 
 impl Namespace {
     pub(super) fn upload(&self, bucket: &str, key: &str, id: &str) -> Result<Inode> {
-        let uploads = self.entry(&self.bucket(bucket)?, UPLOADS).filter(|_| is_plain(id));
-        let upload = uploads.and_then(|uploads| self.entry(&uploads, id));
+        let upload = match self.entry(&self.bucket(bucket)?, UPLOADS) {
+            Some(uploads) if is_plain(id) => self.entry(&uploads, id),
+            _ => None,
+        };
         let upload = upload.filter(|inode| key_of(inode) == Some(key));
         upload.ok_or_else(|| error!(NoUpload, "The upload does not exist"))
     }

@@ -85,7 +85,8 @@ impl Namespace {
                 entries.push((group.to_owned(), None));
                 continue;
             }
-            let below = resumes_below.filter(|_| key == selection.after).unwrap_or(u64::MAX);
+            let below =
+                if key == selection.after { resumes_below.unwrap_or(u64::MAX) } else { u64::MAX };
             let newest = keys.versions(&key, file.clone(), u64::MAX)?.next().transpose()?;
             let newest = newest.map(|(_, it)| it.id);
             for version in keys.versions(&key, file, below)? {
@@ -115,7 +116,11 @@ impl Namespace {
         selection: &Selection,
         version: Option<VersionId>,
     ) -> Option<u64> {
-        match version.filter(|_| selection.group(&selection.after).is_none())? {
+        let version = version?;
+        if selection.group(&selection.after).is_some() {
+            return None;
+        }
+        match version {
             VersionId::Numbered(sequence) => Some(sequence),
             null => {
                 let found = self.locate(path, bucket, &selection.after, Some(null)).ok().flatten();

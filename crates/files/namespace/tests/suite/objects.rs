@@ -76,9 +76,9 @@ impl Files {
             };
             assert!(!has_more || entries.len() == usize::from(selection.count));
             all.extend(entries.into_iter().map(|(key, it)| (key, it.map(|it| it.version.length))));
-            match all.last().filter(|_| has_more) {
-                Some((last, _)) => selection.after = last.clone(),
-                None => return all,
+            match all.last() {
+                Some((last, _)) if has_more => selection.after = last.clone(),
+                _ => return all,
             }
         }
     }
@@ -153,9 +153,11 @@ fn awkward(random: &mut Random, pieces_max: u64) -> String {
 fn expected(model: &BTreeMap<String, String>, it: &Selection) -> Vec<(String, Option<u64>)> {
     let entry = |(key, text): (&String, &String)| {
         let rest = key.strip_prefix(&it.prefix)?;
-        Some(match rest.split_once(&it.delimiter).filter(|_| !it.delimiter.is_empty()) {
-            Some((group, _)) => (format!("{}{group}{}", it.prefix, it.delimiter), None),
-            None => (key.clone(), Some(text.len() as u64)),
+        Some(match rest.split_once(&it.delimiter) {
+            Some((group, _)) if !it.delimiter.is_empty() => {
+                (format!("{}{group}{}", it.prefix, it.delimiter), None)
+            }
+            _ => (key.clone(), Some(text.len() as u64)),
         })
     };
     let mut entries =
@@ -176,7 +178,9 @@ fn awkward_keys_list_like_a_sorted_map() {
                 .map_or("", |key| &key[..key.floor_char_boundary(random.below(9) as usize)])
                 .to_owned();
             let key = format!("{start}{}", awkward(&mut random, 4));
-            if let Some(known) = known.filter(|_| random.below(2) == 0).cloned() {
+            if let Some(known) = known.cloned()
+                && random.below(2) == 0
+            {
                 files.delete(&known, &[]).unwrap();
                 model.remove(&known);
                 assert_eq!(files.get(&known), None);

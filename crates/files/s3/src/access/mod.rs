@@ -124,7 +124,7 @@ impl Rules<'_> {
         }
         let repairs = question.action.manages_policy()
             && question.client.key.is_some_and(AccessKey::is_administrator);
-        if let Some(policy) = self.policy.filter(|_| !repairs) {
+        if !repairs && let Some(policy) = self.policy {
             for action in std::iter::once(question.action).chain(self.implied_action(question)) {
                 if let Some(name) = policy.denial(&AccessRequest { action, ..*question }) {
                     return Err(Denial::Statement(name.into(), action));

@@ -108,9 +108,10 @@ fn principals(json: Json) -> Result<Vec<String>> {
         return Ok(vec![EVERYONE.into()]);
     }
     let mut kinds = json.into_fields("A principal other than \"*\"")?;
-    let users = kinds.remove("AWS").filter(|_| kinds.is_empty());
-    let users = users
-        .ok_or_else(|| error!(MalformedPolicy, "Only principals of the kind AWS are supported"))?;
+    let users = match kinds.remove("AWS") {
+        Some(users) if kinds.is_empty() => users,
+        _ => return Err(error!(MalformedPolicy, "Only principals of the kind AWS are supported")),
+    };
     let name = |text: String| {
         let name = user_of(&text).map(str::to_owned);
         name.ok_or_else(|| {

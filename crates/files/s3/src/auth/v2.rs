@@ -63,7 +63,8 @@ impl Verifier<'_> {
         let own = request.header("x-amz-date");
         let date = request.header("date");
         self.check_skew(own.or(date).and_then(dates::parse_http))?;
-        self.v2(request, id, signature, date.filter(|_| own.is_none()).unwrap_or_default())
+        let signed_date = if own.is_some() { "" } else { date.unwrap_or_default() };
+        self.v2(request, id, signature, signed_date)
     }
 
     pub(super) fn v2_url(self, request: &mut Request) -> Result<Identity> {

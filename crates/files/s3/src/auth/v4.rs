@@ -229,9 +229,8 @@ impl Verifier<'_> {
         let lifetime = field("Date")
             .and_then(dates::parse_iso)
             .zip(field("Expires").and_then(|it| it.parse::<i64>().ok()));
-        let Some((claim, (signed_ms, seconds))) =
-            Claim::of(field).zip(lifetime).filter(|_| field("Algorithm") == Some(ALGORITHM))
-        else {
+        let claim = if field("Algorithm") == Some(ALGORITHM) { Claim::of(field) } else { None };
+        let Some((claim, (signed_ms, seconds))) = claim.zip(lifetime) else {
             return Err(error!(
                 AuthorizationQueryParametersError,
                 "The URL's X-Amz-* parameters are malformed"
@@ -249,7 +248,8 @@ impl Verifier<'_> {
             "Request has expired, or is not valid yet"
         );
         let is_signed = claim.headers.split(';').any(|name| name == PAYLOAD);
-        let payload = field("Content-Sha256").or(request.header(PAYLOAD).filter(|_| is_signed));
+        let signed_header = if is_signed { request.header(PAYLOAD) } else { None };
+        let payload = field("Content-Sha256").or(signed_header);
         let identity = self.v4(request, &claim, signed_ms, payload.unwrap_or(UNSIGNED))?;
         // The JavaScript SDK signs the checksum of an empty body into each URL for an upload.
         request

@@ -75,7 +75,9 @@ impl<E: Exchange> Call<'_, E> {
             it.name.starts_with(&prefix)
                 && self.identity.key.iter().any(|key| key.reaches(&it.name))
         };
-        while let Some(after) = page.filter(|_| found.len() < count) {
+        while found.len() < count
+            && let Some(after) = page
+        {
             answer!(
                 ObjectAnswer::Buckets { buckets, next } =
                     self.ask(ObjectQuery::Buckets { after }).await?

@@ -88,10 +88,10 @@ fn checksum_of(kind: Checksum, parts: &[&Object]) -> Result<(Checksum, Bytes)> {
         .map(of_part)
         .collect::<Option<_>>()
         .ok_or_else(|| error!(InvalidPart, "A part lacks the upload's checksum"))?;
-    let value = match Field::of(kind.algorithm).filter(|_| !kind.is_composite) {
-        Some(field) => field
+    let value = match Field::of(kind.algorithm) {
+        Some(field) if !kind.is_composite => field
             .combine(values.iter().zip(parts).map(|(crc, part)| (&crc[..], part.version.length))),
-        None => checksums::sum(kind.algorithm, &values.concat()),
+        _ => checksums::sum(kind.algorithm, &values.concat()),
     };
     Ok((Checksum { value, ..kind }, values.concat().into()))
 }

@@ -119,13 +119,10 @@ fn replaces(request: &Request, directive: &str) -> Result<bool> {
 }
 
 fn range_of(request: &Request) -> Result<Option<(u64, u64)>> {
-    match request
-        .header("x-amz-copy-source-range")
-        .map(|it| parse_range(it).filter(|_| !it.ends_with('-')))
-    {
-        None => Ok(None),
-        Some(Some(Span::From { offset, length })) => Ok(Some((offset, length))),
-        Some(_) => Err(error!(InvalidArgument, "x-amz-copy-source-range must be bytes=FIRST-LAST")),
+    let Some(range) = request.header("x-amz-copy-source-range") else { return Ok(None) };
+    match parse_range(range) {
+        Some(Span::From { offset, length }) if !range.ends_with('-') => Ok(Some((offset, length))),
+        _ => Err(error!(InvalidArgument, "x-amz-copy-source-range must be bytes=FIRST-LAST")),
     }
 }
 

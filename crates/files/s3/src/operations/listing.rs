@@ -65,7 +65,7 @@ impl<'a> Page<'a> {
         entries: &'b Listing<T>,
         has_more: bool,
     ) -> Option<&'b (String, Option<T>)> {
-        entries.last().filter(|_| has_more)
+        if has_more { entries.last() } else { None }
     }
 
     fn write_head(&self, xml: &mut Xml, is_truncated: bool) {

@@ -82,7 +82,7 @@ impl<E: Exchange> Call<'_, E> {
         let range = self.request.header("range").and_then(parse_range);
         let part = part_number(&self.request)?;
         ensure!(
-            range.and(part).is_none(),
+            range.is_none() || part.is_none(),
             InvalidRequest,
             "A request cannot have both Range and partNumber"
         );
@@ -102,10 +102,13 @@ impl<E: Exchange> Call<'_, E> {
                 .decide(&AccessRequest { existing: Some(&opened.object), ..self.question(action) })
                 .is_ok()
         };
-        let lock = Lock {
-            retention: stamp.lock.retention.filter(|_| may(Action::GetObjectRetention)),
-            legal_hold: stamp.lock.legal_hold.filter(|_| may(Action::GetObjectLegalHold)),
-        };
+        let mut lock = stamp.lock;
+        if lock.retention.is_some() && !may(Action::GetObjectRetention) {
+            lock.retention = None;
+        }
+        if lock.legal_hold.is_some() && !may(Action::GetObjectLegalHold) {
+            lock.legal_hold = None;
+        }
         Ok((opened, lock))
     }
 
@@ -225,13 +228,17 @@ impl<E: Exchange> Call<'_, E> {
         let digest = &object.digest;
         let response = document("GetObjectAttributesResponse", |xml| {
             xml.optional("ETag", wants("ETag").then_some(digest.etag));
-            if let Some(checksum) = digest.checksum.as_ref().filter(|_| wants("Checksum")) {
+            if let Some(checksum) = &digest.checksum
+                && wants("Checksum")
+            {
                 xml.element("Checksum", |xml| {
                     xml.checksum(digest);
                     xml.leaf("ChecksumType", checksums::kind(checksum));
                 });
             }
-            if let Some(parts) = digest.parts.as_ref().filter(|_| wants("ObjectParts")) {
+            if let Some(parts) = &digest.parts
+                && wants("ObjectParts")
+            {
                 xml.element("ObjectParts", |xml| write_parts(xml, digest, parts, after, most));
             }
             xml.optional("StorageClass", wants("StorageClass").then_some("STANDARD"));

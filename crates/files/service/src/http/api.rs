@@ -68,8 +68,10 @@ impl Api {
 
     /// Converts the master's error. If an outage has caused a refusal, the response names it.
     pub(super) fn refusal(&self, error: Error) -> Response {
-        let outage = self.check_outage().err().filter(|_| error != Error::Unknown);
-        outage.unwrap_or_else(|| error_response(error))
+        match self.check_outage() {
+            Err(outage) if error != Error::Unknown => outage,
+            _ => error_response(error),
+        }
     }
 
     /// Waits for the memory that a buffer needs.

@@ -98,7 +98,10 @@ async fn write_all(api: &Api, mut body: Input) -> Result<(), Refusal> {
             Ok(received) => received,
             // The client aborts a request when it reaches damaged data in the backup repository. Still commit
             // the edits before that point.
-            Err(refusal) => return commit(batch).await.and(Err(refusal)),
+            Err(refusal) => {
+                commit(batch).await?;
+                return Err(refusal);
+            }
         };
         batch.push(next);
         batch_bytes += bytes;

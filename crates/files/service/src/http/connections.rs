@@ -217,9 +217,10 @@ impl Connection {
         if head.headers.contains_key(header::AUTHORIZATION) {
             return None;
         }
-        Request::parse(head.method.as_str(), head.uri.path_and_query()?.as_str())
-            .is_redirected()
-            .then_some(())?;
+        let target = head.uri.path_and_query()?.as_str();
+        if !Request::parse(head.method.as_str(), target).is_redirected() {
+            return None;
+        }
         let other_hosts = self.api.access.accepts_other_hosts();
         let reach =
             Reach { has_tls: self.peer.has_tls, loopback: self.peer.is_loopback, other_hosts };

@@ -165,14 +165,15 @@ pub(super) async fn locations(
 
 /// Schedulers are told where a stripe's data lies. `fsck` and the dashboard also need its parity.
 fn hosts(replicas: &Replicas, form: LocationsReply) -> Vec<NodeId> {
-    let is_for_scheduler = form != LocationsReply::BlocksWithIds;
-    let with_data =
-        replicas.stripe.iter().filter(|_| is_for_scheduler).flat_map(|it| it.data_hosts());
-    match Vec::from_iter(with_data) {
-        _ if replicas.is_missing() => Vec::new(),
-        none if none.is_empty() => replicas.intact.clone(),
-        hosts => hosts,
+    if replicas.is_missing() {
+        return Vec::new();
     }
+    let is_for_scheduler = form != LocationsReply::BlocksWithIds;
+    let data_hosts = match &replicas.stripe {
+        Some(stripe) if is_for_scheduler => Vec::from_iter(stripe.data_hosts()),
+        _ => Vec::new(),
+    };
+    if data_hosts.is_empty() { replicas.intact.clone() } else { data_hosts }
 }
 
 /// A write can be acknowledged before any chunkserver has reported its chunk's final length. So a

@@ -33,10 +33,10 @@ pub(super) async fn rewind(api: &Api, plan: Query, is_dry_run: bool) -> HandlerR
         path: plan.path.clone(),
         change: Change::Object(step.change().into()),
     };
-    for outcome in
-        join_all(steps.iter().filter(|_| !is_dry_run).map(|step| api.edit(edit(step)))).await
-    {
-        outcome??;
+    if !is_dry_run {
+        for outcome in join_all(steps.iter().map(|step| api.edit(edit(step)))).await {
+            outcome??;
+        }
     }
     Ok(Response::rewound(&steps, &lost, next.as_ref()))
 }

@@ -160,7 +160,9 @@ impl AsyncRead for Socket<'_> {
         }
         let count = before - buffer.remaining();
         self.request_bytes += count;
-        if let Some(bytes_max) = bulk_bytes.filter(|_| count >= SMALL_BYTES / 2) {
+        if let Some(bytes_max) = bulk_bytes
+            && count >= SMALL_BYTES / 2
+        {
             self.lend(move |parts| parts.read_ahead(bytes_max));
         }
         Poll::Ready(Ok(()))

@@ -36,19 +36,20 @@ pub(super) fn unavailable(refusal: Response) -> Error {
     Error { code: Code::ServiceUnavailable, message: refusal.error.unwrap_or_default().into() }
 }
 
-fn settled(result: std::result::Result<Outcome, quorate_files::Error>) -> Result<Done> {
+fn to_s3_error(error: quorate_files::Error) -> Error {
     use quorate_files::Error::{Busy, FreeingSpace, NoSpace, Shortage, TooLarge, Unknown};
-    let convert = |error: quorate_files::Error| {
-        let code = match error {
-            Unknown => Code::InternalError,
-            Busy | Shortage | FreeingSpace => Code::SlowDown,
-            NoSpace => Code::InsufficientStorage,
-            TooLarge => Code::EntityTooLarge,
-            _ => Code::ServiceUnavailable,
-        };
-        Error { code, message: error.to_string() }
+    let code = match error {
+        Unknown => Code::InternalError,
+        Busy | Shortage | FreeingSpace => Code::SlowDown,
+        NoSpace => Code::InsufficientStorage,
+        TooLarge => Code::EntityTooLarge,
+        _ => Code::ServiceUnavailable,
     };
-    Ok(result.map_err(convert)??)
+    Error { code, message: error.to_string() }
+}
+
+fn settled(result: std::result::Result<Outcome, quorate_files::Error>) -> Result<Done> {
+    Ok(result.map_err(to_s3_error)??)
 }
 
 /// A client for the namespace's queries and edits, which one task uses.
@@ -172,7 +173,8 @@ impl<'a> Connected<'a> {
         let ((), written) = tokio::join!(self.hashing.add(reserved.clone()), writing);
         self.upload = Some(upload);
         let ControlFlow::Break(ended) = written else { return Ok(()) };
-        settled(ended).and(settled(Err(quorate_files::Error::Interrupted))).map(drop)
+        settled(ended)?;
+        Err(to_s3_error(quorate_files::Error::Interrupted))
     }
 }
 
@@ -264,7 +266,9 @@ impl Exchange for Connected<'_> {
                     (_, user) => line.user = user.unwrap_or_default().to_owned().into(),
                 }
             }
-            if let Some(error) = step.error.filter(|_| line.detail.is_empty()) {
+            if let Some(error) = step.error
+                && line.detail.is_empty()
+            {
                 line.detail = format!("{:?}", error.code).into();
             }
         });

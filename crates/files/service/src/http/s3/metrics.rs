@@ -52,7 +52,10 @@ impl Requests {
     }
 
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
-        for (at, (name, help)) in COUNTERS.into_iter().enumerate().filter(|_| !self.0.is_empty()) {
+        if self.0.is_empty() {
+            return;
+        }
+        for (at, (name, help)) in COUNTERS.into_iter().enumerate() {
             let name = format!("quorate_s3_{name}_total");
             metrics.head(&name, help, "counter");
             for (Served { operation, bucket }, values) in &self.0 {
