@@ -167,8 +167,12 @@ impl Server {
                 self.has_changes |= self.is_leader && self.workers.is_new(now, &beat);
                 // Forward the heartbeat to the learners. They have no links to workers, but they also report
                 // progress to clients.
-                let learners = self.learners.iter().filter(|_| self.is_leader);
-                out.extend(learners.map(|&to| ServiceOutput::Send { to, message: beat.clone() }));
+                if self.is_leader {
+                    let learners = self.learners.iter();
+                    out.extend(
+                        learners.map(|&to| ServiceOutput::Send { to, message: beat.clone() }),
+                    );
+                }
                 self.workers.receive(now, beat, jobs.applied());
             }
             LinkInput::Message(WorkerMessage(Body::Propose(mut command))) => {

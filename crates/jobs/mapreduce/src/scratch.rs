@@ -45,7 +45,8 @@ impl<'a> Scratch<'a> {
     }
 
     fn assignment(&self, id: AttemptId) -> Assignment {
-        let split = self.spec.splits.get(id.task as usize).filter(|_| id.kind == Kind::Map);
+        let split =
+            if id.kind == Kind::Map { self.spec.splits.get(id.task as usize) } else { None };
         Assignment {
             id,
             user: self.spec.user.clone(),

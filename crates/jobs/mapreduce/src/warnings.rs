@@ -179,7 +179,10 @@ impl<'a> KeyCheck<'a> {
     }
 
     pub(crate) fn finish(self) -> Result<()> {
-        let Some((key, line)) = self.example.filter(|_| !self.unmatched.is_empty()) else {
+        if self.unmatched.is_empty() {
+            return Ok(());
+        }
+        let Some((key, line)) = self.example else {
             return Ok(());
         };
         report(self.context, Warning::NoSuchKeyField, line, &format!("the key {key}"))

@@ -50,7 +50,7 @@ fn extract(entry: &ZipFileHeaderRecord<'_>, stored: impl Read, path: &Path) -> i
         File::options().write(true).create(true).truncate(true).mode(0o755).open(path)?;
     io::copy(&mut data, &mut file)?;
     let is_intact = data.crc().sum() == entry.crc32();
-    is_intact.then_some(()).ok_or_else(|| invalid("an entry fails its checksum"))
+    if is_intact { Ok(()) } else { Err(invalid("an entry fails its checksum")) }
 }
 
 fn damaged(error: rawzip::Error) -> io::Error {

@@ -100,7 +100,10 @@ impl Allowance {
     pub(crate) fn limits(&self, config: &Config) -> Limits {
         let limits = Limits::new(config, self.share);
         let is_set = config.worker_memory_bytes.or(config.task_memory_bytes).is_some();
-        self.node_memory_bytes.filter(|_| !is_set).map_or(limits, |it| limits.with_borrowing(it))
+        match self.node_memory_bytes {
+            Some(bytes) if !is_set => limits.with_borrowing(bytes),
+            _ => limits,
+        }
     }
 }
 

@@ -78,7 +78,7 @@ impl FromRequestParts<AdminHandle> for Client {
             return Err(ApiError::forbidden("this needs the grant `jobs` or `status`"));
         };
         let user = caller.user.as_ref().map(|user| user.name.clone());
-        let only_of = user.clone().filter(|_| caller.role != Role::Admin);
+        let only_of = if caller.role == Role::Admin { None } else { user.clone() };
         let is_operator = caller.has(GRANT) && node.may_run_programs(request);
         let client = Self { node: node.clone(), is_operator, only_of, user };
         if request.method == Method::POST {
@@ -112,8 +112,10 @@ impl Client {
 
     async fn require_control(&self, id: JobId) -> Result<(), ApiError> {
         self.require_operator()?;
-        let refusal = || ApiError::forbidden(format!("job {id} belongs to another user"));
-        self.controls_id(id).await?.then_some(()).ok_or_else(refusal)
+        if !self.controls_id(id).await? {
+            return Err(ApiError::forbidden(format!("job {id} belongs to another user")));
+        }
+        Ok(())
     }
 
     async fn ask<T>(

@@ -121,7 +121,7 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     let setup = Setup::new(node, config.clone(), limits, &meters, session)?;
     let worker_timeout = Duration::from_millis(config.worker_timeout_ms);
     let settings = quorate_jobs::Config { node: node.node(), session, slots, worker_timeout };
-    let slots = config.slots.and(Some(slots));
+    let slots = if config.slots.is_some() { Some(slots) } else { None };
     let worker = if node.is_worker() {
         remote::start(node, RemoteWorker::new(settings), setup, slots)
     } else {

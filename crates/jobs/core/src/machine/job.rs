@@ -55,7 +55,10 @@ impl Job {
     }
 
     pub(crate) fn task(&self, id: AttemptId) -> Option<&Task> {
-        self.phase(id.kind).tasks.get(id.task as usize).filter(|_| id.job == self.id)
+        if id.job != self.id {
+            return None;
+        }
+        self.phase(id.kind).tasks.get(id.task as usize)
     }
 
     pub(crate) fn attempt(&self, id: AttemptId) -> Option<&Attempt> {

@@ -115,9 +115,11 @@ impl Job {
         let is_permanent = failure.is_permanent;
         self.close(id, AttemptState::Failed);
         self.update_attempt(id, |attempt| attempt.failure = Some(Box::new(failure)));
-        match record.filter(|_| policy.skips_max > 0) {
-            Some(record) => self.update(id, |task| task.suspect(record, policy)),
-            None => *self.strikes.entry(self.node_of(id)).or_default() += 1,
+        match record {
+            Some(record) if policy.skips_max > 0 => {
+                self.update(id, |task| task.suspect(record, policy))
+            }
+            _ => *self.strikes.entry(self.node_of(id)).or_default() += 1,
         }
         if is_permanent || self.is_exhausted(id) {
             self.give_up(id);

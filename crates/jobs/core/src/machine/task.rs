@@ -55,8 +55,8 @@ impl Task {
     /// How far each attempt is from the task's split: 0 on a node that stores it, 1 in such a node's
     /// rack, and 2 elsewhere. A split that no node stores has no distance.
     pub(super) fn distances(&self) -> impl Iterator<Item = usize> {
-        let attempts = self.attempts.iter().filter(|_| !self.split.nodes.is_empty());
-        attempts.map(|it| match self.split.nodes.contains(&it.worker.node.0) {
+        let attempts: &[Attempt] = if self.split.nodes.is_empty() { &[] } else { &self.attempts };
+        attempts.iter().map(|it| match self.split.nodes.contains(&it.worker.node.0) {
             true => 0,
             false => 2 - usize::from(it.is_rack_local),
         })

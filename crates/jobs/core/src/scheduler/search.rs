@@ -149,7 +149,10 @@ impl<'a> Search<'a> {
     fn fit(&self, number: u32, host: &Host, plan: &Plan<'_>) -> Option<Start> {
         let job = self.job;
         let id = self.job.next_attempt(self.kind, number);
-        let task = job.task(id).filter(|_| !plan.chosen.contains(&id) && job.may_start(id))?;
+        let task = job.task(id)?;
+        if plan.chosen.contains(&id) || !job.may_start(id) {
+            return None;
+        }
         let failures_on = |host: &Host| {
             let is_there = job.runs(id.kind, id.task).any(|(_, worker)| worker == host.worker);
             (!is_there).then(|| task.failures_on(host.worker.node))

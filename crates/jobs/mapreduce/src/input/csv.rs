@@ -219,11 +219,11 @@ fn select(rows: &Rows, first: &[Vec<u8>], settings: &Csv) -> Result<Vec<usize>> 
     if settings.columns.is_empty() {
         return Ok((0..first.len()).collect());
     }
-    let names: Vec<_> = first
-        .iter()
-        .filter(|_| !settings.has_no_header)
-        .map(|it| String::from_utf8_lossy(it))
-        .collect();
+    let names: Vec<_> = if settings.has_no_header {
+        Vec::new()
+    } else {
+        first.iter().map(|it| String::from_utf8_lossy(it)).collect()
+    };
     let find = |wanted: &String| {
         let matching = |fold: fn(&str) -> String| -> Vec<usize> {
             (0..names.len()).filter(|at| fold(&names[*at]) == fold(wanted.trim())).collect()

@@ -106,7 +106,7 @@ fn as_text(options: &Options, path: &str, file: Reader) -> Result<Reader> {
     let marked = (has_utf16_mark && options.csv.is_some()).then_some("utf-16");
     let label = options.encoding.as_deref().or(marked);
     let problem = formats::binary_format(&head)
-        .or_else(|| formats::other_data(&head).filter(|_| label.is_none()));
+        .or_else(|| if label.is_none() { formats::other_data(&head) } else { None });
     match (problem, label) {
         (Some(problem), _) => Err(Error::BadData(format!("{path} {problem}"))),
         (None, Some(label)) => Ok(Box::new(encoding::Converted::new(file, encoding::find(label)?))),

@@ -44,7 +44,7 @@ fn each_text(
         has_values |= !value.is_empty();
         visit(key, value)
     })?;
-    if let Some((line, key)) = first_key.filter(|_| !has_values) {
+    if !has_values && let Some((line, key)) = first_key {
         report(context, Warning::NoValues, Some(line), &key)?;
     }
     Ok(())
@@ -90,7 +90,7 @@ pub(super) fn words(
         utf8.see(found.unwrap_or_default())?;
         found.filter(|word| !word.is_empty()).map_or(Ok(()), |word| counts.add(word))
     })?;
-    if let Some((line, text)) = first_text.filter(|_| !has_field) {
+    if !has_field && let Some((line, text)) = first_text {
         report(context, Warning::NoSuchField, Some(line), &text)?;
     }
     counts.flush()

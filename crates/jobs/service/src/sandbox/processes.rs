@@ -37,7 +37,7 @@ impl Processes {
             Self::One(id) if group_of(id).is_none() => Err(Errno::SRCH),
             Self::Group(group) => {
                 let member = visible().find(|id| group_of(*id) == Some(group));
-                is_own(member.ok_or(Errno::SRCH)?).then_some(()).ok_or(Errno::PERM)
+                if is_own(member.ok_or(Errno::SRCH)?) { Ok(()) } else { Err(Errno::PERM) }
             }
             Self::One(_) | Self::All => Err(Errno::PERM),
         }

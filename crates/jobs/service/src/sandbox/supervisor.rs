@@ -88,7 +88,7 @@ impl SyscallSupervisor {
                 caller.find(first, arguments[1], flags & libc::AT_SYMLINK_NOFOLLOW == 0)
             }
         };
-        self.may_change(&file?).then_some(()).ok_or(Errno::ACCESS)
+        if self.may_change(&file?) { Ok(()) } else { Err(Errno::ACCESS) }
     }
 
     /// An attempt's folder is inside the hidden data directory, and a hidden path may be inside

@@ -171,7 +171,7 @@ async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result
     fs::create_dir_all(&order.folder)?;
     fs::create_dir_all(&order.shared)?;
     let files_port = order.file_system.rsplit(':').next().and_then(|port| port.parse().ok());
-    let only = files_port.filter(|_| is_builtin(&order.assignment.definition, id.kind));
+    let only = if is_builtin(&order.assignment.definition, id.kind) { files_port } else { None };
     let (mut keeper, port_rules) =
         lock(&setup.closed_ports).pass(setup.admin_ports(), only, || command(order).spawn())?;
     let (Some(pid), Some(stdout), Some(stderr)) =
