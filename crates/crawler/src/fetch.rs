@@ -73,9 +73,11 @@ pub(crate) struct Response<B> {
 impl<B> Response<B> {
     /// The target, if the response is a redirect with a valid one.
     pub(crate) fn redirect(&self, from: &Url) -> Option<Url> {
-        let location = self.headers.all("location").next();
-        let location = location.filter(|_| matches!(self.status.as_u16(), 300..=303 | 307 | 308));
-        from.join(location?).ok().map(canonical)
+        if !matches!(self.status.as_u16(), 300..=303 | 307 | 308) {
+            return None;
+        }
+        let location = self.headers.all("location").next()?;
+        from.join(location).ok().map(canonical)
     }
 
     /// Whether the same request may succeed later.

@@ -280,7 +280,11 @@ impl Frontier {
         let mut counts = Vec::new();
         for name in self.znodes.list("deferred").await? {
             let count = self.znodes.count(&format!("deferred/{name}")).await?;
-            counts.extend(Reason::parse(&name).filter(|_| count > 0).map(|it| (it, count)));
+            if count > 0
+                && let Some(reason) = Reason::parse(&name)
+            {
+                counts.push((reason, count));
+            }
         }
         Ok(counts)
     }

@@ -161,7 +161,8 @@ fn symbols(text: &str, is_pattern: bool, has_query: bool) -> String {
     let mut is_in_query = false;
     while let [first, after @ ..] = rest {
         let digit = |at: usize| after.get(at).and_then(|it| char::from(*it).to_digit(16));
-        let escaped = digit(0).zip(digit(1)).filter(|_| *first == b'%').map(|it| it.0 * 16 + it.1);
+        let escaped =
+            if *first == b'%' { digit(0).zip(digit(1)).map(|it| it.0 * 16 + it.1) } else { None };
         rest = &after[escaped.map_or(0, |_| 2)..];
         is_in_query |= has_query && *first == b'?';
         symbols.extend(match (first, escaped) {

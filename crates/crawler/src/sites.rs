@@ -217,8 +217,11 @@ impl Visitor<'_> {
 
     /// Pauses all workers if the response asks for that.
     async fn apply_pause<B>(&self, url: &Url, response: &Response<B>) -> Result<(), Failure> {
-        let asked = response.headers.retry_after(SystemTime::now());
-        let asked = asked.filter(|_| response.is_unavailable() || response.status.is_redirection());
+        let asked = if response.is_unavailable() || response.status.is_redirection() {
+            response.headers.retry_after(SystemTime::now())
+        } else {
+            None
+        };
         let pause = asked.or((response.status == 429).then_some(USUAL_PAUSE));
         let since = self.site.paused_since.take();
         let Some(pause) = pause.filter(|it| !it.is_zero()) else { return Ok(()) };

@@ -19,10 +19,13 @@ pub(super) fn certain(content_type: &str, body: &[u8]) -> Option<&'static Encodi
 
 /// The encoding that a `<meta>` element declares.
 pub(super) fn of_meta(element: &Element) -> Option<&'static Encoding> {
+    if element.name() != "meta" {
+        return None;
+    }
     let named = element.get("charset").and_then(|label| Encoding::for_label(label.as_bytes()));
     let pragma = element.get("http-equiv").filter(|it| it.eq_ignore_ascii_case("content-type"));
     let declared = named.or_else(|| value_of("charset", pragma.and(element.get("content"))?));
-    declared.filter(|_| element.name() == "meta").map(declared_inside)
+    declared.map(declared_inside)
 }
 
 /// The encoding that an XML declaration names.

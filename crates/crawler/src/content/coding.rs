@@ -78,7 +78,11 @@ impl<R: BufRead> Read for Gzip<R> {
                 return Ok(count);
             }
             let has_more = member.get_mut().fill_buf()?.first() == GZIP_MAGIC.first();
-            self.0 = self.0.take().filter(|_| has_more).map(|it| GzDecoder::new(it.into_inner()));
+            self.0 = if has_more {
+                self.0.take().map(|it| GzDecoder::new(it.into_inner()))
+            } else {
+                None
+            };
         }
         Ok(0)
     }

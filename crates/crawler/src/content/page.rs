@@ -63,8 +63,8 @@ impl Page {
         syntax: Syntax,
     ) -> Result<Self, String> {
         let in_xml = charset::of_xml_declaration(body);
-        let certain =
-            charset::certain(content_type, body).or(in_xml.filter(|_| syntax == Syntax::Xhtml));
+        let in_xhtml = if syntax == Syntax::Xhtml { in_xml } else { None };
+        let certain = charset::certain(content_type, body).or(in_xhtml);
         let read = |encoding| {
             let source = charset::decode(encoding, body)?;
             Reader::read(&source, syntax).map(|reader| (reader, source))
@@ -173,7 +173,11 @@ impl Reader {
             "meta" => self.encoding = self.encoding.or_else(|| charset::of_meta(element)),
             _ => {}
         }
-        self.links.extend(link.filter(|_| !has_rel(&"nofollow")).map(str::to_owned));
+        if let Some(link) = link
+            && !has_rel(&"nofollow")
+        {
+            self.links.push(link.to_owned());
+        }
     }
 
     fn finish(self, url: &Url, encoding: &'static Encoding) -> Page {

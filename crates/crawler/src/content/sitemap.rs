@@ -71,7 +71,10 @@ impl Format {
 pub(super) fn links(url: &Url, format: Format, source: &str) -> (QueuedUrls, Option<String>) {
     let mut links = QueuedUrls::new();
     let mut add = |text: &str| {
-        let found = url.join(text).ok().filter(|_| !text.trim().is_empty()).map(canonical);
+        if text.trim().is_empty() {
+            return;
+        }
+        let found = url.join(text).ok().map(canonical);
         links.extend(found.map(|url| QueuedUrl { url, is_sitemap: format == Format::Index }));
     };
     let damage = match format {
@@ -127,7 +130,7 @@ fn atom_target(element: &BytesStart<'_>) -> Option<String> {
     let get = |name| element.try_get_attribute(name).ok().flatten().map(|it| unescaped(&it.value));
     let is_page =
         element.name().into_inner() == "link" && get("rel").is_none_or(|it| it == "alternate");
-    get("href").filter(|_| is_page)
+    if is_page { get("href") } else { None }
 }
 
 /// Resolves references, and keeps the text if it has unknown ones.
