@@ -133,7 +133,7 @@ impl<'a> Deletes<'a> {
                 if let Some((first, _)) = before.filter(|(_, end)| reaches(**end, start)) {
                     start = *first;
                 }
-                while let Some((met, its_end)) = self.first_met(start, end) {
+                while let Some((met, its_end)) = self.first_touching(start, end) {
                     self.ranges.remove(met);
                     end = end.max(its_end);
                 }
@@ -143,7 +143,11 @@ impl<'a> Deletes<'a> {
     }
 
     /// Returns the first stored range that starts inside the given range or exactly at its end.
-    fn first_met(&self, start: &'a [u8], end: RangeEnd<'a>) -> Option<(&'a [u8], RangeEnd<'a>)> {
+    fn first_touching(
+        &self,
+        start: &'a [u8],
+        end: RangeEnd<'a>,
+    ) -> Option<(&'a [u8], RangeEnd<'a>)> {
         let (next, its_end) = self.ranges.range::<&[u8], _>(start..).next()?;
         reaches(end, next).then_some((*next, *its_end))
     }

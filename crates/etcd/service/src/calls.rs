@@ -198,8 +198,8 @@ impl Calls {
             Some(Ok(request)) => request,
             _ => return false, // the task reports the decoding error
         };
-        let Ok(place) = self.api.shared.room.try_acquire_many(kib) else { return false };
-        place.forget();
+        let Ok(permit) = self.api.shared.room.try_acquire_many(kib) else { return false };
+        permit.forget();
         self.client.record_credentials(&known.context);
         let room = self.api.shared.room.clone();
         let wire = self.wire.clone();

@@ -24,7 +24,7 @@ use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::methods::{Kind, ROUTES};
 use super::outgoing::Reply;
-use super::reply_limit::in_place;
+use super::reply_limit::with_permit;
 use super::stopping::OpenResponse;
 use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
@@ -114,13 +114,13 @@ async fn call(
         admission.confirm(method, Some(&message), &context).await?;
     }
     let reply = api.unary(method, &context, message);
-    let Reply { framed, place, .. } = match method.rsplit('/').next() {
+    let Reply { framed, permit, .. } = match method.rsplit('/').next() {
         Some("Lock" | "Campaign") => api.stopping.unless_stopped(reply).await??,
         _ => reply.await?,
     };
     let message = only_message(&framed).unwrap_or_default();
     let text = to_json(&api, described.output(), message).await?;
-    Ok(body::json(StatusCode::OK, Body::text(in_place(text, place))))
+    Ok(body::json(StatusCode::OK, Body::text(with_permit(text, permit))))
 }
 
 /// Converts a reply to JSON, and counts its memory until the result is dropped. Converting a large reply is

@@ -14,19 +14,19 @@ use tokio::sync::Notify;
 
 use super::connection_state::{ConnectionState, Disconnected};
 use super::counters::CallInFlight;
-use super::reply_limit::{ReplyPermit, in_place};
+use super::reply_limit::{ReplyPermit, with_permit};
 
 const OK: Field<'static> = Field::new(":status", b"200");
 const GRPC: Field<'static> = Field::new("content-type", b"application/grpc");
 /// The headers of a response.
 static HEAD: [Field<'static>; 2] = [OK, GRPC];
 /// The trailers of a successful response.
-static GOOD: [Field<'static>; 1] = [Field::new("grpc-status", b"0")];
+static OK_TRAILERS: [Field<'static>; 1] = [Field::new("grpc-status", b"0")];
 
 /// Answers a unary call.
 pub(super) fn reply(wire: &ConnectionState, stream: StreamId, reply: Result<Reply, Status>) {
     match reply {
-        Ok(Reply { framed, left, place }) => {
+        Ok(Reply { framed, left, permit }) => {
             let mut http = wire.output();
             match left {
                 None => http.send_head(stream, FieldList::Fixed(&HEAD), false),
@@ -35,8 +35,10 @@ pub(super) fn reply(wire: &ConnectionState, stream: StreamId, reply: Result<Repl
                     http.send_head(stream, &[OK, GRPC, left], false);
                 }
             }
-            http.send_data_with(stream, in_place(framed, place), false, |data| wire.count(data));
-            http.send_trailers(stream, FieldList::Fixed(&GOOD));
+            http.send_data_with(stream, with_permit(framed, permit), false, |data| {
+                wire.count(data)
+            });
+            http.send_trailers(stream, FieldList::Fixed(&OK_TRAILERS));
         }
         Err(status) => refuse(wire, stream, &status),
     }
@@ -82,7 +84,7 @@ impl Outgoing {
     pub(super) async fn reply(self, with: Result<Reply, Status>) {
         self.begun.set(false);
         self.counted.finish(with.as_ref().err().map(|status| status.code));
-        let is_large = with.as_ref().is_ok_and(|reply| reply.place.is_some());
+        let is_large = with.as_ref().is_ok_and(|reply| reply.permit.is_some());
         reply(&self.wire, self.stream, with);
         if is_large {
             let _ = self.wire.wait_sent(self.stream, &self.waker).await; // the client may have gone
@@ -160,7 +162,7 @@ impl Drop for Outgoing {
             if self.is_open() {
                 self.counted.finish(None);
             }
-            self.wire.output().send_trailers(self.stream, FieldList::Fixed(&GOOD));
+            self.wire.output().send_trailers(self.stream, FieldList::Fixed(&OK_TRAILERS));
         }
         self.wire.unsubscribe(self.stream);
     }
@@ -174,12 +176,12 @@ pub(super) struct Reply {
     pub(super) framed: Bytes,
     pub(super) left: Option<Left>,
     /// The permit of a large reply, held until the reply is sent.
-    pub(super) place: Option<ReplyPermit>,
+    pub(super) permit: Option<ReplyPermit>,
 }
 
 impl From<Vec<u8>> for Reply {
     fn from(message: Vec<u8>) -> Self {
-        Self { framed: frame(&message), left: None, place: None }
+        Self { framed: frame(&message), left: None, permit: None }
     }
 }
 
@@ -190,6 +192,6 @@ impl From<&Response> for Reply {
             Response::DoneBefore(_) => Some(Left::Outcome),
             _ => None,
         };
-        Self { framed: frame_response(response), left, place: None }
+        Self { framed: frame_response(response), left, permit: None }
     }
 }

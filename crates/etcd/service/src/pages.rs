@@ -31,7 +31,7 @@ pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Bod
     let headers = request.headers();
     let uri = request.uri();
     if let Some(cause) = quorate_runtime::net::http::cross_origin_error(headers, &api.info.names)
-        && !websocket::is_from_program(headers)
+        && !websocket::is_from_client_library(headers)
     {
         return Some(plain(StatusCode::FORBIDDEN, cause));
     }

@@ -43,12 +43,12 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// A semaphore that favours recent requests under overload. An overdue request moves to a second
 /// queue, from which requests return one at a time. With a single FIFO queue, clients would time out
 /// before their turn, and their retries would sustain the overload.
-struct Turns {
+struct OverloadSemaphore {
     threads: Semaphore,
     overdue: Semaphore,
 }
 
-impl Turns {
+impl OverloadSemaphore {
     fn new(threads: usize) -> Self {
         Self { threads: Semaphore::new(threads), overdue: Semaphore::new(1) }
     }
@@ -57,24 +57,29 @@ impl Turns {
         if let Ok(turn) = timeout(overdue_after, self.threads.acquire()).await {
             return turn.ok();
         }
-        let _place = self.overdue.acquire().await.ok()?;
+        let _permit = self.overdue.acquire().await.ok()?;
         self.threads.acquire().await.ok()
     }
 }
 
 /// Runs slow work on one of as many threads as there are cores. With more threads, a flood of
 /// logins would starve the rest of the node.
-async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    static TURNS: LazyLock<Turns> =
-        LazyLock::new(|| Turns::new(std::thread::available_parallelism().map_or(1, Into::into)));
-    let _turn = timeout(WAIT_MAX, TURNS.acquire(OVERDUE_AFTER)).await.ok()??;
+async fn run_on_hashing_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    static HASHING_THREADS: LazyLock<OverloadSemaphore> = LazyLock::new(|| {
+        OverloadSemaphore::new(std::thread::available_parallelism().map_or(1, Into::into))
+    });
+    let _turn = timeout(WAIT_MAX, HASHING_THREADS.acquire(OVERDUE_AFTER)).await.ok()??;
     spawn_blocking(work).await.ok()
 }
 
 /// Hashes a password and sends the result to the group.
 pub(super) fn hash(queue: RequestQueue<GroupMessage>, call: CallId, password: String) {
     spawn_local(async move {
-        let Some(hash) = in_turn(move || hashed(&password, &salt())).await else { return };
+        let Some(hash) = run_on_hashing_thread(move || hashed(&password, &salt())).await else {
+            return;
+        };
         queue.push(GroupMessage::Asked(ClientRequest::PasswordHashed { call, hash }));
     });
 }
@@ -95,7 +100,7 @@ pub(super) fn check(
             (true, Some(signer)) => signer.sign(&caller),
             (true, None) => secret().map(NewToken::Secret).ok_or(Refusal::AuthFailed),
         };
-        let Some(token) = in_turn(work).await else { return };
+        let Some(token) = run_on_hashing_thread(work).await else { return };
         queue.push(GroupMessage::Asked(ClientRequest::PasswordChecked { call, token }));
     });
 }
@@ -155,7 +160,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_password_waits_behind_only_one_that_is_overdue() {
-        let turns = Turns::new(1);
+        let turns = OverloadSemaphore::new(1);
         let running = turns.acquire(Duration::MAX).await;
         let [mut first, mut second, mut new] = [Duration::ZERO, Duration::ZERO, Duration::MAX]
             .map(|overdue_after| Box::pin(turns.acquire(overdue_after)));

@@ -76,7 +76,7 @@ impl UnreadRange {
 pub(super) async fn answer(api: &Api, context: &Context, message: Bytes, out: Outgoing) {
     match ranged(api, context, message).await {
         Ok(RangeReply::Whole(reply)) => out.reply(Ok(reply)).await,
-        Ok(RangeReply::Pieces(head, rest, _place)) => send(api, context, rest, head, out).await,
+        Ok(RangeReply::Pieces(head, rest, _permit)) => send(api, context, rest, head, out).await,
         Err(status) => out.reply(Err(status)).await,
     }
 }
@@ -170,16 +170,16 @@ async fn begin(
     context: &Context,
     request: pb::RangeRequest,
 ) -> Result<RangeReply, Status> {
-    let mut place = api.shared.large.take_now();
+    let mut permit = api.shared.large.take_now();
     loop {
         let (first, next) = piece(api, context, request.clone(), true).await?;
         let Some(next) = next else { return Ok(RangeReply::Whole(first.encode_to_vec().into())) };
-        if let Some(place) = place {
+        if let Some(permit) = permit {
             let begun = Box::pin(in_pieces(api, context, request, first, next)).await;
-            return begun.map(|(head, rest)| RangeReply::Pieces(head, rest, place));
+            return begun.map(|(head, rest)| RangeReply::Pieces(head, rest, permit));
         }
         drop(first);
-        place = Some(api.shared.large.take().await.ok_or(Refusal::Stopped)?);
+        permit = Some(api.shared.large.take().await.ok_or(Refusal::Stopped)?);
     }
 }
 

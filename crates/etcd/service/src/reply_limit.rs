@@ -53,16 +53,16 @@ impl ReplyPermits {
 
 /// Attaches a permit to a buffer. The permit is released when the last slice of the buffer is
 /// dropped.
-pub(super) fn in_place(bytes: Bytes, place: Option<ReplyPermit>) -> Bytes {
-    match place {
-        Some(place) => Bytes::from_owner(PermittedBytes { bytes, _place: place }),
+pub(super) fn with_permit(bytes: Bytes, permit: Option<ReplyPermit>) -> Bytes {
+    match permit {
+        Some(permit) => Bytes::from_owner(PermittedBytes { bytes, _permit: permit }),
         None => bytes,
     }
 }
 
 struct PermittedBytes {
     bytes: Bytes,
-    _place: ReplyPermit,
+    _permit: ReplyPermit,
 }
 
 impl AsRef<[u8]> for PermittedBytes {
@@ -183,7 +183,7 @@ pub(super) mod tests {
 
     /// Asserts that a call waits for a permit before it reaches the store, and that the permit is
     /// released together with the reply.
-    async fn takes_a_place<T>(
+    async fn assert_takes_a_permit<T>(
         api: &Api,
         queue: &RequestQueue<GroupMessage>,
         call: impl Future<Output = T>,
@@ -220,13 +220,13 @@ pub(super) mod tests {
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let json = hyper::Request::new(Bytes::from(r#"{"key":"AA==","range_end":"AA=="}"#).into());
         let asked = gateway::answer(api.clone(), "/etcdserverpb.KV/Range", json);
-        takes_a_place(&api, &queue, asked, Response::Range(range.clone())).await;
+        assert_takes_a_permit(&api, &queue, asked, Response::Range(range.clone())).await;
         let message = txn(vec![Op::RequestRange(all())]).encode_to_vec().into();
         let context = Context::default();
         let asked = api.unary("/etcdserverpb.KV/Txn", &context, message);
         let responses = vec![pb::ResponseOp { response: Some(OpReply::ResponseRange(range)) }];
         let response = pb::TxnResponse { responses, ..Default::default() };
-        takes_a_place(&api, &queue, asked, Response::Txn(response)).await;
+        assert_takes_a_permit(&api, &queue, asked, Response::Txn(response)).await;
     }
 
     /// ZK-20 (applied to etcd): a large range read drops its first chunk while waiting for a
@@ -261,7 +261,7 @@ pub(super) mod tests {
         let send_timeout = Duration::from_millis(200);
         let (_client, wire, stream) = asked(send_timeout);
         let out = Outgoing::new(wire.clone(), stream, api.counts.begin(""));
-        let reply = Reply { place: api.shared.large.take_now(), ..vec![0_u8; 1 << 20].into() };
+        let reply = Reply { permit: api.shared.large.take_now(), ..vec![0_u8; 1 << 20].into() };
         out.reply(Ok(reply)).await;
         assert_eq!(
             (wire.state().is_open(stream), places.available_permits()),

@@ -42,10 +42,10 @@ pub(super) async fn send(
 ) -> Result<(), Status> {
     requests.only().await?;
     api.check_grant(context, |user| user.may_back_up, "snapshot").await?;
-    let _place = tokio::select! {
+    let _permit = tokio::select! {
         biased;
         () = out.closed() => return Ok(()),
-        place = api.shared.snapshots.acquire() => place,
+        permit = api.shared.snapshots.acquire() => permit,
     };
     let (taken, last) = take(api).await?;
     let origin = Origin { applied: last, members: members(&api.members().await?) };

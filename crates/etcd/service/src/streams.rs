@@ -28,7 +28,7 @@ const KEEP_ALIVES_MAX: usize = 64;
 /// stay encoded in the meantime, so they are small and count against the memory budget.
 const WATCH_REQUESTS_PER_TURN: u32 = 32;
 
-async fn take_turns(requests: &mut u32) {
+async fn yield_periodically(requests: &mut u32) {
     *requests = (*requests + 1) % WATCH_REQUESTS_PER_TURN;
     if *requests == 0 {
         tokio::task::yield_now().await;
@@ -82,7 +82,7 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
     let (handle, watcher) = api.group_handle.open_direct_watch(context, out);
     let mut passed = 0;
     loop {
-        take_turns(&mut passed).await;
+        yield_periodically(&mut passed).await;
         let request = tokio::select! {
             biased;
             request = requests.next() => request,
@@ -111,7 +111,7 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
                     Some(Err(status)) => return end(&out, status).await,
                     None => is_sending = false,
                 }
-                take_turns(&mut passed).await;
+                yield_periodically(&mut passed).await;
                 continue;
             }
             () = out.closed() => return,

@@ -57,7 +57,7 @@ impl Api {
         if needs_admin {
             Box::pin(self.audit_request(context, &request)).await?;
         }
-        let place = self.shared.large.take_for(&request).await;
+        let permit = self.shared.large.take_for(&request).await;
         let _room = self.reserve_room(bytes).await;
         let response = self.group_handle.call(context, request).await?;
         if may_disarm {
@@ -65,7 +65,7 @@ impl Api {
         }
         let reply = Reply::from(&*response);
         let is_large = reply.framed.len() > PIECE_BYTES;
-        Ok(Reply { place: if is_large { place } else { None }, ..reply })
+        Ok(Reply { permit: if is_large { permit } else { None }, ..reply })
     }
 
     /// Reserves memory for a request, waiting if necessary.

@@ -83,7 +83,7 @@ fn is_wanted(headers: &HeaderMap) -> bool {
 /// Whether a WebSocket handshake comes from a client library rather than a browser. Libraries send
 /// the server's own name as the origin. They are exempt from the cross-site check, which is needed
 /// only for browsers.
-pub(super) fn is_from_program(headers: &HeaderMap) -> bool {
+pub(super) fn is_from_client_library(headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let origin = text(ORIGIN).split("//").last().unwrap_or_default();
     is_wanted(headers) && origin == text(HOST) && !text(USER_AGENT).contains("Mozilla/")

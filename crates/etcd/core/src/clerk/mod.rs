@@ -93,7 +93,7 @@ pub enum ClerkMessage {
 /// The timeout for a single attempt.
 pub const SILENCE: Duration = Duration::from_millis(1_500);
 /// The delay before trying the next server after an "unavailable" error.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The maximum number of in-flight writes. It is only half the size of the store's deduplication
 /// window, because the oldest write may be the last to complete.
 const WRITES_MAX: u64 = store::WINDOW / 2;
@@ -205,7 +205,7 @@ impl Clerk {
     }
 
     /// Switches to the next member if `member` is the preferred one.
-    fn turn_from(&mut self, member: NodeId) {
+    fn rotate_away_from(&mut self, member: NodeId) {
         if self.members[self.preferred] == member {
             self.preferred = (self.preferred + 1) % self.members.len();
         }
@@ -236,12 +236,12 @@ impl Clerk {
                 }
             }
             Verdict::TryAnother => {
-                self.turn_from(from);
-                self.flights.insert(attempt, InFlight { retry_at: now + PAUSE, ..flight });
+                self.rotate_away_from(from);
+                self.flights.insert(attempt, InFlight { retry_at: now + RETRY_DELAY, ..flight });
             }
             Verdict::Renumber => self.waiting.push_back(flight.reset()),
             Verdict::ClientGone { done } => {
-                self.begin_again(&flight);
+                self.replace_client_id(&flight);
                 if flight.ask.is_some() && !done {
                     // The write was sent only once and was rejected, so it can safely be retried
                     // under a new client id.
@@ -260,7 +260,7 @@ impl Clerk {
     }
 
     /// Replaces an expired client id. The new id is generated from the old one, which is secret.
-    fn begin_again(&mut self, flight: &InFlight) {
+    fn replace_client_id(&mut self, flight: &InFlight) {
         let is_current = flight.number.is_none_or(|(client, _)| client == self.client);
         if is_current {
             let mut random =
@@ -279,7 +279,7 @@ impl Clerk {
     }
 
     fn lost(&mut self, now: Time, member: NodeId) {
-        self.turn_from(member);
+        self.rotate_away_from(member);
         for flight in self.flights.values_mut().filter(|flight| flight.to == member) {
             flight.retry_at = now;
         }
@@ -310,7 +310,7 @@ impl Clerk {
                 };
                 self.report(flight, answer, out);
             } else {
-                self.turn_from(flight.to);
+                self.rotate_away_from(flight.to);
                 self.send(now, flight, out);
             }
         }

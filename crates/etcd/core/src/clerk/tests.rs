@@ -100,7 +100,7 @@ fn a_write_is_repeated_until_it_is_answered() {
     fixture.step(Input::MemberLost { member: NodeId(2) });
     fixture.pass(Duration::ZERO);
     fixture.answer(2, Err(Refusal::NoLeader));
-    fixture.pass(PAUSE);
+    fixture.pass(RETRY_DELAY);
     assert_eq!(fixture.to(), [1, 2, 3, 1]);
     assert!(fixture.sent.iter().all(|(.., tag)| *tag == fixture.sent[0].2), "{:?}", fixture.sent);
     fixture.answer(1, done());
@@ -213,7 +213,7 @@ fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
         fixture.pass(SILENCE);
         fixture.answer(1, Err(Refusal::NoRoom));
         assert_eq!(fixture.replies, []);
-        fixture.pass(PAUSE);
+        fixture.pass(RETRY_DELAY);
         if known {
             fixture.answer(2, done());
             assert!(matches!(fixture.replies[..], [ClerkReply { answer: Answer::Done(_), .. }]));

@@ -209,14 +209,14 @@ impl Tree {
         value: &[u8],
     ) -> io::Result<()> {
         if self.levels[level].is_full_for(key, value) {
-            self.write_up(level, pages)?;
+            self.flush_level(level, pages)?;
         }
         add(&mut self.levels[level]);
         Ok(())
     }
 
     /// Writes the current page of a level and adds an entry for that page to the level above.
-    fn write_up<W: Write>(&mut self, level: usize, pages: &mut Pages<W>) -> io::Result<()> {
+    fn flush_level<W: Write>(&mut self, level: usize, pages: &mut Pages<W>) -> io::Result<()> {
         let kind = self.levels[level].kind;
         let node = std::mem::replace(&mut self.levels[level], Node::new(kind));
         let key = node.first_key();
@@ -231,7 +231,7 @@ impl Tree {
     pub(super) fn finish<W: Write>(mut self, pages: &mut Pages<W>) -> io::Result<u64> {
         let mut level = 0;
         while level + 1 < self.levels.len() {
-            self.write_up(level, pages)?;
+            self.flush_level(level, pages)?;
             level += 1;
         }
         pages.write(&self.levels[level])

@@ -19,7 +19,7 @@ use crate::http2::stream::{PeerState, Stream, Window};
 
 /// The number of streams to remember after we reset them, so that we can ignore frames that were
 /// already in flight.
-const FORGOTTEN_MAX: usize = 128;
+const RESET_STREAMS_MAX: usize = 128;
 /// The maximum compressed size of a header block.
 const BLOCK_BYTES_MAX: usize = LIST_BYTES_MAX;
 /// How many times the peer may change the initial window size. Clients do this a few times while estimating bandwidth.
@@ -120,7 +120,7 @@ pub struct Connection {
     /// The bytes of the client's connection preface that have not arrived yet.
     preface: &'static [u8],
     /// Whether the peer's settings have arrived.
-    pub(crate) is_settled: bool,
+    pub(crate) has_peer_settings: bool,
     /// A partially received frame.
     held: Vec<u8>,
     block: Option<Block>,
@@ -191,7 +191,7 @@ impl Connection {
             is_client,
             limits,
             preface: if is_client { b"" } else { PREFACE },
-            is_settled: false,
+            has_peer_settings: false,
             held: Vec::new(),
             block: None,
             decoder: Decoder::new(),
@@ -326,7 +326,7 @@ impl Connection {
         if self.block.is_some() != (head.kind == kind::CONTINUATION) {
             return Err(protocol("a block of headers does not go on as it must"));
         }
-        if !self.is_settled && head.kind != kind::SETTINGS {
+        if !self.has_peer_settings && head.kind != kind::SETTINGS {
             return Err(protocol("the first frame is not of settings"));
         }
         match head.kind {
@@ -456,7 +456,7 @@ impl Connection {
         // A cached block has no content length, because blocks that have one are never cached.
         let length = if *is_known { Ok(None) } else { head::content_length(fields) };
         let wrong_length = end && length != Ok(None) && length != Ok(Some(0));
-        if !is_known && (fields.has_overflowed() || fields.repeat_themselves(packed.len())) {
+        if !is_known && (fields.has_overflowed() || fields.exceeds_expansion_limit(packed.len())) {
             return self.refuse(stream, ErrorCode::ENHANCE_YOUR_CALM);
         }
         let is_request = *is_known || head::is_request(fields);
@@ -569,7 +569,7 @@ impl Connection {
         if !payload.len().is_multiple_of(6) || (is_acknowledgement && !payload.is_empty()) {
             return Err(Fatal(ErrorCode::FRAME_SIZE_ERROR, "settings of a wrong length"));
         }
-        self.is_settled = true;
+        self.has_peer_settings = true;
         if is_acknowledgement {
             return Ok(());
         }
@@ -618,7 +618,10 @@ impl Connection {
             if state.send_window > WINDOW_BYTES_MAX {
                 return Err(too_large());
             }
-            if by > 0 && state.is_waiting() && !std::mem::replace(&mut state.in_line, true) {
+            if by > 0
+                && state.is_waiting()
+                && !std::mem::replace(&mut state.is_in_ready_queue, true)
+            {
                 self.line.push_back(*stream);
             }
         }
@@ -679,7 +682,7 @@ impl Connection {
         if state.send_window > WINDOW_BYTES_MAX {
             return self.refuse(head.stream, ErrorCode::FLOW_CONTROL_ERROR);
         }
-        if state.is_waiting() && !std::mem::replace(&mut state.in_line, true) {
+        if state.is_waiting() && !std::mem::replace(&mut state.is_in_ready_queue, true) {
             self.line.push_back(head.stream);
         }
         Ok(())
@@ -726,7 +729,7 @@ impl Connection {
     /// Sends `RST_STREAM` and ignores later frames on that stream.
     pub(crate) fn forget(&mut self, stream: StreamId, ErrorCode(code): ErrorCode) {
         put(kind::RST_STREAM, 0, stream, &code.to_be_bytes(), &mut self.output);
-        if self.forgotten.len() == FORGOTTEN_MAX {
+        if self.forgotten.len() == RESET_STREAMS_MAX {
             self.forgotten.pop_front();
         }
         self.forgotten.push_back(stream);

@@ -59,7 +59,7 @@ impl Fields {
     /// Whether the fields are disproportionately large for their compressed size. Without this
     /// check, one byte could expand to thousands of bytes that stay in memory while the request is
     /// pending.
-    pub(crate) fn repeat_themselves(&self, packed_bytes: usize) -> bool {
+    pub(crate) fn exceeds_expansion_limit(&self, packed_bytes: usize) -> bool {
         self.cost() > TABLE_EXPANSION_BYTES + BYTES_PER_PACKED * packed_bytes
     }
 

@@ -64,7 +64,7 @@ impl Connection {
     /// Whether a new stream would be accepted. Until the peer's settings arrive, this assumes the
     /// lowest limit that section 6.5.2 recommends.
     pub fn can_open(&self) -> bool {
-        self.has_free_stream() && (self.is_settled || self.streams.len() < 100)
+        self.has_free_stream() && (self.has_peer_settings || self.streams.len() < 100)
     }
 
     /// Whether a GOAWAY has ruled out new streams.
@@ -167,7 +167,7 @@ impl Connection {
 
     fn try_to_send(&mut self, stream: StreamId) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
-        if !std::mem::replace(&mut state.in_line, true) {
+        if !std::mem::replace(&mut state.is_in_ready_queue, true) {
             self.line.push_back(stream);
         }
         self.pump();
@@ -198,7 +198,7 @@ impl Connection {
         }
         if needs_window && state.send_window <= 0 {
             // The stream is requeued when its window opens.
-            state.in_line = false;
+            state.is_in_ready_queue = false;
             return true;
         }
         let allowed = state.send_window.min(self.send_window).max(0) as usize;
@@ -210,7 +210,7 @@ impl Connection {
             self.line.push_back(stream);
             return true;
         }
-        state.in_line = false;
+        state.is_in_ready_queue = false;
         self.emptied(stream);
         true
     }

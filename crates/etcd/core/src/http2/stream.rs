@@ -87,7 +87,7 @@ pub(crate) struct Stream {
     pub(crate) queue: VecDeque<Bytes>,
     pub(crate) end: End,
     /// Whether the stream is in the connection's ready queue.
-    pub(crate) in_line: bool,
+    pub(crate) is_in_ready_queue: bool,
     /// Whether data had to be queued. If so, the caller gets an event when the queue drains.
     pub(crate) has_waited: bool,
 }
@@ -102,7 +102,7 @@ impl Stream {
             send_window,
             queue: VecDeque::new(),
             end: End::Open,
-            in_line: false,
+            is_in_ready_queue: false,
             has_waited: false,
         }
     }

@@ -45,10 +45,10 @@ impl Server {
                 }
                 // A leader answers lease queries only once it has taken over expiry.
                 Event::TakeOverExpiry(_) => {
-                    self.keep_time(event, step.store);
+                    self.update_timers(event, step.store);
                     self.ask_new_leader(step);
                 }
-                event => self.keep_time(event, step.store),
+                event => self.update_timers(event, step.store),
             }
         }
         if events.contains(&Event::Written) {
@@ -74,7 +74,7 @@ impl Server {
                 self.raise_space_alarm(step);
             }
             let auth_revision = step.store.auth().revision();
-            if let Some(again) = self.passwords.take_overtaken(pending.call, auth_revision) {
+            if let Some(again) = self.passwords.take_if_auth_changed(pending.call, auth_revision) {
                 return self.authenticate(pending.call, &again, step);
             }
             self.reply_with_outcome(&pending, outcome, step);

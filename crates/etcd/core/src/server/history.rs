@@ -15,12 +15,12 @@ use crate::command::Body;
 use crate::messages::etcdserverpb::CompactionRequest;
 
 /// The number of samples per retention period.
-const NOTES: u32 = 10;
+const SAMPLES_PER_PERIOD: u32 = 10;
 
 /// Timestamped samples of the current revision, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct RevisionSamples {
-    notes: VecDeque<(Time, Revision)>,
+    samples: VecDeque<(Time, Revision)>,
     /// The revision of the last compaction that was proposed to free space. No further one is proposed
     /// until it has been applied, or until the next tick clears this field.
     for_room: Option<Revision>,
@@ -29,11 +29,11 @@ pub(super) struct RevisionSamples {
 impl RevisionSamples {
     /// Samples the current revision if a sample is due. Returns the revision that was current at
     /// time `now - keep`.
-    fn note(&mut self, now: Time, newest: Revision, keep: Duration) -> Option<Revision> {
-        if self.notes.back().is_none_or(|(at, _)| *at + keep / NOTES <= now) {
-            self.notes.push_back((now, newest));
+    fn sample(&mut self, now: Time, newest: Revision, keep: Duration) -> Option<Revision> {
+        if self.samples.back().is_none_or(|(at, _)| *at + keep / SAMPLES_PER_PERIOD <= now) {
+            self.samples.push_back((now, newest));
         }
-        self.notes.pop_front_if(|(at, _)| *at + keep <= now).map(|(_, revision)| revision)
+        self.samples.pop_front_if(|(at, _)| *at + keep <= now).map(|(_, revision)| revision)
     }
 }
 
@@ -60,7 +60,7 @@ impl Server {
             return;
         }
         let now = self.clock.steady();
-        let old = self.clock.past.note(now, step.store.revision(), keep);
+        let old = self.clock.past.sample(now, step.store.revision(), keep);
         if let Some(Revision(revision)) = old.filter(|revision| *revision > step.store.compacted())
         {
             let request = CompactionRequest { revision, physical: false };
@@ -81,10 +81,10 @@ mod tests {
         let mut forgotten = Vec::new();
         for second in 0..=125 {
             let now = Time::ZERO + Duration::from_secs(second);
-            let old = past.note(now, Revision(1000 + second as i64), keep);
+            let old = past.sample(now, Revision(1000 + second as i64), keep);
             forgotten.extend(old.map(|revision| (second, revision.0)));
         }
         assert_eq!(forgotten, [(100, 1000), (110, 1010), (120, 1020)]);
-        assert!(past.notes.len() <= NOTES as usize + 1);
+        assert!(past.samples.len() <= SAMPLES_PER_PERIOD as usize + 1);
     }
 }

@@ -86,7 +86,7 @@ impl Passwords {
 
     /// Returns a call's request if users or roles have changed since the password was verified. The
     /// request must then be checked again, because the password may also have changed.
-    pub(super) fn take_overtaken(
+    pub(super) fn take_if_auth_changed(
         &mut self,
         call: CallId,
         auth_revision: u64,

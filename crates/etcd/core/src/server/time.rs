@@ -145,7 +145,7 @@ fn seconds(ttl: i64) -> Duration {
 
 impl Server {
     /// Updates the timers for an applied event.
-    pub(super) fn keep_time(&mut self, event: &Event, store: &Store) {
+    pub(super) fn update_timers(&mut self, event: &Event, store: &Store) {
         match event {
             Event::TakeOverExpiry(term) if self.leads() && *term == self.term => {
                 self.take_over_expiry(*term, store)

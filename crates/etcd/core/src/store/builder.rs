@@ -39,7 +39,7 @@ impl StoreBuilder {
 
     pub(crate) fn version(&mut self, version: &Version<'_>) {
         self.reach(version.at.revision);
-        self.store.mvcc.take_in(version);
+        self.store.mvcc.add_imported(version);
     }
 
     pub(crate) fn finish(mut self) -> Store {

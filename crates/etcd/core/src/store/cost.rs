@@ -226,7 +226,7 @@ impl<'a> Cost<'a> {
         }
         let put = if let Body::Put(put) = body { Some(&put.key[..]) } else { None };
         let mut keys = puts.iter().map(|(key, _)| *key).chain(put);
-        if keys.any(|key| store.is_in_large_party(key)) { Err(Refusal::ShareFull) } else { Ok(()) }
+        if keys.any(|key| store.is_in_large_tenant(key)) { Err(Refusal::ShareFull) } else { Ok(()) }
     }
 
     fn check_room(&self) -> Checked {

@@ -213,7 +213,7 @@ impl Node {
                 let at = child_of(children, key);
                 let removed = children[at].node.remove::<LEAF_MAX, CHILDREN_MAX>(versions, key)?;
                 children[at].live -= u64::from(removed.is_live());
-                tidy_up::<LEAF_MAX, CHILDREN_MAX>(children, at);
+                rebalance::<LEAF_MAX, CHILDREN_MAX>(children, at);
                 Some(removed)
             }
         }
@@ -353,7 +353,10 @@ fn insert_child<const CHILDREN_MAX: usize>(
 
 /// Rebalances the tree after a key was removed from the child at index `at`. An empty child is
 /// deleted, and a small one is merged with a neighbour.
-fn tidy_up<const LEAF_MAX: usize, const CHILDREN_MAX: usize>(children: &mut Vec<Child>, at: usize) {
+fn rebalance<const LEAF_MAX: usize, const CHILDREN_MAX: usize>(
+    children: &mut Vec<Child>,
+    at: usize,
+) {
     if children[at].node.len() == 0 {
         children.remove(at);
         return;

@@ -437,7 +437,7 @@ impl Mvcc {
     }
 
     /// Adds an imported version. Call [`rebuild`](Self::rebuild) afterwards.
-    pub(super) fn take_in(&mut self, version: &Version<'_>) {
+    pub(super) fn add_imported(&mut self, version: &Version<'_>) {
         let id = self.versions.add(version);
         self.history.push_back(id);
     }

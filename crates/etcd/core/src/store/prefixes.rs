@@ -134,12 +134,12 @@ impl Store {
 
     /// Whether a key's tenant is more than half as large as the largest tenant. This is false if there is
     /// only one tenant.
-    pub(super) fn is_in_large_party(&self, key: &[u8]) -> bool {
+    pub(super) fn is_in_large_tenant(&self, key: &[u8]) -> bool {
         let prefixes = &self.mvcc.prefixes;
         let weights = || prefixes.sizes.iter().map(|(_, size)| weight(*size));
         let rest = weight(self.mvcc.versions.total()) - weights().sum::<u64>();
         let own = prefixes.position(key).map_or(rest, |at| weight(prefixes.sizes[at].1));
-        let parties = prefixes.sizes.len() + usize::from(rest > 0);
-        parties > 1 && own > weights().fold(rest, u64::max) / 2
+        let tenants = prefixes.sizes.len() + usize::from(rest > 0);
+        tenants > 1 && own > weights().fold(rest, u64::max) / 2
     }
 }

@@ -48,7 +48,7 @@ impl Server {
                 self.watch_registry.mark_ready(stream);
                 continue;
             };
-            let looked_at = self.help((stream, watch), budget, step);
+            let looked_at = self.catch_up_watch((stream, watch), budget, step);
             budget = budget.saturating_sub(looked_at.max(1));
             self.watch_registry.catching_up.add(step.now, looked_at.max(1) as u64);
             self.watch_registry.mark_ready(stream);
@@ -56,7 +56,7 @@ impl Server {
     }
 
     /// Sends one slice of history to a lagging watch and returns the number of versions scanned.
-    fn help(&mut self, to: WatchRef, budget: usize, step: &mut Step<'_>) -> usize {
+    fn catch_up_watch(&mut self, to: WatchRef, budget: usize, step: &mut Step<'_>) -> usize {
         let Some(watch) =
             self.watch_registry.streams.get(&to.0).and_then(|stream| stream.watches.get(&to.1))
         else {
