@@ -58,7 +58,7 @@ enum Listener {
 }
 
 /// The first connection id for admin commands.
-const QUESTIONS_FROM: u64 = 1 << 63;
+const FIRST_ADMIN_CONNECTION: u64 = 1 << 63;
 /// The znodes of an unused tree: the root, and `/zookeeper` with its two children.
 const BUILT_IN_ZNODES: usize = 4;
 
@@ -105,7 +105,7 @@ impl ZooKeeperAdapter {
             sockets: Sockets::default(),
             threads: relays.iter().map(Replies::new).collect(),
             listeners: BTreeMap::new(),
-            next_question: QUESTIONS_FROM,
+            next_question: FIRST_ADMIN_CONNECTION,
         };
         adapter.accept_if_ready();
         adapter
@@ -327,7 +327,8 @@ pub(crate) const PUBLISHED: &str = "zookeeper";
 /// The content of `/zookeeper/config`. A member without a published server line is listed without a client port.
 pub(crate) fn ensemble(roster: &Roster) -> String {
     let line = |(id, member): (&NodeId, &Member)| {
-        let published = member.published.get(PUBLISHED).map(|text| in_its_role(*id, member, text));
+        let published =
+            member.published.get(PUBLISHED).map(|text| with_current_role(*id, member, text));
         let role = if member.votes { "participant" } else { "observer" };
         let bare = || {
             let election = election_port(&member.address);
@@ -340,7 +341,7 @@ pub(crate) fn ensemble(roster: &Roster) -> String {
 }
 
 /// Rewrites a published server line with the member's current role.
-fn in_its_role(id: NodeId, member: &Member, text: &str) -> String {
+fn with_current_role(id: NodeId, member: &Member, text: &str) -> String {
     match ServerLine::parse(&format!("server.{}={text}", id.0)) {
         Some(line) => ServerLine { observer: !member.votes, ..line }.value(),
         None => text.to_string(),

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::Budget;
-use super::users::{GRANT, Visitor};
+use super::users::{ConnectionAuth, GRANT};
 use crate::{Config, DESCRIPTOR};
 
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
@@ -50,7 +50,7 @@ pub(crate) struct Client {
     pub(super) outbox: Rc<Outbox>,
     switch: Rc<ReadSwitch>,
     lingering: Meter,
-    pub(super) visitor: Option<Rc<Visitor>>,
+    pub(super) auth: Option<Rc<ConnectionAuth>>,
 }
 
 /// Pauses and resumes reading from a connection.
@@ -165,7 +165,7 @@ impl Dispatcher {
                         is_encrypted.then_some(&lobby),
                     );
                     let Some(entry) = entry else { return };
-                    new.user = Some(Rc::new(Visitor::new(users, peer, entry)));
+                    new.user = Some(Rc::new(ConnectionAuth::new(users, peer, entry)));
                 }
                 new.serve(channel, peer).await;
             });
@@ -183,14 +183,14 @@ struct NewConnection {
     connection: ConnectionId,
     limits: ClientLimits,
     queue: Rc<RequestQueue<GroupMessage>>,
-    user: Option<Rc<Visitor>>,
+    user: Option<Rc<ConnectionAuth>>,
 }
 
 impl NewConnection {
     /// Completes when the connection must close, because its login is overdue or has been revoked.
-    async fn dismissed(&self) {
+    async fn access_ended(&self) {
         match &self.user {
-            Some(visitor) => Box::pin(visitor.dismissed()).await,
+            Some(auth) => Box::pin(auth.access_ended()).await,
             None => std::future::pending().await,
         }
     }
@@ -207,15 +207,15 @@ impl NewConnection {
         outbox.separate_packets();
         let switch = Rc::new(ReadSwitch::default());
         let lingering = self.limits.lingering.clone();
-        let visitor = self.user.clone();
-        let client = Client { outbox: outbox.clone(), switch: switch.clone(), lingering, visitor };
+        let auth = self.user.clone();
+        let client = Client { outbox: outbox.clone(), switch: switch.clone(), lingering, auth };
         self.queue.push(GroupMessage::Connected { connection, client });
         let port = peer.port();
         let peer = peer.ip();
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.queue.push(GroupMessage::Request(opened));
-        if let Some(visitor) = &self.user {
-            self.queue.push(GroupMessage::Request(visitor.confine(connection)));
+        if let Some(auth) = &self.user {
+            self.queue.push(GroupMessage::Request(auth.confine(connection)));
         }
 
         let eviction = Eviction::new(outbox.progress());
@@ -223,7 +223,7 @@ impl NewConnection {
             end = self.read(&channel, &switch, &eviction) => end,
             () = eviction.wait() => End::Broken,
             () = self.report_reading(&outbox, &switch) => End::Broken,
-            () = self.dismissed() => End::Broken,
+            () = self.access_ended() => End::Broken,
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
@@ -317,7 +317,7 @@ impl NewConnection {
                 && let Some(bytes) = Framer::awaited_bytes(&buffer)
                 && bytes > LARGE_PACKET_BYTES
             {
-                if self.user.as_ref().is_some_and(|visitor| visitor.is_anonymous())
+                if self.user.as_ref().is_some_and(|auth| auth.is_anonymous())
                     || !Box::pin(self.make_room(bytes, &mut buffer, &mut large)).await
                 {
                     return End::Broken;
@@ -382,9 +382,9 @@ impl NewConnection {
                         packet = reserved.attach(packet);
                         *buffer = BytesMut::from(&buffer[..]);
                     }
-                    if let Some(visitor) = &self.user
-                        && !visitor.is_confirmed()
-                        && !Box::pin(visitor.confirm(&packet, self.limits.has_read_only_mode)).await
+                    if let Some(auth) = &self.user
+                        && !auth.is_confirmed()
+                        && !Box::pin(auth.confirm(&packet, self.limits.has_read_only_mode)).await
                     {
                         return false;
                     }

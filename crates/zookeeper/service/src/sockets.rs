@@ -58,7 +58,7 @@ impl Sockets {
         match reply {
             ClientReply::Write { bytes, .. } => {
                 client.outbox.push(&bytes);
-                if let Some(metering) = client.visitor.as_ref().and_then(|it| it.metering()) {
+                if let Some(metering) = client.auth.as_ref().and_then(|it| it.metering()) {
                     metering.send(&bytes);
                 }
                 self.written.insert(connection);
@@ -74,7 +74,7 @@ impl Sockets {
             ClientReply::Pause { .. } => client.pause(true),
             ClientReply::Resume { .. } => client.pause(self.draining),
             ClientReply::Refused { what, .. } => {
-                client.visitor.iter().for_each(|visitor| visitor.note_refusal(&what));
+                client.auth.iter().for_each(|auth| auth.note_refusal(&what));
             }
             ClientReply::Reconfigure { .. } | ClientReply::Loaded { .. } => {}
         }

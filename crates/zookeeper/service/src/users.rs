@@ -43,7 +43,7 @@ const LOCAL: [i32; 16] = [
 ];
 
 /// The authentication state of one connection, in a cluster with users.
-pub(crate) struct Visitor {
+pub(crate) struct ConnectionAuth {
     users: UserWatch,
     peer: SocketAddr,
     login: OnceCell<Login>,
@@ -57,7 +57,7 @@ pub(crate) struct Visitor {
     was_confirmed: Cell<bool>,
 }
 
-impl std::fmt::Debug for Visitor {
+impl std::fmt::Debug for ConnectionAuth {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "the client at {}", self.peer)
     }
@@ -76,7 +76,7 @@ fn rights(login: &Login) -> Box<Rights> {
     Box::new(Rights { subtrees, readable, may_change_members: login.user.has(MEMBERS) })
 }
 
-impl Visitor {
+impl ConnectionAuth {
     pub(super) fn new(users: UserWatch, peer: SocketAddr, entry: Entry) -> Self {
         let (login, waiting) = match entry {
             Entry::User(login) => (login.into(), None),
@@ -181,7 +181,7 @@ impl Visitor {
 
     /// Completes when the connection must end: its client has not logged in in time, or has lost
     /// the rights that the connection has.
-    pub(super) async fn dismissed(&self) {
+    pub(super) async fn access_ended(&self) {
         if let Some(eviction) = self.eviction.take() {
             tokio::select! {
                 () = self.logged_in.notified() => {}

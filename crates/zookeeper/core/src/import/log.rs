@@ -100,7 +100,7 @@ fn next_record(rest: &[u8]) -> Option<Result<&[u8], Broken>> {
     let is_end = frame.iter().all(|byte| *byte == 0);
     let record = if is_end { Err(Broken::Torn) } else { whole_record(rest) };
     match record {
-        Err(Broken::Torn | Broken::Cut) if hides_a_record(rest) => {
+        Err(Broken::Torn | Broken::Cut) if has_later_record(rest) => {
             Some(Err(Broken::Damaged("a record is damaged, and others follow")))
         }
         _ if is_end => None,
@@ -123,7 +123,7 @@ fn whole_record(rest: &[u8]) -> Result<&[u8], Broken> {
 }
 
 /// Whether a valid record starts at any later offset in `rest`. If so, the log does not end here.
-fn hides_a_record(rest: &[u8]) -> bool {
+fn has_later_record(rest: &[u8]) -> bool {
     let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let is_record = |at: usize| {
         let rest = &rest[at..written];

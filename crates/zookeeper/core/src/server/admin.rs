@@ -62,7 +62,7 @@ impl Server {
         let mut answer = Map::from_iter([("error".to_string(), Value::Null)]);
         let fields = match command {
             None => json!({ "error": format!("Unknown command: {name}") }),
-            Some(command) if self.is_away(now) && !ALWAYS.contains(&command) => {
+            Some(command) if self.is_unavailable(now) && !ALWAYS.contains(&command) => {
                 json!({ "error": "This ZooKeeper instance is not currently serving requests" })
             }
             Some(command) => self.run_admin_command(now, command, tree),
@@ -75,7 +75,7 @@ impl Server {
     }
 
     /// Whether the server is unavailable to clients.
-    fn is_away(&self, now: Time) -> bool {
+    fn is_unavailable(&self, now: Time) -> bool {
         self.leader.is_none() && !self.is_read_only(now)
     }
 

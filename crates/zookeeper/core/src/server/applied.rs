@@ -192,7 +192,7 @@ impl Server {
     /// Answers the reads at the front of the queue.
     pub(super) fn answer_waiting_reads(&mut self, connection: ConnectionId, step: &mut Step) {
         loop {
-            self.hold_if_short(connection, None, step.tree);
+            self.hold_if_overloaded(connection, None, step.tree);
             let next = self.take_waiting(connection, Connection::take_read);
             let Some((packet, arrived)) = next else { break };
             self.answer_read(connection, &packet, arrived, step);

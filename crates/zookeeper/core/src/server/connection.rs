@@ -11,7 +11,7 @@ use super::pipeline::{Pipeline, Proposing};
 use super::reconfig::Reconfiguring;
 use super::sasl::Exchange;
 use super::statistics::ConnectionStatistics;
-use super::{HELLO_MAX, SILENCE_MARGIN};
+use super::{HANDSHAKE_TIMEOUT, SILENCE_MARGIN};
 use crate::command::{Attachment, Identity, SessionId};
 use crate::wire::{ConnectRequest, RequestHeader};
 
@@ -204,12 +204,13 @@ impl Connection {
     /// The time on the session clock at which the connection will time out if it stays idle.
     pub(super) fn silent_at(&self) -> Time {
         let timeout = Duration::from_millis(self.timeout_ms.into());
-        self.heard + if self.is_established() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
+        self.heard
+            + if self.is_established() { timeout + SILENCE_MARGIN } else { HANDSHAKE_TIMEOUT }
     }
 
     /// Whether the connection is paused even though the client is still reading its replies. Such a
     /// client must not time out, because the server is not reading its pings.
-    pub(super) fn is_unheard(&self) -> bool {
+    pub(super) fn is_paused_by_server(&self) -> bool {
         self.paused && !self.half_closed && self.asked_about.is_none()
     }
 
@@ -383,7 +384,7 @@ impl Connection {
 
     /// Withdraws a write and frees its sequence number. This is possible only if no other server
     /// has seen the write and no other request is queued.
-    pub(super) fn take_back(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
+    pub(super) fn withdraw_write(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
         if self.waiting.len() != 1 || self.is_probing() {
             return None;
         }

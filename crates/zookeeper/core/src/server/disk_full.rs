@@ -59,7 +59,7 @@ impl Server {
         id: RequestId,
         step: &mut Step,
     ) {
-        if let Some(write) = self.take_waiting(connection, |known| known.take_back(id)) {
+        if let Some(write) = self.take_waiting(connection, |known| known.withdraw_write(id)) {
             self.pending.remove(&id);
             self.account(step.now, connection, write.header, write.arrived, step.tree);
             self.reply_error(connection, write.header, ErrorCode::Throttled, step);

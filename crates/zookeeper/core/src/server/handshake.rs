@@ -107,7 +107,7 @@ impl Server {
             _ if request.session == 0 => return self.close(connection, step),
             _ => return self.refuse(connection, &request, step),
         };
-        if !self.lends(connection, session, request.session == 0, step)
+        if !self.admit_session(connection, session, request.session == 0, step)
             || !self.may_continue(connection, session, step.tree)
         {
             // Expire the session. The client reconnects, and then learns that its session has expired.

@@ -83,7 +83,7 @@ impl Liveness {
     /// Whether a connection is idle, and session expiry has not closed it. Such a connection either
     /// has not completed the handshake or belongs to a session that has moved or ended.
     pub(super) fn is_silent(&self, connection: &Connection) -> bool {
-        let is_exempt = connection.is_unheard() && connection.is_established();
+        let is_exempt = connection.is_paused_by_server() && connection.is_established();
         !is_exempt && self.steady > connection.silent_at()
     }
 
@@ -122,7 +122,7 @@ impl Liveness {
         }
     }
 
-    fn look_again(&mut self, session: SessionId, due: Time) {
+    fn schedule_check(&mut self, session: SessionId, due: Time) {
         if let Some(expiry) = self.expires.get_mut(&session) {
             expiry.due = due;
             self.due.insert((due, session));
@@ -144,9 +144,9 @@ impl Liveness {
             }
             self.due.remove(&(at, session));
             match self.expires.get(&session).map(|expiry| expiry.at) {
-                Some(at) if at > self.steady => self.look_again(session, at),
+                Some(at) if at > self.steady => self.schedule_check(session, at),
                 Some(_) => {
-                    self.look_again(session, self.steady + STEP_MAX);
+                    self.schedule_check(session, self.steady + STEP_MAX);
                     work_max = work_max.saturating_sub(work(session));
                     silent.push(session);
                 }

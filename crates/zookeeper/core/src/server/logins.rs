@@ -13,10 +13,10 @@ use crate::wire::{Request, RequestHeader, opcode};
 
 /// A session is expired if it is attached to this server more often than this without a login. Otherwise, a
 /// user who has been removed could keep a lock by reconnecting.
-const UNPROVEN_ATTACHMENTS_MAX: u8 = 3;
+const ANONYMOUS_ATTACHMENTS_MAX: u8 = 3;
 /// Once the table of attachments without a login has this many entries, those of ended sessions are
 /// removed.
-const UNPROVEN_SWEEP_FROM: usize = 1_024;
+const ANONYMOUS_SWEEP_FROM: usize = 1_024;
 
 /// A connection that has not logged in.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,7 +37,7 @@ impl Server {
 
     /// Decides whether a connection may use the session that its handshake has created or attached. Counts
     /// the attachments of anonymous connections, and returns false once a session has had too many.
-    pub(super) fn lends(
+    pub(super) fn admit_session(
         &mut self,
         connection: ConnectionId,
         session: SessionId,
@@ -45,7 +45,7 @@ impl Server {
         step: &Step,
     ) -> bool {
         if !self.is_anonymous(connection) {
-            self.unproven.remove(&session);
+            self.anonymous_attachments.remove(&session);
             return true;
         }
         self.with(connection, |c| {
@@ -54,12 +54,12 @@ impl Server {
         if is_new {
             return true;
         }
-        if self.unproven.len() >= UNPROVEN_SWEEP_FROM {
-            self.unproven.retain(|session, _| step.tree.session(*session).is_some());
+        if self.anonymous_attachments.len() >= ANONYMOUS_SWEEP_FROM {
+            self.anonymous_attachments.retain(|session, _| step.tree.session(*session).is_some());
         }
-        let count = self.unproven.entry(session).or_default();
+        let count = self.anonymous_attachments.entry(session).or_default();
         *count = count.saturating_add(1);
-        *count <= UNPROVEN_ATTACHMENTS_MAX
+        *count <= ANONYMOUS_ATTACHMENTS_MAX
     }
 
     pub(super) fn log_in(
@@ -76,7 +76,7 @@ impl Server {
         known.identities.push(Identity { scheme: "x509".into(), id: subject });
         known.identities.extend(is_super.then(Identity::superuser));
         let Stage::Attached { session, .. } = known.stage else { return };
-        self.unproven.remove(&session);
+        self.anonymous_attachments.remove(&session);
         if !self.may_continue(connection, session, step.tree) {
             self.expire_session_of(connection, step);
             self.close(connection, step);

@@ -96,7 +96,7 @@ use monitor::Precision;
 use replies::Replies;
 pub use rights::{Rights, Ungranted};
 pub use statistics::Statistics;
-use time_of_day::{TimeOfDay, dated};
+use time_of_day::{TimeOfDay, clamp_timestamp};
 pub use views::{ClientView, WatchView};
 use watches::Watches;
 
@@ -306,7 +306,7 @@ pub struct Server {
     /// checks.
     has_confined: bool,
     /// How often each session has been attached here since its last login.
-    unproven: BTreeMap<SessionId, u8>,
+    anonymous_attachments: BTreeMap<SessionId, u8>,
     config: ServerConfig,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The sessions that are attached to this server.
@@ -379,7 +379,7 @@ const REAP_MAX: usize = 1_000;
 /// The estimated time per byte to format the output of a four-letter command.
 const WORD_NS_PER_BYTE: u64 = 10;
 /// The handshake timeout.
-const HELLO_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an idle connection stays open after its session timeout has passed.
 const SILENCE_MARGIN: Duration = Duration::from_secs(2);
 
@@ -389,7 +389,7 @@ impl Server {
         let quorum = read_only::Quorum::new(config.read_only_mode);
         Self {
             has_confined: false,
-            unproven: BTreeMap::new(),
+            anonymous_attachments: BTreeMap::new(),
             next_request: config.first_request,
             config,
             connections: BTreeMap::new(),
@@ -600,7 +600,7 @@ impl Service for Server {
     ) -> Proposal {
         let proposal = self.admit(proposal, newest.is_none(), tree);
         let newest = newest.and_then(time_of).unwrap_or_else(|| tree.newest_ms());
-        dated(proposal, newest, self.time_of_day.unix_ms(now))
+        clamp_timestamp(proposal, newest, self.time_of_day.unix_ms(now))
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {

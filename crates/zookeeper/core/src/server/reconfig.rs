@@ -22,7 +22,7 @@ pub(super) struct Reconfiguring {
 }
 
 /// Validates a reconfig request. The checks run in the same order as in ZooKeeper.
-fn judge(
+fn validate_reconfig(
     wanted: &Reconfig<'_>,
     identities: &[Identity],
     tree: &Tree,
@@ -73,7 +73,7 @@ impl Server {
             // A standalone ZooKeeper returns the same error.
             Err(ErrorCode::Unimplemented)
         } else {
-            judge(wanted, self.identities(connection), step.tree)
+            validate_reconfig(wanted, self.identities(connection), step.tree)
         };
         match judged {
             Err(error) => self.reply_error(connection, header, error, step),

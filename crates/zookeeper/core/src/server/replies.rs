@@ -78,7 +78,12 @@ impl Replies {
     }
 }
 
-fn ask_when_out(connection: ConnectionId, known: &mut Connection, now: Time, step: &mut Step) {
+fn request_sent_notice(
+    connection: ConnectionId,
+    known: &mut Connection,
+    now: Time,
+    step: &mut Step,
+) {
     known.asked_about = Some(known.unread_bytes);
     known.asked_at = now;
     step.reply(ClientReply::NotifyWhenSent { connection });
@@ -90,7 +95,7 @@ impl Server {
         self.replies.unread_bytes as u64 > self.config.limits.reply_bytes / divisor
     }
 
-    fn is_short(&self) -> bool {
+    fn is_overloaded(&self) -> bool {
         self.unread_exceeds(2) || self.replies.ns > ROUND_NS
     }
 
@@ -107,8 +112,8 @@ impl Server {
 
     /// Sends a packet. A client that stops reading is disconnected when its backlog exceeds the limit.
     pub(super) fn write(&mut self, connection: ConnectionId, bytes: Bytes, step: &mut Step) {
-        let is_pressed = self.unread_exceeds(4) || self.replies.ns > ROUND_NS;
-        let exhausted = if is_pressed { self.exhausted() } else { None };
+        let is_under_pressure = self.unread_exceeds(4) || self.replies.ns > ROUND_NS;
+        let exhausted = if is_under_pressure { self.exhausted() } else { None };
         let Some(known) = self.connections.get_mut(&connection) else { return };
         self.statistics.sent += 1;
         known.statistics.sent += 1;
@@ -129,9 +134,9 @@ impl Server {
         self.replies.unread_bytes += bytes.len();
         self.replies.ns += PACKET_NS + bytes.len() as u64;
         step.reply(ClientReply::Write { connection, bytes });
-        let quiet = if is_pressed { SMALL } else { self.config.unread_bytes_quiet };
+        let quiet = if is_under_pressure { SMALL } else { self.config.unread_bytes_quiet };
         if known.unread_bytes > quiet && known.asked_about.is_none() {
-            ask_when_out(connection, known, self.liveness.steady(), step);
+            request_sent_notice(connection, known, self.liveness.steady(), step);
         }
     }
 
@@ -193,13 +198,13 @@ impl Server {
 
     /// Queues a connection if its next read is costly and the server is short of memory or time. `new` is a
     /// read that has just arrived.
-    pub(super) fn hold_if_short(
+    pub(super) fn hold_if_overloaded(
         &mut self,
         connection: ConnectionId,
         new: Option<&Bytes>,
         tree: &Tree,
     ) {
-        if !self.is_short() {
+        if !self.is_overloaded() {
             return;
         }
         let Some(known) = self.connections.get(&connection).filter(|it| !it.is_held) else {
@@ -216,7 +221,7 @@ impl Server {
     /// Answers held reads for as long as there is memory and time.
     pub(super) fn release_held_reads(&mut self, step: &mut Step) {
         while !self.replies.held.is_empty()
-            && !self.is_short()
+            && !self.is_overloaded()
             && let Some(connection) = self.replies.held.pop_front()
         {
             self.with(connection, |known| known.is_held = false);
@@ -251,7 +256,7 @@ impl Server {
         }
         for connection in unconfirmed {
             if let Some(known) = self.connections.get_mut(connection) {
-                ask_when_out(*connection, known, now, step);
+                request_sent_notice(*connection, known, now, step);
             }
         }
         let Self { replies: Replies { held, .. }, connections, .. } = self;

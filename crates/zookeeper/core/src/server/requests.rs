@@ -166,7 +166,7 @@ impl Server {
         gate: Gate,
         step: &mut Step,
     ) {
-        self.hold_if_short(connection, Some(&packet), step.tree);
+        self.hold_if_overloaded(connection, Some(&packet), step.tree);
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if known.admit_read() && !matches!(gate, Gate::Barrier(_)) {
             return self.answer_read(connection, &packet, step.now, step);
@@ -344,7 +344,7 @@ impl Server {
 
     fn finish_sasl(&mut self, connection: ConnectionId, token: &[u8]) -> Option<Vec<u8>> {
         let exchange = self.connections.get_mut(&connection)?.sasl.take()?;
-        let proven = exchange.judge(token, &self.config.sasl_passwords).ok()?;
+        let proven = exchange.verify(token, &self.config.sasl_passwords).ok()?;
         let is_super = self.config.sasl_super_user.as_ref() == Some(&proven.user);
         let identity = Identity { scheme: "sasl".into(), id: proven.user };
         self.add_identity(connection, Some(identity), is_super);

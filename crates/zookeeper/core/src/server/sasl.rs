@@ -42,7 +42,7 @@ impl Exchange {
     }
 
     /// Verifies the client's response.
-    pub(super) fn judge(
+    pub(super) fn verify(
         &self,
         response: &[u8],
         passwords: &BTreeMap<String, String>,
@@ -181,8 +181,8 @@ mod tests {
     #[test]
     fn only_a_response_with_the_right_password_and_nonce_is_accepted() {
         let exchange = Exchange::new("n1".into());
-        let judge = |text: &str| exchange.judge(text.as_bytes(), &passwords());
-        let proven = judge(&response("bob", "secret", "n1", "00000001")).expect("it is right");
+        let verify = |text: &str| exchange.verify(text.as_bytes(), &passwords());
+        let proven = verify(&response("bob", "secret", "n1", "00000001")).expect("it is right");
         assert_eq!(proven.user, "bob");
         assert!(proven.answer.starts_with(b"rspauth="));
         for wrong in [
@@ -195,7 +195,7 @@ mod tests {
             String::new(),
             "username=\"bob".into(),
         ] {
-            assert_eq!(judge(&wrong), Err(NotProven), "{wrong}");
+            assert_eq!(verify(&wrong), Err(NotProven), "{wrong}");
         }
     }
 

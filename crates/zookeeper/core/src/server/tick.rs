@@ -41,7 +41,7 @@ impl Server {
         let unconfirmed_max = self.unconfirmed_bytes_max();
         for (&connection, known) in &self.connections {
             // Treat paused clients as active, because the server is not reading their pings.
-            if known.is_unheard()
+            if known.is_paused_by_server()
                 && let Some(session) = known.session()
             {
                 self.liveness.touch(session);

@@ -44,7 +44,7 @@ impl TimeOfDay {
 
 /// Clamps a proposal's timestamp. The lower bound is `newest`, the timestamp of the previous
 /// command. The upper bound is `now`, the time on the leader's clock.
-pub(super) fn dated(proposal: Proposal, newest: i64, now: i64) -> Proposal {
+pub(super) fn clamp_timestamp(proposal: Proposal, newest: i64, now: i64) -> Proposal {
     let Some(made) = time_of(proposal.command()) else { return proposal };
     let newest = if newest - now > AHEAD_MAX_MS { i64::MIN } else { newest };
     let time = made.min(now).max(newest);
@@ -93,7 +93,7 @@ mod tests {
             ("an earlier leader's clock was ahead", now, now + 70, now + 70),
             ("an earlier leader's clock was wrong by years", now, now + 999 * DAY_MS, now),
         ] {
-            let proposal = dated(made(made_at), newest, now);
+            let proposal = clamp_timestamp(made(made_at), newest, now);
             assert_eq!(proposal, made(expected), "{what}");
         }
     }
@@ -103,6 +103,6 @@ mod tests {
         let mine = made(10);
         let theirs = made(10);
         let held = mine.clone();
-        assert_eq!((dated(mine, 20, 30), held), (made(20), theirs));
+        assert_eq!((clamp_timestamp(mine, 20, 30), held), (made(20), theirs));
     }
 }

@@ -52,7 +52,7 @@ enum Edit {
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 /// The first connection id for edits. These ids lie between the ranges used for clients and for
 /// admin commands.
-const VISITS_FROM: u64 = 1 << 62;
+const FIRST_EDIT_CONNECTION: u64 = 1 << 62;
 
 /// An in-process ZooKeeper client for the dashboard.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ pub(crate) struct DashboardClient {
 
 impl DashboardClient {
     pub(crate) fn new(queue: GroupQueue<NodeMessage>) -> Self {
-        Self { queue, next_visit: Rc::new(Cell::new(VISITS_FROM)) }
+        Self { queue, next_visit: Rc::new(Cell::new(FIRST_EDIT_CONNECTION)) }
     }
 
     /// Applies an edit.

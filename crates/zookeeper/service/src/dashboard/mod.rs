@@ -67,7 +67,8 @@ async fn give_znode(
         Scope::Only(tops) if !tops.iter().any(|top| is_below(&path, top)) => {
             dashboard.check_shows_data()?;
             let cause = || format!("your grants cover only {}", tops.join(", "));
-            let way = znodes::way_down(&path, &tops).ok_or_else(|| ApiError::forbidden(cause()))?;
+            let way =
+                znodes::ancestor_view(&path, &tops).ok_or_else(|| ApiError::forbidden(cause()))?;
             Ok(json_response(StatusCode::OK, way))
         }
         _ => dashboard.show_data(GroupId::COORDINATION, "znode", ZnodeAt(path)).await,

@@ -39,7 +39,7 @@ pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
 
 /// Builds the view of an ancestor of the granted subtrees `tops`. It lists only the children that lead to
 /// those subtrees, and is computed from their paths without reading any znode.
-pub(super) fn way_down(path: &str, tops: &[String]) -> Option<Value> {
+pub(super) fn ancestor_view(path: &str, tops: &[String]) -> Option<Value> {
     let base = format!("{}/", path.trim_end_matches('/'));
     let names = BTreeSet::from_iter(
         tops.iter().filter_map(|top| top.strip_prefix(&base)?.split('/').next()),
