@@ -46,7 +46,8 @@ pub struct Directory(PathBuf);
 struct IdentityFile {
     cluster: ClusterId,
     incarnation: u64,
-    /// Builds that run a replica on every member do not write this field.
+    /// Whether the placement table assigned this replica. Older builds, which run a replica on every member,
+    /// do not write this field.
     #[serde(default)]
     is_placed: bool,
 }
@@ -95,8 +96,9 @@ impl Directory {
         self.0.exists()
     }
 
-    /// Says what kind of build has created the directory, if it exists. A damaged identity counts
-    /// as inherited, so that the chain is not placed elsewhere without this data. Opening it fails.
+    /// Whether the replica was placed by the placement table or inherited from an older build, or `None` if
+    /// it does not exist. A replica with a damaged identity file counts as inherited, so that the chain is
+    /// not placed elsewhere without this data. Opening such a replica fails.
     pub fn stored(&self) -> Option<StoredReplica> {
         let file = serde_json::from_slice::<IdentityFile>(&fs::read(self.identity_path()).ok()?);
         let is_placed = file.is_ok_and(|it| it.is_placed);
@@ -166,7 +168,7 @@ impl Directory {
         self.finish_deleting()
     }
 
-    /// Deletes all that is left of a deleted chain, including files that were moved aside.
+    /// Deletes all remaining files of a deleted chain, including quarantined ones.
     pub fn delete_all(&self) -> io::Result<()> {
         let discarded = self.0.with_extension("discarded");
         if discarded.exists() {
@@ -180,7 +182,7 @@ impl Directory {
         self.0.with_extension("deleted").exists()
     }
 
-    /// Removes what an interrupted deletion has left. Large files are freed in small steps.
+    /// Finishes an interrupted deletion. Large files are freed in small steps.
     pub fn finish_deleting(&self) -> io::Result<()> {
         if !self.is_being_deleted() {
             return Ok(());
@@ -196,7 +198,7 @@ impl Directory {
         fs::remove_dir_all(deleted)
     }
 
-    /// Creates a file without a name on the disk of the data directory.
+    /// Creates an anonymous temporary file on the data directory's disk.
     pub fn create_unnamed(&self) -> io::Result<File> {
         tempfile::tempfile_in(self.data_dir())
     }

@@ -9,17 +9,17 @@
 //! | --- | --- |
 //! | `chain_directory` | a chain replica's files, which commands also read while its node is stopped |
 //! | `service` | the interface between a node and its services |
-//! | `cluster` | what all nodes agree on: members, the level, views, settings and users |
+//! | `cluster` | the replicated cluster state: members, the level, views, settings and users |
 //! | `groups` | hosts all Raft groups |
-//! | `catalog` | what a service tells the node about itself |
+//! | `catalog` | the static description of each service |
 //! | `status` | what a node reports to operators |
 //! | `members` | authenticated connections between members |
 //! | `net` | the accept loop, connections, the HTTP server, and the connection to a child process |
-//! | `budget` | what the node has, the services' shares, and meters |
+//! | `budget` | the node's resources, the services' shares, and meters |
 //! | `error`, `config`, `traces` | why a node stops; its settings; OpenTelemetry traces of writes |
 //! | `tls`, `jwt`, `disk` | certificates; signed tokens; the data directory, and file I/O on dedicated threads |
 //! | `os` | clocks, limits and the service manager |
-//! | `threads` | the event loop, tasks, queues and locks; what restarts after a panic |
+//! | `threads` | the event loop, tasks, queues and locks; restarts after a panic |
 
 pub mod budget;
 pub mod catalog;

@@ -128,7 +128,7 @@ fn a_restartable_thread_fails_alone() {
     });
 }
 
-/// A disk write of the failed run must not land after the next run has read the disk.
+/// A disk write of the failed run must not complete after the next run has read the disk.
 #[test]
 fn a_restart_waits_for_the_blocking_calls_of_the_failed_run() {
     block_on(async {

@@ -9,24 +9,25 @@ const BYTES_MIN: usize = 2 << 20;
 /// A shorter queue would overflow while a healthy member is merely busy.
 const BACKLOG_BYTES_MIN: usize = 16 << 20;
 
-/// The memory that the buffers may use together.
+/// The memory budget, in bytes, that the buffers share.
 #[derive(Clone, Copy, Debug)]
 pub struct Buffers(pub(super) u64);
 
 impl Buffers {
-    /// Lowers `bytes` to a fraction of the memory.
+    /// Caps `bytes` at the fraction `1 / one_in` of the budget, but never below `BYTES_MIN`.
     fn fit(self, bytes: &mut usize, one_in: u64) {
         *bytes = (*bytes).min(((self.0 / one_in) as usize).max(BYTES_MIN));
     }
 
-    /// Limits one group. At most three groups carry large entries.
+    /// Caps the buffers of one Raft group. The fractions assume that at most three groups carry large
+    /// entries.
     pub(crate) fn fit_raft(self, limits: &mut Limits) {
         self.fit(&mut limits.memory_bytes, 16);
         self.fit(&mut limits.uncommitted_bytes, 8);
         self.fit(&mut limits.window_bytes, 32);
     }
 
-    /// Limits a log's batches, and the entries that it reads at a start.
+    /// Caps the size of a log's write batches, and of the log tail that is loaded at startup.
     pub fn fit_storage(self, options: &mut StorageOptions) {
         self.fit(&mut options.batch_bytes, 32);
         self.fit(&mut options.tail_bytes, 8);

@@ -1,4 +1,4 @@
-//! What a service holds, and how much of the pool that takes.
+//! Tracks each service's memory demand: the size of its data, and how much of the memory pool that needs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,19 +10,22 @@ use tokio::sync::Notify;
 use super::{Meter, Share};
 use crate::threads::sync::{Mutex, lock};
 
-/// A smaller change of the data is not announced.
+/// A smaller change in the size of the data does not wake the task that waits for changes in demand.
 const CHANGE_BYTES_MIN: u64 = 256 << 10;
-/// A leader reports at least once a second. One that has stalled may have been replaced.
+/// A leader reports at least once a second. After this long without a report, the node stops counting as the
+/// leader, because it has stalled and may have been replaced.
 const STALE_AFTER: Duration = Duration::from_secs(3);
 
-/// How a service's limit on data follows from its memory.
+/// The formula that derives a service's data limit from its memory share, and from any memory that it
+/// borrows.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizing {
-    /// The part of the share that is needed with any amount of data.
+    /// The fixed overhead: the part of the share that the service needs regardless of its data.
     pub fixed_bytes: u64,
-    /// The data's part of the rest. Buffers and snapshots in progress get the remainder.
+    /// The percentage of the remaining share that data may use. Buffers and snapshots in progress get the
+    /// rest.
     pub percent: u64,
-    /// The data's part of a loan, which needs no further buffers.
+    /// The percentage of borrowed memory that data may use. Borrowed memory needs no additional buffers.
     pub loan_percent: u64,
 }
 
@@ -32,7 +35,7 @@ impl Sizing {
     /// For services that throttle writes during a snapshot, and so need less headroom.
     pub const PACED: Self = Self { loan_percent: 70, ..Self::COPIED };
 
-    /// The limit on data.
+    /// Returns the data limit for this share and its current grant.
     pub fn data_bytes(self, Share { memory_bytes: share, granted_bytes, .. }: Share) -> u64 {
         match granted_bytes.checked_sub(share) {
             Some(loan) => self.of_share(share) + part(loan, self.loan_percent, 100),
@@ -40,7 +43,7 @@ impl Sizing {
         }
     }
 
-    /// The grant that allows this much data.
+    /// Returns the memory grant that allows this much data. It is the inverse of [`Self::data_bytes`].
     pub fn grant_for(self, data_bytes: u64, share: u64) -> u64 {
         match data_bytes.checked_sub(self.of_share(share)) {
             Some(more) => share.saturating_add(part(more, 100, self.loan_percent)),
@@ -48,8 +51,9 @@ impl Sizing {
         }
     }
 
-    /// The data with its room to grow. The room must last until the next loan arrives, and keeps a
-    /// service that can still borrow below four fifths of its limit, where alerts begin.
+    /// Returns the size of the data plus headroom for growth. The headroom must last until the next loan
+    /// arrives. It also keeps a service that can still borrow below 80% of its limit, the threshold for
+    /// alerts.
     pub fn with_room(self, data_bytes: u64, share: u64) -> u64 {
         let limit = self.of_share(share);
         data_bytes + limit.min(limit / 4 + 4 * data_bytes).max(data_bytes / 2)
@@ -78,7 +82,7 @@ pub struct Demand {
     pub configured_bytes: Option<u64>,
 }
 
-/// Where a service reports its demand. Any thread can use it.
+/// The handle through which a service reports its memory demand. Any thread can use it.
 #[derive(Clone)]
 pub struct DemandGauge {
     state: Arc<Mutex<State>>,
@@ -91,7 +95,7 @@ struct State {
     /// The demand when a change was last announced.
     announced: Demand,
     reported: Option<Instant>,
-    /// The limits that the configuration and a client have set.
+    /// The data limit from the configuration, and the one that a client has set. The lower one applies.
     limits: [Option<u64>; 2],
     on_disk: Option<Meter>,
 }
@@ -107,7 +111,8 @@ impl DemandGauge {
         Self { state: Arc::default(), changed }
     }
 
-    /// Reports the data. It is cheap enough for each round of an event loop.
+    /// Reports the size of the data, and whether this node leads the service. The call is cheap enough for
+    /// each round of an event loop.
     pub fn set(&self, data_bytes: Option<u64>, leads: bool) {
         let now = Instant::now();
         self.change(|state| {
@@ -118,7 +123,7 @@ impl DemandGauge {
         });
     }
 
-    /// Reports the data of a Raft group. `data_bytes` is not called during an outage.
+    /// Reports the size of a Raft group's data. `data_bytes` is not called during an outage.
     pub fn observe<S: RaftService>(
         &self,
         replica: &Replica<S>,
@@ -145,7 +150,7 @@ impl DemandGauge {
         self.change(|state| state.limits[0] = bytes);
     }
 
-    /// Declares that the data is on disk, so that this meter tells how much more of it fits.
+    /// Declares that the service stores its data on disk. Its free capacity is then read from this meter.
     pub fn set_on_disk(&self, meter: Meter) {
         lock(&self.state).on_disk = Some(meter);
     }

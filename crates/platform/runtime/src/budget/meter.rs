@@ -1,4 +1,4 @@
-//! Meters, which count what is used of a limit and how often it caused a refusal.
+//! Meters. A meter tracks the usage of one limited resource, and counts the refusals that its limit causes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::threads::sync::{Mutex, lock};
 
-/// What a meter counts.
+/// The unit of a meter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Unit {
@@ -24,9 +24,9 @@ pub enum Unit {
     Count,
 }
 
-/// Counts what is used of one limit. Clones share the counts.
+/// Tracks the usage of one limited resource. Clones share the counts.
 ///
-/// Either report the use with [`Self::set`], or let the meter keep it with [`Self::try_take`].
+/// Either report the usage with [`Self::set`], or let the meter track it with [`Self::try_take`].
 #[derive(Clone)]
 pub struct Meter(Arc<Counts>);
 
@@ -40,7 +40,7 @@ struct Counts {
     account: Option<Account>,
 }
 
-/// An amount that counts as used until this is dropped.
+/// A reservation. Its amount counts as used until this guard is dropped.
 #[must_use = "dropping it gives the amount back"]
 #[derive(Debug)]
 pub struct Taken {
@@ -54,7 +54,7 @@ pub struct Taken {
 pub struct MeterStatus {
     /// The service, or `node`.
     pub service: String,
-    /// What is limited.
+    /// The name of the limited resource.
     pub name: String,
     /// The unit of `used` and `limit`.
     pub unit: Unit,
@@ -97,12 +97,13 @@ impl Meter {
         self.0.used.store(used, Relaxed);
     }
 
-    /// Changes the limit. What has been taken stays taken.
+    /// Changes the limit. Existing reservations stay valid, even if they exceed the new limit.
     pub fn set_limit(&self, limit: u64) {
         self.0.limit.store(limit, Relaxed);
     }
 
-    /// Takes an amount if it fits. A failure does not count as a refusal, since the caller may wait.
+    /// Reserves an amount if it fits within the limit. A failure does not count as a refusal, because the
+    /// caller may wait and try again.
     pub fn try_take(&self, amount: u64) -> Option<Taken> {
         let add = |used: u64| used.checked_add(amount).filter(|sum| *sum <= self.limit());
         self.0.used.fetch_update(Relaxed, Relaxed, add).ok()?;
@@ -173,13 +174,13 @@ impl Drop for Taken {
     }
 }
 
-/// The descriptors that any service may use once it has used up its own.
+/// The shared pool of file descriptors. A service borrows from it once it has used up its own.
 pub(super) struct Pool {
     common: u64,
     services: Mutex<BTreeMap<String, Balance>>,
 }
 
-/// A service's descriptors.
+/// The number of descriptors that are set aside for a service, and the number that it uses.
 struct Balance {
     own: u64,
     used: u64,

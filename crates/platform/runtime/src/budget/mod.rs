@@ -1,12 +1,12 @@
-//! What the node has, and how much of it each service may use. `docs/running/budgets.md` describes
-//! the rules for operators.
+//! Divides the node's memory, file descriptors and disk space among its services. `docs/running/budgets.md`
+//! describes the rules for operators.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `resources` | reads the limits of the host, the cgroup and the process |
 //! | `plan` | divides them into a reserve and the services' shares |
-//! | `demand` | what a service holds, and how much of the pool that takes |
-//! | `meter` | counts what is used of a limit |
+//! | `demand` | tracks each service's demand for memory from the pool |
+//! | `meter` | tracks the usage of a limited resource |
 //! | `buffers` | fits the log's buffers into the reserve |
 //! | `trimming` | decides when to return freed memory |
 
@@ -41,7 +41,7 @@ use trimming::Trimming;
 /// The name under which the node's own meters appear, in place of a service's.
 pub const NODE: &str = "node";
 
-/// How often the node measures its own use.
+/// How often the node samples its own resource usage.
 const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 
 /// A port of the node itself.
@@ -58,9 +58,9 @@ pub enum OwnPort {
 /// A service's part of the pool of memory, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Granted {
-    /// What it has.
+    /// The memory that the service is currently granted.
     pub bytes: u64,
-    /// What it could have if no other service grew.
+    /// The most that it could be granted if no other service grew.
     pub most: u64,
 }
 
@@ -76,17 +76,18 @@ pub struct Capacity {
     pub free_bytes: u64,
 }
 
-/// The memory that the nodes have for the replicas of named instances, including what those reserve
-/// already.
+/// The memory that each node has for the replicas of named instances, including what those have already
+/// reserved.
 #[derive(Clone, Debug, Default)]
 pub struct InstanceCapacity {
     /// The bytes on each node.
     pub bytes: BTreeMap<NodeId, u64>,
-    /// Whether every service has said what it needs. In a new cluster, the room grows until then.
+    /// Whether every service has reported its demand. In a new cluster, the capacity grows until then.
     pub is_final: bool,
 }
 
-/// Derives the room for instances from a node's plan, the services' claims and the nodes.
+/// Computes the capacity for named instances from a node's plan, the services' memory claims and the
+/// placement.
 pub type CapacityFinder = fn(&Plan, &Records, &Placement, service: &str) -> InstanceCapacity;
 
 /// The services' shares, and all meters. Clones share the meters.
@@ -125,8 +126,8 @@ impl Budgets {
         &self.0.plan
     }
 
-    /// What a service may use, including its child processes. A service that is off on this node
-    /// still gets a share, because it may hold a replica of its data.
+    /// Returns the resources that a service may use, including its child processes. A service that is
+    /// disabled on this node still gets a share, because the node may hold a replica of the service's data.
     pub fn share(&self, service: &str) -> Share {
         Share { granted_bytes: self.granted(service).bytes, ..self.0.plan.share(service) }
     }
@@ -136,7 +137,8 @@ impl Budgets {
         self.0.grants.borrow().get(service).copied().unwrap_or(Granted { bytes, most: bytes })
     }
 
-    /// Changes the services' grants. They must then be reconfigured.
+    /// Replaces the services' memory grants. The services must be reconfigured before the new grants take
+    /// effect.
     pub fn set_grants(&self, new: BTreeMap<String, Granted>) {
         self.0.grants.send_if_modified(|grants| {
             let old = std::mem::replace(grants, new);
@@ -144,7 +146,8 @@ impl Budgets {
         });
     }
 
-    /// Lets the pool's manager answer [`Self::capacity_for_instances`].
+    /// Installs the function that implements [`Self::capacity_for_instances`]. The pool's manager provides
+    /// it.
     pub fn set_capacity_finder(&self, find: CapacityFinder) {
         _ = self.0.find_room.set(find);
     }
@@ -160,12 +163,12 @@ impl Budgets {
         find.map(|find| find(&self.0.plan, records, placement, service)).unwrap_or_default()
     }
 
-    /// Reports changes of the grants.
+    /// Subscribes to changes of the grants.
     pub fn watch_grants(&self) -> watch::Receiver<BTreeMap<String, Granted>> {
         self.0.grants.subscribe()
     }
 
-    /// Where a service reports its need for memory.
+    /// Returns the gauge through which a service reports its memory demand.
     pub fn demand(&self, service: &str) -> DemandGauge {
         let new = || DemandGauge::new(self.0.demand_changed.clone());
         lock(&self.0.demands).entry(service.to_owned()).or_insert_with(new).clone()
@@ -222,7 +225,8 @@ impl Budgets {
         Buffers(self.0.plan.reserve.memory_bytes)
     }
 
-    /// Feeds the meters of the node's process, and returns memory to the system when data shrinks.
+    /// Keeps the meters of the node's process up to date, and returns freed memory to the system when the
+    /// data shrinks.
     pub async fn watch(self) {
         let Resources { memory_bytes, descriptors, .. } = self.0.plan.resources;
         let memory = self.meter(NODE, "memory", Unit::Bytes, memory_bytes);

@@ -1,4 +1,4 @@
-//! Divides what a node has into a reserve and the services' shares.
+//! Divides a node's resources into a reserve for the node itself and a share for each service.
 
 use super::demand::part;
 use super::{MemorySource, Resources, Sizing};
@@ -7,26 +7,28 @@ use crate::config::{BudgetConfig, ShareConfig};
 /// The memory that is divided by `Weights::memory`. The rest is divided by `Weights::more_memory`.
 const FIRST_MEMORY_BYTES: u64 = 1 << 30;
 const RESERVE_MEMORY_PERCENT: u64 = 15;
-/// What an idle node needs.
+/// The memory that an idle node needs.
 const RESERVE_MEMORY_BYTES_MIN: u64 = 32 << 20;
-/// A service's floor is a quarter of its share, but enough to start a task or a guest.
+/// A service's floor, the memory that it never lends, is a quarter of its share. This minimum keeps the floor
+/// large enough to start a task or a guest.
 const FLOOR_BYTES_MIN: u64 = 32_000_000;
-/// The descriptors that are divided by weight. Any service may use those beyond.
+/// At most this many descriptors are divided by weight. The rest form a pool that any service may use.
 const DIVIDED_DESCRIPTORS: u64 = 4_096;
-/// What an idle node of a cluster of five needs, with a few administrators.
+/// The descriptors that an idle node needs in a cluster of five, with a few administrators connected.
 const RESERVE_DESCRIPTORS_MIN: u64 = 104;
 const RESERVE_DESCRIPTORS_MAX: u64 = 2_048;
 
-/// How much a service gets in relation to the other services that are on.
+/// The size of a service's share, relative to those of the other enabled services.
 #[derive(Clone, Copy, Debug)]
 pub struct Weights {
-    /// For the first GiB of memory.
+    /// The weight for dividing the first GiB of memory.
     pub memory: u64,
-    /// For further memory. A service that runs programs has little use for a small share.
+    /// The weight for dividing the memory beyond the first GiB. It is separate because a service that runs
+    /// programs has little use for a small share.
     pub more_memory: u64,
-    /// For descriptors.
+    /// The weight for dividing file descriptors.
     pub descriptors: u64,
-    /// For the disk, if the configuration limits it.
+    /// The weight for dividing disk space, if the configuration limits it.
     pub disk: u64,
 }
 
@@ -42,18 +44,19 @@ pub struct Claim {
     pub service: &'static str,
     /// Its weights.
     pub weights: Weights,
-    /// How its limit on data follows from its memory, if it borrows for data.
+    /// The formula for its data limit, if the service can borrow memory for its data.
     pub sizing: Option<Sizing>,
     /// Whether it is enabled on this node. If not, it takes nothing from the others.
     pub is_on: bool,
 }
 
-/// What one service may use.
+/// The resources that one service may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Share {
     /// The memory for everything that it holds, including snapshots in progress and buffers.
     pub memory_bytes: u64,
-    /// That memory, with what the service has borrowed or lent. Only its data follows this.
+    /// `memory_bytes` plus the memory that the service has borrowed, or minus the memory that it has lent.
+    /// Only the data limit depends on this value.
     pub granted_bytes: u64,
     /// Connections and open files. Count them with meters of `Unit::Descriptors`, because a large
     /// share includes descriptors that other services may take first.
@@ -68,8 +71,8 @@ impl Share {
         Self { memory_bytes, granted_bytes: memory_bytes, descriptors, disk_bytes: None }
     }
 
-    /// The size to which a small share limits the kernel's send buffer for each client. A cgroup
-    /// counts those buffers, and clients that do not read fill them.
+    /// The cap on the kernel's send buffer for each client, if the share is small enough to need one. These
+    /// buffers count towards a cgroup's memory limit, and clients that stop reading fill them.
     pub fn send_buffer_bytes(&self) -> Option<usize> {
         (self.memory_bytes < 256 << 20).then_some(128 << 10)
     }
@@ -78,11 +81,11 @@ impl Share {
 /// How a node's resources are divided.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What the node has, after the configuration's overrides.
+    /// The node's total resources, after the configuration's overrides.
     pub resources: Resources,
-    /// What is kept for the consensus log, member connections and the admin port.
+    /// The resources set aside for the consensus log, member connections and the admin port.
     pub reserve: Share,
-    /// Settings that promise more than the node has.
+    /// Warnings about settings that assign more resources than the node has.
     pub warnings: Vec<String>,
     /// The descriptors that any service without a configured number may use.
     pub(super) common_descriptors: usize,
@@ -99,7 +102,7 @@ struct Allocation {
 }
 
 impl Plan {
-    /// Applies the configuration to what the node has found, and divides the result.
+    /// Applies the configured overrides to the detected resources, and divides the result.
     pub fn new(config: &BudgetConfig, found: Resources, claims: &[Claim]) -> Self {
         let resources = overridden(config, found);
         let memory = resources.memory_bytes;
@@ -135,7 +138,7 @@ impl Plan {
         }
     }
 
-    /// The shares of the services that are on.
+    /// The shares of the enabled services.
     pub fn shares(&self) -> impl Iterator<Item = (&'static str, Share)> {
         self.shares.iter().filter(|it| it.claim.is_on).map(|it| (it.claim.service, it.share))
     }
@@ -145,7 +148,8 @@ impl Plan {
         self.allotted(service).map_or(self.reserve, |it| it.share)
     }
 
-    /// The plan of a node with the same configuration, but with other memory and services.
+    /// Computes the plan of another node that has the same configuration, but its own memory size and enabled
+    /// services.
     pub fn for_node(&self, memory_bytes: u64, is_on: impl Fn(&str) -> bool) -> Self {
         let config = BudgetConfig { memory_bytes: Some(memory_bytes), ..self.config.clone() };
         let claim = |it: &Allocation| Claim { is_on: is_on(it.claim.service), ..it.claim };
@@ -159,7 +163,8 @@ impl Plan {
         self.config.share(service).memory_bytes.unwrap_or(floor)
     }
 
-    /// The memory that a service can have while all others are at their floors.
+    /// The most memory that a service can get, which is when all others have lent everything above their
+    /// floors.
     pub fn most(&self, service: &str) -> u64 {
         let others = self.shares().filter(|(other, _)| *other != service);
         let lent: u64 = others.map(|(other, it)| it.memory_bytes - self.floor(other)).sum();
@@ -197,12 +202,13 @@ fn overridden(config: &BudgetConfig, mut resources: Resources) -> Resources {
         resources.memory_bytes = bytes;
         resources.memory_source = MemorySource::Configuration;
     }
-    // The kernel refuses more descriptors in any case, and would refuse them to the log too.
+    // The configuration can only lower the limit. The kernel would refuse more descriptors anyway, and the
+    // log could be the one that gets none.
     let descriptors = config.descriptors.map_or(usize::MAX, |count| count as usize);
     Resources { descriptors: descriptors.min(resources.descriptors), ..resources }
 }
 
-/// Describes the configured totals that exceed what the node has found.
+/// Returns a warning for each configured total that exceeds the detected resources.
 fn excess(config: &BudgetConfig, found: Resources) -> Vec<String> {
     let totals = [
         ("memory_bytes", config.memory_bytes, Some(found.memory_bytes)),
@@ -256,7 +262,7 @@ impl Division<'_> {
         let set = |claim: &Claim| key.1(self.config.share(claim.service));
         let others = self.claims.iter().filter(|claim| claim.is_on && set(claim).is_none());
         let weights: u64 = others.map(|claim| weight(claim.weights)).sum();
-        // A service without a share could not even start.
+        // Keep some for the services without a configured share, or they could not even start.
         let least = if weights == 0 { 0 } else { available / 16 };
         let configured = self.configured(key);
         if configured > available - least {

@@ -1,4 +1,4 @@
-//! Reads what a process has: memory, descriptors and disk.
+//! Detects the resources that are available to a process: memory, file descriptors and disk space.
 
 use std::fmt;
 use std::fs::read_to_string;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// The address space that holds no data: the program, thread stacks and the unused ends of heaps.
 const ADDRESS_SPACE_UNUSABLE: u64 = 384 << 20;
 
-/// What a node and its child processes have together.
+/// The resources that a node and its child processes share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Resources {
     /// The memory.
@@ -48,8 +48,8 @@ impl fmt::Display for MemorySource {
 }
 
 impl Resources {
-    /// Reads what a process has, by default this one. It shares its host and its cgroup with
-    /// `nodes_per_host - 1` other nodes.
+    /// Detects the resources of a process, by default this one. The process shares its host and its cgroup
+    /// with `nodes_per_host - 1` other nodes.
     pub fn read(pid: Option<u32>, data_dir: &Path, nodes_per_host: u64) -> Self {
         let process = pid.map_or("/proc/self".into(), |pid| format!("/proc/{pid}"));
         let file = |name: &str| read_to_string(format!("{process}/{name}")).unwrap_or_default();

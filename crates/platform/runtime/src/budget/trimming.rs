@@ -1,13 +1,13 @@
-//! Decides when to return freed memory to the system. That briefly blocks all allocation, so it
-//! happens only after the data has shrunk by much.
+//! Decides when to return freed memory to the system. That briefly blocks all allocation, so it happens only
+//! after the data has shrunk substantially.
 
-/// The smallest decrease that is worth it.
+/// The smallest decrease that justifies returning memory.
 const DECREASE_BYTES_MIN: u64 = 8 << 20;
 
-/// Follows the bytes that the services hold.
+/// Tracks the total memory that the services use.
 #[derive(Default)]
 pub(super) struct Trimming {
-    /// The most since memory was last returned.
+    /// The peak usage since memory was last returned.
     peak: u64,
     last: u64,
     /// The samples to wait before returning memory once more.
@@ -20,7 +20,7 @@ impl Trimming {
         let is_falling = used + DECREASE_BYTES_MIN <= std::mem::replace(&mut self.last, used);
         self.peak = self.peak.max(used);
         if !is_falling && self.peak - used >= DECREASE_BYTES_MIN.max(self.peak / 4) {
-            // A snapshot or the log's tail may hold the deleted data a little longer.
+            // A snapshot or the log's tail may still reference the deleted data, so schedule a second trim.
             self.peak = used;
             self.again_in = 15;
             return true;

@@ -1,7 +1,7 @@
-//! What a node knows about every service, even about one that is not running.
+//! The static description of every service, which a node needs even if that service is not running.
 //!
-//! A member can publish one string for each service in the member list, usually its address for
-//! clients. These strings are replicated to all nodes.
+//! A member can publish one string for each service in the member list, usually its address for clients.
+//! These strings are replicated to all nodes.
 
 pub mod edits;
 pub mod query;
@@ -32,7 +32,7 @@ pub struct Descriptor {
     pub status: fn() -> Box<dyn ServiceStatus>,
     /// How much of the node's memory, descriptors and disk the service gets.
     pub weights: Weights,
-    /// How its limit on data follows from its memory, if it borrows memory for data.
+    /// The formula for its data limit, if the service can borrow memory for its data.
     pub sizing: Option<Sizing>,
     /// Whether the service can run on a node without Raft state.
     pub runs_on_workers: bool,
@@ -103,11 +103,11 @@ pub type Restore = fn(&mut dyn io::Read, RestoreOptions) -> io::Result<Box<dyn F
 pub struct RestoreOptions {
     /// The backup's id.
     pub backup: u64,
-    /// How fencing tokens move ahead.
+    /// How far the service must advance its fencing tokens.
     pub jump: TokenJump,
 }
 
-/// How a service moves its fencing tokens beyond those of the writes that it may have lost.
+/// The parameters for advancing a service's fencing tokens past those of any writes that were lost.
 #[derive(Clone, Copy)]
 pub struct TokenJump {
     /// The time of the restore or recovery, for [`quorate_contracts::token_after_loss`].

@@ -1,4 +1,4 @@
-//! Questions to a group on this node. For the dashboard, a service returns only world-readable data,
+//! Typed queries to a group on this node. For the dashboard, a service returns only world-readable data,
 //! because its users have not authenticated with the service itself.
 
 use std::any::Any;
@@ -12,21 +12,21 @@ use tokio::sync::oneshot;
 /// The maximum number of clients that a service lists. The total is reported separately.
 pub const LISTED_MAX: usize = 500;
 
-/// A question to a group. Each service defines its own, and ignores those that it does not know.
+/// A query to a group. Each service defines its own query types, and ignores those that it does not know.
 pub trait Query: Send + 'static {
-    /// What the group answers.
+    /// The type of the group's response.
     type Answer: Send + 'static;
 }
 
-/// A query, and the way back to its caller.
+/// A query, and the channel for its response.
 type Asked<Q> = (Q, oneshot::Sender<<Q as Query>::Answer>);
 
-/// A query on its way through the runtime, which knows no service's types. If it is dropped without
-/// an answer, the caller gets "not found".
+/// A type-erased query, because the runtime knows no service's types. If it is dropped without an answer, the
+/// caller gets "not found".
 pub struct PendingQuery(Box<dyn Any + Send>);
 
 impl PendingQuery {
-    /// Also returns the channel on which the answer will arrive.
+    /// Wraps a query. Also returns the channel on which the answer will arrive.
     pub(crate) fn new<Q: Query>(query: Q) -> (Self, oneshot::Receiver<Q::Answer>) {
         let (caller, answer) = oneshot::channel();
         let asked: Asked<Q> = (query, caller);
@@ -70,7 +70,7 @@ impl Query for ListClients {
 pub struct Clients {
     /// The rows that the dashboard shows.
     pub clients: Vec<Value>,
-    /// This includes those that are not listed.
+    /// The total number of clients, including those that are not listed.
     pub clients_total: usize,
 }
 
@@ -95,7 +95,7 @@ impl Query for ListSessions {
 pub struct Sessions {
     /// The rows that the dashboard shows.
     pub sessions: Vec<Value>,
-    /// This includes those that are not listed.
+    /// The total number of sessions, including those that are not listed.
     pub sessions_total: usize,
 }
 

@@ -1,17 +1,18 @@
-//! What `quorate init` and `quorate join` tell a service, so that it can configure itself.
+//! The information that `quorate init` and `quorate join` give a service, so that it can write its
+//! configuration.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
 
-/// A new node. `Descriptor::set_up` turns its service on, behind TLS and authentication.
+/// Describes a new node. From this, `Descriptor::set_up` enables its service, with TLS and authentication.
 pub struct SetUp {
     /// The node's directory, and other paths that hold secrets.
     pub secrets: Vec<PathBuf>,
     /// The wildcard address to listen on.
     pub listen: IpAddr,
-    /// What to add to each usual port.
+    /// The offset to add to each default port.
     pub port_offset: u16,
     /// The number of copies that a write needs, unless it follows the number of voters.
     pub min_replicas: Option<u8>,
@@ -22,7 +23,7 @@ pub struct SetUp {
 }
 
 impl SetUp {
-    /// The address to listen on for a usual port.
+    /// Returns the listen address for a default port, with the offset applied.
     pub fn port(&self, usual: u16) -> SocketAddr {
         SocketAddr::new(self.listen, usual + self.port_offset)
     }

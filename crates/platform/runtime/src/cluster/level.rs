@@ -1,5 +1,5 @@
-//! The newest kind of messages and log entries that every member understands. During a rolling
-//! upgrade, a node behaves as the oldest build in the cluster.
+//! The cluster's feature level: the newest version of the message and log formats that every member
+//! understands. During a rolling upgrade, each node behaves like the oldest build in the cluster.
 
 use quorate_contracts::Feature;
 use tokio::sync::watch;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 pub struct ClusterLevel(watch::Receiver<u32>);
 
 impl ClusterLevel {
-    /// Follows the values of a channel, which must never fall.
+    /// Wraps a watch channel, whose value must never decrease.
     pub fn new(level: watch::Receiver<u32>) -> Self {
         Self(level)
     }

@@ -1,4 +1,4 @@
-//! What all nodes agree on, as one node sees it.
+//! One node's view of the replicated cluster state.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -8,7 +8,7 @@
 //! | `records` | the handle to replicated users and settings |
 //! | `users` | logins, and the audit log |
 //! | `access` | the record of requests and logins, and the load by user |
-//! | `users_lease` | whether this node's users are recent enough to judge a request by |
+//! | `users_lease` | whether this node's users are recent enough to authorize requests |
 
 pub mod access;
 pub mod level;

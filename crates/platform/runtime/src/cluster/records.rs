@@ -23,7 +23,7 @@ pub struct ClusterRecords {
 }
 
 impl ClusterRecords {
-    /// Returns a handle that follows `current`, and the requests that it will make.
+    /// Returns a handle that reads from `current`, and the receiver for the handle's requests.
     pub fn new(current: watch::Receiver<Arc<Records>>) -> (Self, Requests) {
         let (requests, received) = mpsc::channel(QUEUE_MAX);
         (Self { current, requests }, received)
@@ -34,17 +34,18 @@ impl ClusterRecords {
         Self::new(watch::channel(Arc::new(records)).1).0
     }
 
-    /// The newest known records. They never go back, also not across a restart.
+    /// The newest known records. Their version never decreases, even across a restart.
     pub fn current(&self) -> Arc<Records> {
         self.current.borrow().clone()
     }
 
-    /// Reports changes.
+    /// Subscribes to changes of the records.
     pub fn watch(&self) -> watch::Receiver<Arc<Records>> {
         self.current.clone()
     }
 
-    /// Applies all edits or none. Afterwards, [`Self::current`] has them, or the conflicting change.
+    /// Applies the edits atomically. When this returns, [`Self::current`] includes either the edits or the
+    /// change that conflicted with them.
     pub async fn commit(&self, edits: Vec<RecordEdit>) -> Result<(), RecordError> {
         Records::check(&edits)?;
         self.ask(Request::Commit(edits)).await.map(drop)

@@ -1,13 +1,14 @@
-//! Keeps a node from judging requests by users that have been revoked meanwhile.
+//! Prevents a node from authorizing requests with a stale copy of the users, from before a revocation.
 //!
-//! A node trusts its copy of the users for two seconds after enough voters have confirmed it, and a
-//! revocation is answered once every node has it, or after [`ACCESS_MAX`]. So a request that begins after
-//! the answer is either judged by the new users, or waits for them. Requests renew the lease before
-//! it ends, and an idle node lets it lapse. A chain's replica has its own process and its own lease,
-//! which the node renews only while it has this one.
+//! A node trusts its copy of the users for two seconds after enough voters have confirmed it. A revocation is
+//! acknowledged once every node has it, or after [`ACCESS_MAX`]. A request that begins after that
+//! acknowledgement is therefore either authorized against the new users, or waits for them. Requests renew
+//! the lease before it expires, and an idle node lets it lapse. A chain's replica has its own process and its
+//! own lease, which the node renews only while it holds this one.
 //!
-//! A node that reaches too few voters has no data from after a revocation either. It serves
-//! [local](Reach::Local) requests until its users are `stale_users_max_ms` old.
+//! A node that reaches too few voters may have missed a revocation, but it has also missed the data written
+//! since then. It therefore serves [local](Reach::Local) requests until its copy of the users is
+//! `stale_users_max_ms` old.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -27,13 +28,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// What a request needs from the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reach {
-    /// This node answers it at once from its own state.
+    /// This node answers the request at once from its own state.
     Local,
-    /// It would wait for a majority, and so could outlast the users that it was judged by.
+    /// The request waits for a majority. Its user could be revoked during that wait.
     Majority,
 }
 
-/// Why a request cannot be judged. It has not been executed.
+/// The node could not confirm that its users are current, so the request has not been executed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("this node cannot confirm its users with a majority of the voters; try another node")]
 pub struct Unconfirmed;
@@ -53,7 +54,8 @@ pub struct UsersLease {
 }
 
 impl UsersLease {
-    /// A lease that has yet to be confirmed. The age of stored users counts from now.
+    /// Creates a lease that has not been confirmed yet. The age of the users loaded from disk counts from
+    /// this call.
     pub(super) fn new(stale_max: Duration) -> Self {
         Self {
             ends_ns: AtomicU64::new(0),
@@ -65,7 +67,8 @@ impl UsersLease {
         }
     }
 
-    /// Whether requests can be judged at once. In the lease's second half, this asks for a renewal.
+    /// Whether requests can be authorized without waiting. In the second half of the lease, this also
+    /// requests a renewal.
     pub fn is_valid(&self) -> bool {
         let now = boot_clock();
         if now.as_nanos() >= self.renew_ns.load(Relaxed) {
@@ -75,12 +78,12 @@ impl UsersLease {
         now.as_nanos() < self.ends_ns.load(Relaxed)
     }
 
-    /// Waits, for at most `limit`, until a request can be judged by this node's users.
+    /// Waits, for at most `limit`, until this node's users are recent enough to authorize a request.
     pub async fn confirm(&self, reach: Reach, limit: Duration) -> Result<(), Unconfirmed> {
         if self.is_valid() {
             return Ok(());
         }
-        // The box keeps the wait out of the state of every request.
+        // Box the slow path, so that it does not enlarge the future of every request.
         Box::pin(timeout(limit, self.wait(reach))).await.map_err(|_| Unconfirmed)
     }
 
@@ -94,7 +97,8 @@ impl UsersLease {
         }
     }
 
-    /// An earlier check counts only if it has renewed the lease, because a link may have returned since.
+    /// Requests a check of the users, and waits for its result. A check that began before this call counts
+    /// only if it renewed the lease. A failed one does not, because connectivity may have returned since.
     async fn check(&self) -> Verdict {
         let asked = boot_clock();
         let mut checks = self.checked.subscribe();
@@ -110,12 +114,12 @@ impl UsersLease {
         boot_clock().since(confirmed) >= self.stale_max
     }
 
-    /// Completes when a request wants the users checked.
+    /// Completes when a request needs the users to be confirmed.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
-    /// Takes the result of a check that began at `began`, by the boot clock.
+    /// Records the result of a check that began at `began` on the boot clock.
     pub fn record(&self, began: Time, verdict: Verdict) {
         if verdict == Verdict::Current {
             self.ends_ns.store((began + LEASE).as_nanos(), Relaxed);

@@ -30,7 +30,7 @@ pub const GROUP: GroupId = GroupId(3);
 
 type Listener = Box<dyn Fn(&ViewUpdate)>;
 
-/// The replicas' access to the group.
+/// The handle through which replicas use the views group.
 #[derive(Clone)]
 pub struct ViewService {
     node: NodeId,
@@ -47,7 +47,8 @@ pub struct ViewService {
 struct LatestViews {
     as_of: LogIndex,
     views: BTreeMap<String, View>,
-    /// Whether this node's replica of the group had caught up and knew a leader, a second ago.
+    /// Whether this node's replica of the group had caught up and knew a leader at the last check, up to a
+    /// second ago.
     is_current: bool,
 }
 
@@ -60,7 +61,7 @@ impl LatestViews {
     }
 }
 
-/// The group's client adapter on a member, and what stands for the group on a worker.
+/// On a member, this is the group's client adapter. On a worker, it is a proxy for the group.
 struct Adapter {
     views: ViewService,
     link: Link,
@@ -131,7 +132,8 @@ impl ViewService {
         self.latest.borrow().is_current
     }
 
-    /// A replica judges its clients by this node's users, so it gets no lease while those are in doubt.
+    /// Queues a request for the group. A replica authorizes its clients with this node's users, so its lease
+    /// requests are dropped while those users may be stale.
     fn push(&self, request: ViewServerRequest) {
         let is_ask = matches!(request, ViewServerRequest::Ask(_));
         if is_ask && self.users.is_enforced() && !self.users.lease().is_valid() {
@@ -154,12 +156,13 @@ impl ViewService {
         self.replicas.borrow_mut().push(Box::new(listener));
     }
 
-    /// The part of an update that the replica of the view `name` must get.
+    /// Extracts the part of an update that concerns the replica of the view `name`.
     pub fn part_for(&self, name: &str, update: &ViewUpdate) -> Option<ViewUpdate> {
         self.lease.borrow().part_for(name, update)
     }
 
-    /// Asks the leader to remove the view of a deleted chain, for good if the cluster's level allows.
+    /// Asks the leader to remove the view of a deleted chain. If the cluster's level allows it, the view is
+    /// also barred from being created again.
     pub fn remove(&self, name: &str, level: u32) {
         self.push(match Feature::SixthRelease.is_on(level) {
             true => ViewServerRequest::Retire(name.into()),
@@ -167,12 +170,12 @@ impl ViewService {
         });
     }
 
-    /// Forgets the ended replica of a deleted chain.
+    /// Forgets the replica of a deleted chain, after its process has exited.
     pub fn forget(&self, name: &str) {
         self.lease.borrow_mut().forget(name);
     }
 
-    /// Takes a request from the replica of the view `name`.
+    /// Forwards a request from the replica of the view `name` to the group.
     pub fn forward(&self, name: &str, request: ViewServerRequest) {
         self.push(self.lease.borrow_mut().forward(boot_clock(), name, request));
     }
@@ -213,7 +216,8 @@ impl ClientAdapter<ViewServer> for Adapter {
         self.views.latest.borrow_mut().is_current = false;
     }
 
-    /// Replicas repeat their requests, and stop serving when their leases expire.
+    /// Drops requests during an outage. That is safe, because replicas retry, and stop serving when their
+    /// leases expire.
     fn turn_away(&mut self, _: ViewServerInput, _: Outage) -> Option<ViewServerInput> {
         None
     }
@@ -223,7 +227,7 @@ impl ClientAdapter<ViewServer> for Adapter {
         let status = replica.status();
         latest.take(replica.machine().as_of(), replica.machine().all());
         latest.is_current = status.serving && status.leader.is_some();
-        // A group without views stays untouched, so that it can hibernate.
+        // Propose nothing to a group without views, so that it can hibernate.
         let views = replica.machine();
         let has_long_leases = !views.all().is_empty() && !views.has_short_leases();
         (has_long_leases && self.views.level.has(Feature::SixthRelease))

@@ -1,4 +1,4 @@
-//! The table `[budget]`, which overrides what a node has and how it is divided.
+//! The table `[budget]`, which overrides the node's detected resources and their division among services.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl BudgetConfig {
         *self == Self::default()
     }
 
-    /// What is configured for a service.
+    /// The share that is configured for a service.
     pub fn share(&self, service: &str) -> ShareConfig {
         self.shares.get(service).copied().unwrap_or_default()
     }

@@ -68,7 +68,8 @@ impl CredentialFile {
         Some(format!("{what} in the file {}", self.path.display()))
     }
 
-    /// The users in the file. While it is invalid, those that were loaded before stay valid.
+    /// The users in the file. If the file becomes invalid, the users from its last valid version stay in
+    /// effect.
     pub fn current(&self) -> Arc<Users> {
         let mut loaded = lock(&self.loaded);
         let now = stamp(&self.path);
@@ -79,7 +80,7 @@ impl CredentialFile {
                     tracing::info!(file = %self.path.display(), "read the changed credentials");
                     loaded.1 = Arc::new(users);
                 }
-                // The next request tries again.
+                // The shortage is temporary, so let the next request try again.
                 Err(ConfigError::Unreadable { error, .. }) if is_shortage(&error) => {
                     loaded.0 = None
                 }

@@ -428,8 +428,8 @@ impl NodeConfig {
         self.own_address().is_some_and(|own| own.worker)
     }
 
-    /// Lets the role that the data directory has stored override `worker`. Call this after
-    /// [`Self::check`], which judges the settings as they were written.
+    /// Overrides `worker` with the role that is stored in the data directory. Call this after
+    /// [`Self::check`], which must validate the settings as they were written.
     pub fn take_stored_role(&mut self) {
         let stored = DataDir::is_worker_at(&self.data_dir);
         for own in self.members.iter_mut().filter(|member| member.id == self.node) {

@@ -1,6 +1,6 @@
-//! The declaration of a setting: its unit, its range, and when a change applies. The checks of a
-//! file, `quorate config` and the manual's reference all follow from it. The reference also shows the
-//! doc comment of each key's field, so write that for operators.
+//! The declaration of a setting: its unit, its range, and when a change applies. The validation of
+//! configuration files, `quorate config` and the manual's reference are all derived from it. The reference
+//! also shows the doc comment of each key's field, so write that for operators.
 
 use serde_json::Value;
 
@@ -12,9 +12,9 @@ use super::units::Unit;
 pub enum Applies {
     /// Only a node's file sets it.
     FromFile,
-    /// The cluster can set it, and a node takes it up when it starts.
+    /// It can be set for the whole cluster, and takes effect when a node restarts.
     AtRestart,
-    /// The cluster can set it, and running nodes take it up.
+    /// It can be set for the whole cluster, and takes effect on running nodes.
     AtOnce,
 }
 
@@ -23,11 +23,11 @@ pub enum Applies {
 pub struct Setting {
     /// The key within its table.
     pub name: &'static str,
-    /// What a number means, or `None` if the value is a switch or a word.
+    /// The unit of the value, or `None` if the value is a boolean or a keyword.
     pub unit: Option<Unit>,
-    /// The lowest number. For sizes and durations, it catches a mistaken unit.
+    /// The minimum value. For sizes and durations, it catches a mistaken unit.
     pub least: u64,
-    /// The highest number.
+    /// The maximum value.
     pub most: u64,
     /// Whether 0 is allowed as a special value.
     pub may_be_zero: bool,
@@ -36,7 +36,7 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// A switch, or one of several words.
+    /// A boolean, or one of several keywords.
     pub const fn choice() -> Self {
         let applies = Applies::FromFile;
         Self { name: "", unit: None, least: 0, most: u64::MAX, may_be_zero: false, applies }
@@ -76,7 +76,7 @@ impl Setting {
         Self { name, ..self }
     }
 
-    /// Sets the highest number.
+    /// Sets the maximum value.
     pub const fn at_most(self, most: u64) -> Self {
         Self { most, ..self }
     }
@@ -91,7 +91,7 @@ impl Setting {
         Self { applies: Applies::AtRestart, ..self }
     }
 
-    /// See [`Applies::AtOnce`]. The service must take the key up in `Running::reconfigure`.
+    /// See [`Applies::AtOnce`]. The service must apply the new value in `Running::reconfigure`.
     pub const fn at_once(self) -> Self {
         Self { applies: Applies::AtOnce, ..self }
     }

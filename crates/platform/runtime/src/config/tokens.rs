@@ -113,7 +113,8 @@ impl Tokens {
         self.0.clone()
     }
 
-    /// Looks up a token's owner, who is no user of the cluster.
+    /// Looks up a token's owner. Such an owner exists only in the token file, and is not one of the cluster's
+    /// users.
     pub fn owner(&self, token: &str) -> Option<Caller> {
         let login = self.0.current().by_token(token)?;
         Some(Caller { user: None, ..Caller::of(&login.user) })

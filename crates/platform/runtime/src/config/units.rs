@@ -22,7 +22,7 @@ const TIMES: Scale = [
     ("ms", 1),
 ];
 
-/// What a plain number means.
+/// The unit of a number that has no suffix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unit {
     /// A size.
@@ -70,7 +70,7 @@ impl Unit {
         u64::try_from(product / divisor).map_err(|_| too_large())
     }
 
-    /// What a suffix multiplies a number by, as a fraction.
+    /// Returns a suffix's multiplier as a numerator and a denominator.
     fn factor(self, suffix: &str) -> Result<(u64, u64), &'static str> {
         let lower = suffix.to_ascii_lowercase();
         let rate = lower.strip_suffix("/s").and_then(size_factor);

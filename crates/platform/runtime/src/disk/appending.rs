@@ -24,12 +24,12 @@ const ZEROING_BYTES_MAX: usize = 32 << 10;
 /// The end of one segment. Nothing else may change the file while this exists.
 pub(super) struct Appender {
     pub(super) name: String,
-    /// Direct writes end at or before this offset, so that the file keeps its size. It is 0 if the
-    /// file system does not take them.
+    /// Direct writes end at or before this offset, so that the file keeps its size. It is 0 if the file
+    /// system does not support them.
     direct_end: u64,
     zeroed_end: u64,
-    /// The offset and content of the last two blocks with data. The next batch begins in the first
-    /// of them if the second holds the log's mark.
+    /// The offset and content of the last two blocks that hold data. Two are needed because the next batch
+    /// overwrites the log's trailing mark, and so may begin in the earlier block.
     last_blocks: Vec<(u64, Vec<u8>)>,
 }
 
@@ -40,7 +40,7 @@ impl Appender {
         Ok(Self { name: name.into(), direct_end, zeroed_end: 0, last_blocks: Vec::new() })
     }
 
-    /// Writes `data` at `offset`. What follows it in the file may turn into zeros.
+    /// Writes `data` at `offset`. The bytes after it in the file may be overwritten with zeros.
     pub(super) fn append(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
         if data.len() <= DIRECT_BYTES_MAX && offset + data.len() as u64 <= self.direct_end {
             match without_cache(file, || self.write_blocks(file, offset, data)) {
@@ -101,8 +101,8 @@ mod tests {
 
     use super::*;
 
-    /// An append may replace the one before it, as a batch replaces a mark. Reads use the page
-    /// cache, and must see every append.
+    /// An append may overwrite the previous one, as a batch overwrites the log's trailing mark. Reads go
+    /// through the page cache, and must still see every append.
     #[test]
     fn appended_data_and_the_size_of_the_file_are_kept() {
         const FILE_BYTES: usize = 5_000_000;

@@ -54,8 +54,8 @@ pub struct DataDir {
 /// Each recovery creates a subdirectory whose name starts with this prefix.
 const GENERATION_PREFIX: &str = "recovered-";
 const SKIPS: &str = "skips.json";
-/// While a node's directory has this file, the data directory in it holds a backup, and waits for
-/// `quorate init` to add the backup's users.
+/// The name of a marker file in a node's directory. While it exists, the data directory there holds a
+/// restored backup, and `quorate init` has yet to add the backup's users.
 pub const RESTORED_USERS: &str = "restored-users";
 
 /// A new incarnation of a data directory that is still being written.
@@ -252,7 +252,8 @@ impl DataDir {
             let wanted = node.to_string();
             return Err(DataDirError::Foreign { path: path.to_path_buf(), found, wanted });
         }
-        // Offline commands also open directories on which this build cannot run a node.
+        // Ignore an unsupported level here, because offline commands also open directories on which this
+        // build cannot run a node.
         let is_migrated = StoredLevel::read(path).is_ok_and(|it| it.is_migrated);
         Ok(Self { path: path.to_path_buf(), home, identity, member_state, is_migrated, lock })
     }
@@ -279,7 +280,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Stores the node's other role for its next start, after the roster that gives it that role.
+    /// Switches the node between worker and member, with effect from its next start. The roster that assigns
+    /// the new role is stored first.
     pub fn switch(&self, is_worker: bool, roster: &Roster) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         self.remember_roster(roster).map_err(io)?;
@@ -351,7 +353,7 @@ impl DataDir {
 
     fn lock(path: &Path) -> Result<File, DataDirError> {
         let mut tries = 0;
-        // A node's child process holds the lock too, and can take longer to end than the node.
+        // The node's child processes also hold the lock, and may exit later than the node itself.
         let is_gone = |pid: &str| !Path::new("/proc").join(pid).exists();
         loop {
             tries += 1;

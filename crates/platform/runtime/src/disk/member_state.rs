@@ -1,4 +1,4 @@
-//! The part of `identity.json` that changes: the node's role, and how the Raft groups know it.
+//! The mutable part of `identity.json`: the node's role, and its identity in the Raft groups.
 
 use std::io;
 
@@ -23,8 +23,9 @@ pub struct MemberState {
 }
 
 impl MemberState {
-    /// A worker that may have been a member. It gets an incarnation that no group knows, so a vote
-    /// after a later promotion cannot count as one of the discarded log.
+    /// The state of a worker that may previously have been a member. It gets a fresh Raft incarnation. If it
+    /// is promoted later, the groups therefore cannot mistake its votes for those of the member whose log was
+    /// discarded.
     pub fn worker() -> io::Result<Self> {
         Ok(Self { joined: true, worker: Some(true), raft_incarnation: Some(random_u64()? | 1) })
     }

@@ -52,18 +52,18 @@ pub struct RealDisk {
     urgency: Arc<Urgency>,
 }
 
-/// Which appends to the log a client waits for. The disk's gate protects those.
+/// Marks the log appends that a client is waiting for. The disk's gate throttles bulk I/O if it delays them.
 #[derive(Debug, Default)]
 struct Urgency {
     next: AtomicBool,
     all: AtomicBool,
 }
 
-/// A larger append is slow by itself, so it says nothing about its neighbours.
+/// A larger append is slow because of its size, so its latency does not show whether bulk I/O interferes.
 const URGENT_BYTES_MAX: usize = 64 << 10;
 /// The physical sector of current disks: the unit in which they lose data.
 pub const SECTOR_BYTES: u64 = 4 << 10;
-/// How long a thread waits before it repeats an operation after a shortage.
+/// How long a thread waits before it retries an operation that failed for lack of descriptors or memory.
 const SHORTAGE_DELAY: Duration = Duration::from_millis(10);
 const READ_ATTEMPTS: usize = 3;
 /// The number of open files at which a thread closes those that it can open again.
@@ -93,7 +93,7 @@ impl Drop for Lane {
 pub struct DiskGauge {
     directory: PathBuf,
     syncs: Arc<Mutex<Histogram>>,
-    /// When the running append to the log began.
+    /// When the log append that is in progress began.
     busy_since: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -107,7 +107,8 @@ pub struct Files {
 }
 
 impl DiskGauge {
-    /// An append to the log hangs after this time. A loaded disk takes up to a few seconds.
+    /// A log append that takes longer than this counts as hung. Even a heavily loaded disk needs only a few
+    /// seconds.
     pub const HANGS_AFTER: Duration = Duration::from_secs(5);
 
     /// The histogram of data sync latencies.
@@ -115,7 +116,8 @@ impl DiskGauge {
         *lock(&self.syncs)
     }
 
-    /// For how long the running append to the log has taken. One that hangs is in no histogram.
+    /// How long the current log append has been running. A hung append never completes, so no histogram shows
+    /// it.
     pub fn busy_for(&self) -> Duration {
         lock(&self.busy_since).map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -171,12 +173,12 @@ impl RealDisk {
         Ok(Self { directory: directory.to_path_buf(), log, background, gauge, urgency })
     }
 
-    /// Says that a client waits for the next append to the log.
+    /// Marks the next log append as urgent, because a client is waiting for it.
     pub(crate) fn make_next_urgent(&self) {
         self.urgency.next.store(true, Ordering::Relaxed);
     }
 
-    /// Says that clients wait for all appends.
+    /// Marks all log appends as urgent.
     pub fn make_all_urgent(&self) {
         self.urgency.all.store(true, Ordering::Relaxed);
     }
@@ -244,7 +246,7 @@ fn read(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A read of the log that fails stops the node. Unlike a sync, it can safely be tried again.
+/// Retries a read of the log. A failed read would stop the node, and unlike a sync, a read is safe to retry.
 fn repeat_read(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     for _ in 1..READ_ATTEMPTS {
         let Err(error) = read() else { return Ok(()) };
@@ -290,7 +292,7 @@ impl Worker {
         }
     }
 
-    /// Repeats an operation for as long as descriptors or memory are short.
+    /// Retries an operation for as long as it fails for lack of descriptors or memory.
     fn execute_with_retries(&mut self, operation: &Operation) -> io::Result<Bytes> {
         let mut is_first = true;
         loop {
@@ -311,7 +313,7 @@ impl Worker {
         self.open.retain(|name, _| name.ends_with(".unfinished"));
     }
 
-    /// Runs an operation. It can be repeated after a shortage.
+    /// Runs an operation. The call is safe to retry if it fails for lack of descriptors or memory.
     fn execute(&mut self, operation: &Operation) -> io::Result<Bytes> {
         match *operation {
             Operation::Create { ref name, bytes } => {
@@ -334,7 +336,8 @@ impl Worker {
             Operation::Rename { ref from, ref to } => {
                 self.open.remove(from);
                 self.open.remove(to);
-                // Open the directory first, because the rename cannot be repeated.
+                // Open the directory first, because the rename is not idempotent: nothing after it may need a
+                // retry.
                 let directory = File::open(&self.directory)?;
                 fs::rename(self.directory.join(from), self.directory.join(to))?;
                 directory.sync_all().map_err(never_repeated)?;
@@ -396,7 +399,7 @@ impl Worker {
         let path = self.directory.join(name);
         let reserved = reserve(&path, bytes);
         match &reserved {
-            // The file may have space that could not be allocated again.
+            // Keep the file for the retry, because it may hold space that could not be allocated again.
             Err(error) if is_shortage(error) => {}
             Err(_) => fs::remove_file(&path).or_else(ignore_missing)?,
             Ok(()) if bytes > 0 => {
@@ -412,7 +415,7 @@ impl Worker {
             if self.open.len() >= OPEN_FILES_MAX {
                 self.close_files();
             }
-            // The name may belong to another file than before.
+            // The name may refer to a different file by now, so discard the appender's cached blocks.
             self.appender.take_if(|it| it.name == name);
             let path = self.directory.join(name);
             let file = OpenOptions::new().read(true).write(true).open(path)?;
@@ -422,8 +425,8 @@ impl Worker {
     }
 }
 
-/// Keeps the error of a sync from counting as a shortage. The kernel may have dropped the data, so
-/// a second sync could succeed without writing it.
+/// Wraps the error of a sync, so that it is never retried as a shortage. The kernel may have dropped the
+/// dirty pages, so a second sync could succeed without writing them.
 fn never_repeated(error: io::Error) -> io::Error {
     if is_shortage(&error) { io::Error::other(error) } else { error }
 }

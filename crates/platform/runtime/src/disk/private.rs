@@ -1,4 +1,4 @@
-//! Closes a directory to other Unix users.
+//! Makes a directory inaccessible to other Unix users.
 
 use std::fs::{self, Permissions};
 use std::io;

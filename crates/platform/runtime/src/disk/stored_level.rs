@@ -1,6 +1,7 @@
 //! The file `level` of a data directory: one line with the number, such as `15`, or `14 migrated`.
 //!
-//! The number and the mark share a file, so that `quorate migrate` takes effect in one atomic write.
+//! The number and the `migrated` flag share a file, so that `quorate migrate` takes effect in one atomic
+//! write.
 
 use std::io;
 use std::path::Path;
@@ -15,9 +16,10 @@ const MIGRATED: &str = " migrated";
 /// The formats that a data directory may hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredLevel {
-    /// The level that the cluster has at least.
+    /// A lower bound on the cluster's level.
     pub level: u32,
-    /// Whether `quorate migrate` has raised it. The cluster has then not checked its members' builds.
+    /// Whether `quorate migrate` has raised the level. If so, the cluster has not checked that all members
+    /// support it.
     pub is_migrated: bool,
 }
 
@@ -28,7 +30,7 @@ impl StoredLevel {
     pub const NEWEST: Self = Self { level: BUILD_LEVEL, is_migrated: false };
     const MIGRATED: Self = Self { level: LOWEST_LEVEL, is_migrated: true };
 
-    /// Reads a data directory's level, and fails unless this build runs at it. It takes no lock.
+    /// Reads a data directory's level without locking it. Fails if this build cannot run at that level.
     pub fn read(data_dir: &Path) -> Result<Self, DataDirError> {
         DataDir::check_is_data_dir(data_dir)?;
         let path = absolute(data_dir);
@@ -62,7 +64,7 @@ impl StoredLevel {
 }
 
 impl DataDir {
-    /// Raises the directory to the lowest level at which this build runs. Returns the level before, or
+    /// Raises the directory to the lowest level at which this build runs. Returns the previous level, or
     /// `None` if there was nothing to do.
     ///
     /// Nothing else is converted: each entry and snapshot names its own format.

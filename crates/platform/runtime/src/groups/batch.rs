@@ -1,7 +1,7 @@
-//! What a group's thread sends to the control thread: one batch for each round.
+//! The outputs that a group's thread sends to the control thread, in one batch per round.
 //!
-//! The control thread never waits, so it takes batches as fast as they come. Raft bounds what is in
-//! them: uncommitted entries, the windows of followers, and one piece of a snapshot.
+//! The queue needs no backpressure. The control thread never blocks, and Raft's own limits bound the batches:
+//! the limit on uncommitted entries, each follower's send window, and one snapshot chunk at a time.
 
 use std::ops::Range;
 
@@ -23,15 +23,16 @@ enum Action {
     Send { to: NodeId, may_overtake: bool, at: Range<usize> },
 }
 
-/// What a group's thread says about the group.
+/// The state that a group's thread reports to its proxy on the control thread.
 #[derive(Default)]
 pub struct Feedback {
-    /// It is left out while it is unchanged.
+    /// The group's summary, or `None` if it is unchanged.
     pub(super) summary: Option<Summary>,
     /// The group's part of the node's status, if that was asked for.
     pub(super) report: Option<Box<NodeStatus>>,
     pub(super) malformed: Option<(NodeId, Malformed)>,
-    /// The messages that must wait for a write. They are votes and acknowledgements, which may overtake entries.
+    /// The messages that may be sent only once a write is durable. They are votes and acknowledgements, which
+    /// may be reordered ahead of entries.
     pub(super) held: Vec<(WriteMark, NodeId, Bytes)>,
 }
 
@@ -44,7 +45,7 @@ pub struct Batch {
     messages: Vec<u8>,
     pub(super) feedback: Feedback,
     pub(super) replies: usize,
-    /// Whether there is more for the members than the commit index.
+    /// Whether the batch has a log write, or any message other than a heartbeat.
     has_work: bool,
 }
 
@@ -62,7 +63,8 @@ impl Batch {
             && malformed.is_none()
     }
 
-    /// Whether the batch should leave before the round's replies, so that the disks work meanwhile.
+    /// Whether to send the batch before flushing the round's replies to clients, so that disk I/O overlaps
+    /// with that flush.
     pub(super) fn is_urgent(&self) -> bool {
         self.has_work || self.replies > 1
     }
@@ -87,7 +89,8 @@ impl Batch {
 }
 
 impl Environment for Batch {
-    /// The control thread learns first that a write is durable, so it can acknowledge it sooner.
+    /// The control thread is the first to learn that a write is durable. It therefore holds the messages that
+    /// wait for the write, which lets it send them sooner.
     const HOLDS_MESSAGES: bool = true;
 
     fn persist(&mut self, _: GroupId, mark: WriteMark, record: Record) {

@@ -55,7 +55,7 @@ pub struct GroupBuilder<'c> {
 }
 
 impl<'c> GroupBuilder<'c> {
-    /// Begins without groups. Each group takes its part of `recovered` when it is hosted.
+    /// Creates a builder with no groups. Each group takes its state out of `recovered` when it is started.
     pub fn new(
         config: &'c NodeConfig,
         buffers: Buffers,
@@ -117,8 +117,8 @@ impl<'c> GroupBuilder<'c> {
         self.group_wakers.entry(id).or_default().clone()
     }
 
-    /// Lets the next group of [`Self::host_service`] add to the status on the control thread, for the
-    /// part of its service that runs there.
+    /// Registers a status callback for the next group that [`Self::host_service`] starts. The callback runs
+    /// on the control thread, and reports on the part of the service that runs there.
     pub fn report_locally(&mut self, report: impl Fn(&mut NodeStatus) + 'static) {
         self.local_report = Some(Box::new(report));
     }
@@ -147,7 +147,8 @@ impl<'c> GroupBuilder<'c> {
         Ok(())
     }
 
-    /// Takes what the node has for a group.
+    /// Collects a group's recovered state, Raft configuration, skips and monitor. Returns the function that
+    /// builds the group from them.
     fn prepare<S: RaftService + 'static, F: 'static>(
         &mut self,
         id: GroupId,
@@ -173,7 +174,7 @@ impl<'c> GroupBuilder<'c> {
         }))
     }
 
-    /// Adds what a worker runs in place of a group.
+    /// Adds the proxy that a worker runs in place of a group.
     pub fn add_remote(&mut self, id: GroupId, remote: impl RemoteGroup + 'static) {
         self.add(RemoteProxy { id, remote });
     }

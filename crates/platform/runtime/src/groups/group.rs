@@ -29,18 +29,18 @@ pub struct Shared {
     pub(crate) storage: Option<Storage<RealDisk>>,
     /// The connections to the other members.
     pub members: members::Members,
-    /// Says which of them are reachable.
+    /// Tracks which members are reachable.
     pub known: members::KnownMembers,
     /// Storage events that the groups have yet to receive.
     pub(crate) storage_events: Vec<StorageEvent>,
     /// The clock that all groups of the node share.
     pub(crate) uptime: Uptime,
-    /// Whether cluster time has been corrected since the groups were last told it.
+    /// Whether cluster time has been corrected since it was last announced to the groups.
     pub has_time_stepped: bool,
 }
 
 impl Shared {
-    /// A worker has no `storage`.
+    /// Creates the shared resources. On a worker, `storage` is `None`.
     pub fn new(
         storage: Option<Storage<RealDisk>>,
         members: members::Members,
@@ -89,7 +89,7 @@ impl Environment for Shared {
     fn replied(&mut self, _: GroupId, _: When) {}
 }
 
-/// What an operator or the dashboard wants of a group.
+/// A command that an operator or the dashboard sends to a group.
 pub enum AdminCommand {
     /// Answer a query about the group's state.
     Query(PendingQuery),
@@ -112,12 +112,12 @@ pub trait Administered: Hosted<Shared> {
     /// Asks a group on another thread for its current status.
     fn begin_report(&mut self) {}
 
-    /// Whether that status is on its way.
+    /// Whether the status that `begin_report` requested is still pending.
     fn is_reporting(&self) -> bool {
         false
     }
 
-    /// Takes what the group's thread says about it.
+    /// Handles the state that the group's thread has reported.
     fn handle_feedback(&mut self, _feedback: Feedback, _: &Shared) {}
 }
 
@@ -324,7 +324,8 @@ impl<S: RaftService, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
     }
 }
 
-/// Completes what a group's adapter has reported, which begins at `status.groups[own]`.
+/// Adds details of the log, the leaders and failures to the group status that an adapter has reported. The
+/// adapter's entries begin at `status.groups[own]`.
 pub(super) fn add_details<S: RaftService, F>(
     group: &Group<S, F, GroupMonitor>,
     own: usize,
@@ -332,7 +333,8 @@ pub(super) fn add_details<S: RaftService, F>(
 ) {
     let replica = group.replica();
     let monitor = group.probe();
-    // An adapter hides a group that looks unused, as a discarded state does.
+    // An adapter omits a group that looks unused. A replica whose state was discarded looks unused too, but
+    // its outage must be reported.
     if status.groups.len() == own && replica.outage().is_some() {
         status.groups.push(GroupStatus::new(monitor.service, &replica.status()));
     }

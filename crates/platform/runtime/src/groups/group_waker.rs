@@ -1,4 +1,4 @@
-//! Tells a group that requests wait for it.
+//! Wakes a group when client requests are queued for it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
@@ -50,8 +50,8 @@ impl GroupWaker {
     }
 }
 
-/// Requests for a group from other threads. It never blocks, so a producer that does not wait for
-/// answers must look at [`len`](Self::len): the group may be stalled.
+/// Requests for a group from other threads. The queue is unbounded and the group may be stalled, so a
+/// producer that does not wait for answers must limit itself by checking [`len`](Self::len).
 pub struct GroupQueue<R> {
     items: Arc<Mutex<VecDeque<R>>>,
     group_waker: GroupWaker,
@@ -75,7 +75,7 @@ impl<R> GroupQueue<R> {
         std::mem::take(&mut *lock(&self.items))
     }
 
-    /// The number of requests that wait.
+    /// The number of queued requests.
     #[expect(clippy::len_without_is_empty, reason = "only a limit asks for it")]
     pub fn len(&self) -> usize {
         lock(&self.items).len()

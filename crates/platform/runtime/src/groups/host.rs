@@ -37,7 +37,7 @@ use crate::threads::tasks::spawn_local;
 const SECOND: Duration = Duration::from_secs(1);
 /// How long the status waits for a group's thread. It then shows the group's last report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(200);
-/// The last group of the oldest build that can be a member.
+/// The highest group id that the oldest supported build knows.
 const LAST_COMMON_GROUP: GroupId = GroupId(7);
 
 /// The queues that wake the control thread.
@@ -61,18 +61,18 @@ pub struct Host {
     inputs: Inputs,
     catalog: Catalog,
     budgets: Budgets,
-    /// Where the node serves clients.
+    /// The ports on which the node serves clients.
     pub ports: BTreeMap<String, ClientPort>,
     /// Reads the load of each service's clients.
     pub usage: Box<dyn Fn() -> BTreeMap<String, ClientsStatus> + Send>,
-    /// The values that the node runs with.
+    /// The settings that are in effect on this node.
     pub settings: watch::Sender<SettingsStatus>,
     now: Time,
     second_at: Time,
     load_estimate: LoadEstimate,
-    /// The requests for the status that wait for the next reports of the groups' threads.
+    /// The status requests that wait for the next round of reports from the groups' threads.
     status_requests: Vec<oneshot::Sender<NodeStatus>>,
-    /// Those that wait for the reports in progress, and until when.
+    /// The deadline of the round of reports in progress, and the status requests that wait for it.
     reporting: Option<(Time, Vec<oneshot::Sender<NodeStatus>>)>,
     bulk_waits: Vec<BulkWaits>,
     cluster_level: u32,
@@ -206,7 +206,8 @@ impl Host {
 
     fn receive(&mut self, event: MemberEvent) {
         match event {
-            // A late entry would make a leader that has died seem alive, and delay the election.
+            // Drop messages on a group's connection once the control connection is lost. A late entry would
+            // make a dead leader seem alive, and delay the election.
             MemberEvent::Message { inbound, .. }
                 if inbound.is_of_group && !self.shared.known.hears(inbound.member()) => {}
             MemberEvent::Message { inbound, group, body } => {
@@ -249,7 +250,8 @@ impl Host {
         }
     }
 
-    /// Takes the outputs of a group on another thread. Returns the number of its replies.
+    /// Executes the outputs of a group that runs on another thread. Returns the number of replies that it
+    /// sent to clients.
     fn execute(&mut self, batch: Batch) -> usize {
         let Batch { group, replies, .. } = batch;
         let feedback = batch.execute(&mut self.shared);
@@ -269,8 +271,9 @@ impl Host {
         self.named_groups().into_iter().for_each(|id| self.step(id, event()));
     }
 
-    /// Answers the requests for the status once all threads have reported. A request that comes
-    /// meanwhile waits for the next reports, so that it sees everything that preceded it.
+    /// Answers the pending status requests once all threads have reported, or at the timeout. A request that
+    /// arrives during a round of reports waits for the next round, so that it sees everything that preceded
+    /// it.
     fn answer_status(&mut self) {
         while self.reporting.is_some() || !self.status_requests.is_empty() {
             let Some((until, _)) = self.reporting else {
@@ -368,7 +371,7 @@ impl Host {
     }
 
     fn announce_time(&mut self) {
-        // The groups advance the time from `now`, so both must be read at the same moment.
+        // The groups extrapolate Unix time from `now`, so both clocks must be read at the same moment.
         self.now = self.shared.uptime.read();
         let unix_ms = unix_ms().cast_signed();
         let uptime = self.now.since(Time::ZERO);

@@ -36,7 +36,7 @@ pub enum Incoming {
     Level(u32),
     /// Compare the groups' digests at this interval from now on.
     CompareDigests(Duration),
-    /// These are all the skips of a group. They are stored on this node.
+    /// Replace a group's list of entries to skip. This node has already stored the list.
     Skip(GroupId, Skips),
     /// Report this node's status.
     Status(oneshot::Sender<NodeStatus>),

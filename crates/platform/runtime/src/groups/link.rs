@@ -1,8 +1,8 @@
 //! A group's end of the links to workers. The connections stay on the control thread, while the
 //! group decodes and encodes the messages on its own.
 //!
-//! If the group is stalled or paused, messages are dropped. The group then sees the links as lost
-//! and connected again. The workers do not, so they must repeat what stays unanswered.
+//! If the group is stalled or paused, messages are dropped. The group then sees the links as lost and
+//! connected again. The workers see no such event, so they must retry unanswered requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,12 +16,12 @@ use crate::members::{Link, LinkEvent, Links};
 use crate::threads::sync::lock;
 use crate::threads::tasks::spawn_essential;
 
-/// The most bytes that wait for a group.
+/// The maximum number of bytes that are queued for a group.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
-/// What a waiting message takes beside its body.
+/// The memory that a queued message needs in addition to its body.
 const OVERHEAD_BYTES: usize = 128;
 
-/// A service's share of the links, for a group on any thread.
+/// One service's end of the links to workers. Its group may run on any thread.
 pub struct GroupLink {
     inbound: Arc<Mutex<Inbound>>,
     group_waker: GroupWaker,
@@ -31,7 +31,8 @@ pub struct GroupLink {
     control: mpsc::UnboundedSender<Vec<Outgoing>>,
 }
 
-/// Each peer's connection has a number, so that nothing meant for one reaches its successor.
+/// The sequence number of each peer's current connection. It keeps a message for an old connection from being
+/// sent on a newer one.
 type Connections = BTreeMap<NodeId, u64>;
 
 struct Outgoing {
@@ -118,7 +119,7 @@ async fn send_batches(
     }
 }
 
-/// What the group has yet to take.
+/// The events that are queued for the group.
 #[derive(Default)]
 struct Inbound {
     connections: Connections,

@@ -11,7 +11,7 @@
 //! | `group_waker`, `batch` | requests for a group from any thread; its outputs for the control thread |
 //! | `link` | a group's end of the links to workers |
 //! | `peers` | applies the member list to the node's connections |
-//! | `remote` | stands for a group on a worker |
+//! | `remote` | a worker's proxy for a group |
 //! | `backups`, `leader_history` | pending snapshots and recent leaders of a group |
 //! | `idle` | empty groups, for measuring the overhead of a group |
 

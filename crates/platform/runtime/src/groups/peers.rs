@@ -27,7 +27,7 @@ pub enum MembershipRequest {
     Change {
         /// The new list, or an edit of the old one.
         change: Change,
-        /// Takes the outcome, if anybody waits for it.
+        /// The channel for the outcome, or `None` if no caller waits for it.
         answer: Option<oneshot::Sender<Result<Roster, NotChanged>>>,
     },
     /// Catch up with the changes that were acknowledged so far.
@@ -45,7 +45,7 @@ pub struct Progress {
     pub convergence: Convergence,
     /// The other members that this node has heard from lately.
     pub heard: BTreeSet<NodeId>,
-    /// Those of them that it does not find at their listed addresses.
+    /// The members in `heard` that this node cannot connect to at their listed addresses.
     pub moved: BTreeSet<NodeId>,
     /// The placement table, which lists the workers too.
     pub table: Arc<Table>,
@@ -65,16 +65,17 @@ pub struct Peers {
     data_dir: Rc<DataDir>,
     /// Whether the newest member list has yet to be written to the data directory.
     is_unsaved: bool,
-    /// Whether the groups cannot apply the newest list without a voter that it removes. The older
-    /// list stays in the data directory meanwhile, so that a restarted node still connects to that voter.
+    /// Whether the groups need a voter that the newest list removes in order to apply that list. Meanwhile,
+    /// the older list stays in the data directory, so that the node still connects to that voter after a
+    /// restart.
     needs_leaver: bool,
     known: KnownMembers,
-    /// The wiped members that have been logged.
+    /// The members whose loss of their data directory has already been logged.
     wiped: Vec<NodeId>,
 }
 
 impl Peers {
-    /// `registry` takes the requests for the system group.
+    /// Creates the tracker of peers. `registry` is the queue for requests to the system group.
     pub fn new(
         own: MemberAddress,
         catalog: Catalog,

@@ -1,4 +1,4 @@
-//! Stands for a group on a worker, which has no replica of it.
+//! A worker's proxy for a Raft group. Workers have no replicas of their own.
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time};

@@ -19,9 +19,9 @@ use crate::threads::event_loop::{
 };
 use crate::traces::UnixNanos;
 
-/// The control thread wakes a group every second, so its own timer needs to reach no further.
+/// The longest timer of a group's thread. The control thread wakes each group every second anyway.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// How often a shutdown looks whether the clients have their answers.
+/// How often a shutdown checks whether all client requests have been answered.
 const SHUTDOWN_STEP: Duration = Duration::from_millis(5);
 
 pub(super) enum ThreadInput {
@@ -37,9 +37,10 @@ pub(super) enum ThreadInput {
 /// The control thread's end of a group's queue. Dropping it ends the thread.
 pub(super) struct Sender {
     thread_inputs: Mailbox<ThreadInput>,
-    /// The control thread's letters of this round. They wake the group once.
+    /// The inputs that the control thread has queued in this round. They are delivered together, with one
+    /// wake-up.
     pending: Vec<ThreadInput>,
-    /// Whether any of them is worth waking it for.
+    /// Whether any pending input is urgent enough to wake the group's thread.
     pub(super) is_due: bool,
     handled: Arc<AtomicU64>,
 }
@@ -120,7 +121,8 @@ pub(super) fn start<S: RaftService + 'static, F: Inspect<S> + 'static>(
             is_stopping: false,
         };
         _ = describe.send(driver.describe());
-        // The node's first round brings the time of day. No timer may start while it cannot send.
+        // Wait for the node's first round, which delivers the time of day. Timers must not start before then,
+        // because the group cannot send messages yet.
         driver.thread_inputs.wait_for_first().await;
         EventLoop::new(driver.group_waker.waker()).run(&mut driver).await;
     })?;
@@ -194,7 +196,7 @@ impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
 
     fn deliver(&mut self, mut delivery: Delivery, batch: &mut Batch) {
         match &mut delivery {
-            // The group advances the time from `now`, so both must be read at the same moment.
+            // The group extrapolates Unix time from `now`, so both clocks must be read at the same moment.
             Delivery::Event(Event::Second { unix_ms: reported_ms, .. }) => {
                 self.now = self.uptime.read();
                 *reported_ms = unix_ms().cast_signed();

@@ -16,11 +16,13 @@ use crate::status::NodeStatus;
 use crate::threads::supervision::restart_node;
 use crate::traces::stamp;
 
-/// A stalled group is given this many commands. Further ones are dropped, and so fail.
+/// At most this many commands are queued for a stalled group. Further ones are dropped, so their callers see
+/// a failure.
 const COMMANDS_MAX: usize = 256;
-/// A stalled group pins the shared log, and only a restart can end its thread.
+/// The node restarts if a group stalls for this long. A stalled group prevents compaction of the shared log,
+/// and only a restart can end its thread.
 const STALL_MAX: Duration = Duration::from_secs(600);
-/// Nodes that stall at the same entry restart at different times.
+/// Staggers those restarts, so that nodes that stall at the same entry do not all restart at once.
 const STALL_STAGGER: Duration = Duration::from_secs(30);
 
 /// Adds the status of the part of a service that runs on the control thread.
@@ -29,7 +31,7 @@ pub(super) type LocalReport = Box<dyn Fn(&mut NodeStatus)>;
 pub(super) struct ThreadProxy {
     proxy: Proxy<Sender>,
     node: NodeId,
-    /// The group's messages that wait for its writes.
+    /// Holds the group's messages until the writes that they depend on are durable.
     gate: Gate<(NodeId, Bytes)>,
     /// The group's part of the status, as of its last report.
     report: NodeStatus,
@@ -38,7 +40,8 @@ pub(super) struct ThreadProxy {
     /// The length of the current stall, as of the last check.
     stall: Option<Duration>,
     commands_in_stall: usize,
-    /// The member whose next message ends its connection, because an earlier one was malformed.
+    /// The member that sent a malformed message, and the error. Its connection is closed when its next
+    /// message arrives.
     malformed: Option<(NodeId, Malformed)>,
 }
 
@@ -108,7 +111,8 @@ impl Hosted<Shared> for ThreadProxy {
             }
             self.gate
                 .open(mark, |_, (to, body)| shared.members.push_encoded(to, group, true, &body));
-            // With its acknowledgements sent, a follower can learn of this with its next input.
+            // The gate has just sent the acknowledgements, so a follower need not be woken. It learns that
+            // the write is durable along with its next input.
             is_due = !self.proxy.is_follower();
         }
         is_due |= self.proxy.queue().is_due;
@@ -201,7 +205,8 @@ impl Administered for ThreadProxy {
                 shared.members.push_encoded(to, self.id(), true, &body);
             }
         }
-        // A replica that has lost its leader may wait for a write of its own.
+        // The summary has changed, so deliver the deferred inputs. A replica that has lost its leader may be
+        // waiting to learn that one of its writes is durable.
         self.proxy.queue().is_due |= summary.is_some();
         summary.into_iter().for_each(|summary| self.proxy.update(summary));
         if let Some(report) = report {

@@ -1,4 +1,4 @@
-//! What a child process needs to connect to members in its node's name.
+//! The credentials that a child process needs to connect to members on behalf of its node.
 
 use quorate_contracts::{ClusterId, Incarnation, NodeId, wire_format};
 use quorate_storage::Identity;
@@ -44,7 +44,7 @@ impl Credentials {
 }
 
 impl Connector {
-    /// What another process needs to dial members as this node.
+    /// The credentials with which another process can dial members as this node.
     pub fn credentials(&self) -> Credentials {
         let LocalMember {
             identity: Identity { cluster, node, incarnation }, joined, migrated, ..

@@ -11,7 +11,7 @@ pub(super) struct FrameProgress {
 }
 
 impl FrameProgress {
-    /// Takes the bytes that have arrived so far, and returns the speed if a report is due. The clock
+    /// Records how many bytes of the frame have arrived, and returns the speed if a report is due. The clock
     /// is read only in the middle of a frame.
     pub(super) fn report(&mut self, clock: impl FnOnce() -> Time, bytes: usize) -> Option<u64> {
         let now = (bytes > 0).then(clock)?;

@@ -1,5 +1,6 @@
-//! A busy group's own connection to a member. It carries only the messages that must keep their order.
-//! It ends with the control connection, and its own end says nothing about the member.
+//! A dedicated connection from a busy group to a member. It carries only the messages that must stay in
+//! order. It closes when the control connection closes. Losing it alone does not mean that the member has
+//! failed.
 
 use std::cell::{OnceCell, RefCell};
 use std::io;
@@ -14,7 +15,8 @@ use crate::net::{Channel, Outbox};
 use crate::os::boot_clock;
 use crate::threads::tasks::spawn_local;
 
-/// The group's messages wait for the handshake, so this is well below the election timeout.
+/// The connect timeout. The group's messages are held until the handshake ends, so this is well below the
+/// election timeout.
 const OPENS_WITHIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -25,7 +27,7 @@ pub(super) struct GroupConnection {
 }
 
 impl GroupConnection {
-    /// Connects in the background. If that fails, the control connection takes what has been held.
+    /// Connects in the background. If that fails, the held frames are sent on the control connection instead.
     pub(super) fn open(
         connector: &Connector,
         (to, group): (NodeId, GroupId),
@@ -85,7 +87,7 @@ impl GroupConnection {
     }
 }
 
-/// A member accepts the lane with one byte.
+/// Connects on the group lane, and waits for the one byte with which the member accepts the connection.
 async fn connect(connector: &Connector, to: NodeId, address: &str) -> io::Result<Channel> {
     let channel = connector.connect_to_send(to, address).await?;
     let mut answer = [0];

@@ -14,7 +14,7 @@
 //! a member is accepted, because Raft can tell its incarnations apart. Raft identifies founding
 //! members only by id, so the handshake accepts only their first incarnation.
 //!
-//! `quorate migrate` raises the level without the cluster's consent, so a forgotten member may still run
+//! `quorate migrate` raises the level without checking the other members, so a forgotten member may still run
 //! an earlier release. A migrated node therefore sets a second flag, which all those releases refuse. In
 //! turn, it accepts a control connection without that flag only if a *greeting* follows: a keepalive that
 //! those releases never send, and that 0.2.0 ignores.
@@ -301,7 +301,8 @@ fn check_identity(
     if to != own.node || from == own.node {
         return Err(Refused::NotAMember(from));
     }
-    // A new worker is not known yet. It can do nothing but register until the table lists it.
+    // A new worker is not known yet, so accept its link. It can only register until the placement table lists
+    // it.
     let lane = Lane(hello[LANE_AT]);
     let is_for_members = matches!(lane, Lane::CONTROL | Lane::GROUP);
     match lane {

@@ -34,7 +34,7 @@ const FRAME_HEADER_BYTES: usize = 16;
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 
-/// What an incoming connection reports to an event loop.
+/// An event that an incoming connection sends to an event loop.
 pub enum MemberEvent {
     /// A member's encoded message, which its group will decode.
     Message {
@@ -45,7 +45,7 @@ pub enum MemberEvent {
         /// The message.
         body: Bytes,
     },
-    /// A member's message takes a long time, but another part of it has arrived.
+    /// Another part of a slow, large message has arrived from a member.
     Arriving {
         /// The sender.
         member: NodeId,
@@ -58,7 +58,7 @@ pub enum MemberEvent {
     Suspected(NodeId),
 }
 
-/// What the members' connections have for an event loop.
+/// The queue of events from the members' connections to an event loop.
 pub type MemberEvents = Queue<MemberEvent>;
 
 /// The event loop's handle to an incoming connection.
@@ -76,12 +76,12 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    /// Stands for a new connection from this member.
+    /// Creates the handle for a new connection from this member.
     pub fn new(member: NodeId) -> Self {
         Self { member, ..Self::default() }
     }
 
-    /// Notes a sign of life, which keeps the connection open.
+    /// Records that data has arrived, so that the connection does not time out.
     pub fn record_arrival(&self) {
         self.heard.set(true);
         if let Some(detector) = &mut *self.detector.borrow_mut() {
@@ -116,21 +116,21 @@ type Refusals = Rc<RefCell<LogRateLimit<Discriminant<Refused>>>>;
 
 /// Accepts connections from other members.
 pub struct Acceptor {
-    /// Has this node's identity, and remembers those of the members.
+    /// The data directory, which stores this node's identity and the incarnations of the other members.
     pub data_dir: Rc<DataDir>,
     /// The nodes that may connect.
     pub members: KnownMembers,
-    /// How they prove that they belong to the cluster.
+    /// The credentials with which nodes prove that they belong to the cluster.
     pub auth: MemberAuth,
     /// Set if the cluster's own authority issues the certificates.
     pub certified: Option<Rc<Certified>>,
-    /// Takes what arrives for the groups.
+    /// The queue for the groups' incoming messages.
     pub events: MemberEvents,
-    /// Takes the connections on all other lanes.
+    /// The handlers for connections on all other lanes.
     pub lanes: Lanes,
     /// A member is considered unreachable if it sends nothing for this long.
     pub silence: Duration,
-    /// Counts what is received.
+    /// The counters of received bytes.
     pub traffic: Traffic,
 }
 
@@ -159,7 +159,8 @@ impl Acceptor {
             Ok((channel, (member, Lane::CONTROL))) => {
                 let inbound = Rc::new(Inbound::new(member));
                 let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
-                // After a panic, the groups would never learn that the connection has ended.
+                // Catch a panic and restart, because the groups would otherwise never learn that the
+                // connection has ended.
                 let ended = catch_panic(self.members.while_connected(member, frames)).await;
                 let Ok(ended) = ended.map_err(|it| restart_owner("connection from a member", it))
                 else {
@@ -171,7 +172,8 @@ impl Acceptor {
             Ok((channel, (member, Lane::GROUP))) => {
                 let inbound = Rc::new(Inbound { is_of_group: true, ..Inbound::new(member) });
                 let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
-                // Only the control connection says whether the member is silent.
+                // A timeout is no error here, because only the control connection is used for failure
+                // detection.
                 frames.await.or_else(|it| if let Refused::Mute(_) = it { Ok(()) } else { Err(it) })
             }
             Ok((channel, (node, Lane::INTRODUCTION))) => {

@@ -17,11 +17,12 @@ use super::Introduction;
 /// wait for a change. The table is empty for a moment after the node has started.
 pub type PlacementWatch = watch::Receiver<Placement>;
 
-/// A connection is unsteady if it has broken this often within this time.
+/// A connection counts as flapping ("unsteady") if it has broken this many times within the window below.
 const BREAKS: usize = 3;
 const BREAKS_WITHIN: Duration = Duration::from_secs(15);
 
-/// A refused node dials again within a second.
+/// A refused node is forgotten after this long without a new attempt. While it runs, it redials within a
+/// second.
 const APPLICANT_SILENCE: Duration = Duration::from_secs(2);
 
 /// This node's current view of the members and workers.
@@ -30,22 +31,24 @@ pub struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
     records: watch::Sender<Arc<Records>>,
-    /// Whether clients may be judged by the records. At first, those are only the stored copy.
+    /// Whether the records may be used to authorize clients. At startup, they are only the copy from disk,
+    /// which may be stale.
     records_are_usable: watch::Sender<bool>,
-    /// The data directory with which each member that has joined later last connected.
+    /// For each member that joined a running cluster, the incarnation of the data directory that it last
+    /// connected with.
     directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
     listeners: Rc<RefCell<Listeners>>,
     /// When each member's last control connections ended, oldest first.
     breaks: Rc<RefCell<BTreeMap<NodeId, Vec<Instant>>>>,
-    /// When each node of this cluster that is no member last tried to connect.
+    /// When each node that has this cluster's id, but is not a member, last tried to connect.
     applicants: Rc<RefCell<BTreeMap<NodeId, Instant>>>,
-    /// The members that have joined after this node's roster, and their addresses.
+    /// The members that joined in a roster newer than this node's, and their addresses.
     newcomers: Rc<RefCell<BTreeMap<NodeId, String>>>,
 }
 
-/// Learns that a member has connected, or that its last control connection has ended.
+/// A callback that runs when a member connects, and when its last control connection ends.
 type Listener = Box<dyn Fn(NodeId, bool)>;
 
 #[derive(Default)]
@@ -102,9 +105,9 @@ impl KnownMembers {
         breaks.iter().filter(|(_, times)| is_unsteady(times)).map(|(id, _)| *id).collect()
     }
 
-    /// The members that this node has heard from lately, which is the one meaning of "reachable".
-    /// An incoming connection is closed after an election timeout of silence. An outgoing one
-    /// proves nothing, because it stays open to a host that hangs.
+    /// The members that this node has heard from recently. This is the only definition of "reachable". It is
+    /// based on incoming connections, which are closed after an election timeout of silence. An outgoing
+    /// connection proves nothing, because it stays open to a host that hangs.
     pub fn heard(&self) -> BTreeSet<NodeId> {
         self.inbound.borrow().keys().copied().collect()
     }
@@ -147,8 +150,9 @@ impl KnownMembers {
         self.directories.borrow_mut().insert(member, directory);
     }
 
-    /// The members that run with another data directory than the table lists. They are not refused,
-    /// because this node's table may be the one that is out of date. No group counts their votes.
+    /// The voters whose data directory differs from the one in the placement table, which means that it was
+    /// wiped. Their connections are not refused, because this node's table may be out of date. No group
+    /// counts their votes.
     pub(crate) fn wiped(&self) -> Vec<NodeId> {
         let placement = self.placement.borrow();
         let directories = self.directories.borrow();
@@ -179,20 +183,21 @@ impl KnownMembers {
         self.placement.send_modify(|placement| placement.table = table);
     }
 
-    /// Takes records, unless they are older than the known ones. At the same version, a former worker
-    /// gains the members' sections.
+    /// Adopts these records, unless they are older than the known ones. An equal version is adopted too, so
+    /// that a promoted worker gains the sections that only members have.
     pub fn offer_records(&self, records: Arc<Records>) {
         if records.version() >= self.records().version() {
             self.records.send_replace(records);
         }
     }
 
-    /// Ends the clients' wait: the cluster has sent its records, or has had enough time to.
+    /// Marks the records as usable, which unblocks waiting clients. Call this once the cluster has sent its
+    /// records, or after a timeout.
     pub fn use_records(&self) {
         self.records_are_usable.send_replace(true);
     }
 
-    /// Reports the first call of [`Self::use_records`].
+    /// Returns a channel whose value becomes true at the first call of [`Self::use_records`].
     pub fn watch_records_are_usable(&self) -> watch::Receiver<bool> {
         self.records_are_usable.subscribe()
     }
@@ -202,7 +207,7 @@ impl KnownMembers {
         self.records.borrow().clone()
     }
 
-    /// Reports changes of the records.
+    /// Subscribes to changes of the records.
     pub fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
         self.records.subscribe()
     }
@@ -217,7 +222,7 @@ impl KnownMembers {
         self.placement.borrow().clone()
     }
 
-    /// Reports changes of the roster and of the placement table.
+    /// Subscribes to changes of the roster and of the placement table.
     pub fn watch(&self) -> PlacementWatch {
         self.placement.subscribe()
     }

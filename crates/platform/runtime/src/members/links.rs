@@ -26,9 +26,8 @@ const SILENCE: Duration = Duration::from_secs(4);
 /// A link is closed if more bytes than this wait to be sent.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
-/// What happens on a service's links. On a voter the peers are workers, and on a worker they are
-/// voters. Between `Connected` and `Lost`, messages arrive once and in order. The last messages
-/// before `Lost` may be missing.
+/// An event on a service's links. On a voter the peers are workers, and on a worker they are voters. Between
+/// `Connected` and `Lost`, messages arrive once and in order. The last messages before `Lost` may be missing.
 #[derive(Clone, Debug)]
 pub enum LinkEvent {
     /// The peer can be reached. The placement table on both sides lists the worker.
@@ -39,7 +38,7 @@ pub enum LinkEvent {
     Lost(NodeId),
 }
 
-/// One service's share of the links.
+/// One service's handle to the links.
 #[derive(Clone)]
 pub struct Link {
     links: Links,
@@ -137,7 +136,7 @@ impl Links {
         self.0.connections.borrow().keys().copied().collect()
     }
 
-    /// Offers a connection to the services, in place of any older one to the same peer.
+    /// Makes a connection available to the services, replacing any older one to the same peer.
     pub fn admit(&self, connection: &Rc<Connection>) {
         if self.is_admitted(connection) {
             return;
@@ -211,7 +210,7 @@ impl Links {
     }
 }
 
-/// Ends a connection also if its task is cancelled.
+/// A drop guard that cleans up a connection even if its task is cancelled.
 struct Ending<'a>(&'a Links, &'a Rc<Connection>);
 
 impl Drop for Ending<'_> {

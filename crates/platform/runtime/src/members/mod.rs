@@ -17,7 +17,7 @@
 //! | --- | --- |
 //! | here | outgoing connections and their send queues |
 //! | `handshake` | the handshake: identity and shared secret |
-//! | `credentials` | what a child process needs to connect in its node's name |
+//! | `credentials` | lets a child process connect on behalf of its node |
 //! | `certified` | refuses revoked certificates, also on open connections |
 //! | `inbound` | incoming connections |
 //! | `introduction` | tells a member that has missed this node's join where it is |
@@ -95,7 +95,7 @@ pub use traffic::{MemberTraffic, Traffic};
 /// The maximum number of bytes to queue for a slow member. Further large messages are dropped, which
 /// is safe because Raft tolerates message loss. Closing the connection would start an election.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// The size of a message that is queued even beyond the limit, such as a vote or a heartbeat.
+/// Messages up to this size, such as votes and heartbeats, are queued even if the backlog is over its limit.
 const SMALL_FRAME_BYTES: usize = 4 << 10;
 /// The reserved group id that marks a frame as a keepalive.
 const KEEPALIVE_GROUP: GroupId = GroupId(u64::MAX - 1);
@@ -141,7 +141,8 @@ pub struct Members {
     seed: u64,
     backlog_bytes: usize,
     connections: Connections,
-    /// Starts the keepalives, so that a node without members has no timer for them.
+    /// Signalled when the first member is dialled. Keepalives start only then, so a single node needs no
+    /// timer for them.
     has_dialled: Rc<Notify>,
     introduction: Rc<RefCell<Option<Introduction>>>,
     packets_sent: Rc<Cell<u64>>,
@@ -156,7 +157,7 @@ struct Outbound {
     address: String,
     backlog_bytes: usize,
     outbox: RefCell<Option<Rc<Outbox>>>,
-    /// The connections of busy groups. They end with `outbox`.
+    /// The dedicated connections of busy groups. They close when `outbox` does.
     router: RefCell<Router<Rc<GroupConnection>>>,
     /// Whether anything has been sent since the keepalive timer last fired.
     used: Cell<bool>,
@@ -166,7 +167,7 @@ struct Outbound {
 }
 
 impl Outbound {
-    /// The bytes that wait for the groups' own connections.
+    /// The number of bytes queued on the groups' dedicated connections.
     fn backlog_of_groups(&self) -> usize {
         self.router.borrow().connections().map(|it| it.backlog()).sum()
     }
@@ -231,7 +232,8 @@ impl Members {
         }
     }
 
-    /// Sets what this node tells a member that refuses it without a reason.
+    /// Sets the introduction that this node sends to a member that refuses its connection without giving a
+    /// reason.
     pub(crate) fn set_introduction(&self, introduction: Option<Introduction>) {
         self.introduction.replace(introduction);
     }
@@ -273,8 +275,8 @@ impl Members {
             .collect()
     }
 
-    /// The members at whose addresses this node gets no connection. The others may be dead too:
-    /// see [`KnownMembers::heard`].
+    /// The members that this node has no outgoing connection to. A connected member may still be dead; see
+    /// [`KnownMembers::heard`].
     pub(crate) fn dialling(&self) -> BTreeSet<NodeId> {
         let connections = self.connections.borrow();
         let closed = connections.iter().filter(|(_, outbound)| outbound.outbox.borrow().is_none());
@@ -297,7 +299,8 @@ impl Members {
         self.push_with(to, group, true, |out| out.put(message))
     }
 
-    /// Like [`Self::push`], but a busy group's entries leave the control connection to the others.
+    /// Like [`Self::push`], but a busy group's entries use a dedicated connection, so that they do not delay
+    /// the other groups on the control connection.
     pub(crate) fn push_of_replica<M: WireFormat>(
         &self,
         to: NodeId,
@@ -378,7 +381,7 @@ impl Members {
         }
     }
 
-    /// For how long the entries of busy groups have waited for a full link, since startup.
+    /// The total time since startup for which busy groups' entries were held back by a saturated link.
     pub(crate) fn held_back(&self) -> Duration {
         self.traffic.held_back.get()
     }
@@ -533,7 +536,7 @@ pub struct Connector {
     own: LocalMember,
     auth: MemberAuth,
     moves: Moves,
-    /// What each connection begins with, after the handshake.
+    /// The bytes that are sent first on each connection, after the handshake.
     preamble: Vec<u8>,
     /// Whether the other node may pass the connection to a child process.
     offers_second_session: bool,
@@ -554,7 +557,7 @@ impl Connector {
         }
     }
 
-    /// The moves that this connector and its copies follow.
+    /// The address changes that this connector and its clones apply.
     pub fn moves(&self) -> &Moves {
         &self.moves
     }
@@ -604,8 +607,8 @@ impl Connector {
         tokio::time::timeout(HELLO_TIMEOUT, handshakes).await?
     }
 
-    /// Like [`Self::connect`], for a connection on which this node only sends. No reply can time out
-    /// there, so the kernel must notice a silent host.
+    /// Like [`Self::connect`], for a connection on which this node only sends. There is no reply that could
+    /// time out, so the kernel is told to detect an unresponsive host.
     pub async fn connect_to_send(&self, to: NodeId, address: &str) -> io::Result<Channel> {
         let channel = self.connect(to, address).await?;
         rustix::net::sockopt::set_tcp_user_timeout(channel.socket(), UNACKNOWLEDGED_MS_MAX)?;
@@ -624,7 +627,8 @@ impl Connector {
 /// Sends messages on a connection until it closes. If the member rejected this node, returns the
 /// reason.
 async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<Rejection> {
-    // Only small messages pass the first limit, so a member at this one has stopped reading.
+    // Only small messages are queued beyond `backlog_bytes`. If the queue reaches twice that, the member has
+    // stopped reading, and the connection is dropped.
     let outbox = Outbox::start(channel.clone(), 2 * outbound.backlog_bytes);
     *outbound.outbox.borrow_mut() = Some(outbox.clone());
     // After the handshake, the peer writes to this connection only to reject it.

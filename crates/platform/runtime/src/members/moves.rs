@@ -18,7 +18,7 @@ pub struct Move {
     pub to: String,
 }
 
-/// The moves, by node id. Copies share them.
+/// The address changes, by node id. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Moves(Arc<Mutex<BTreeMap<NodeId, Move>>>);
 
@@ -28,7 +28,7 @@ impl Moves {
         change(&mut lock(&self.0))
     }
 
-    /// The address at which a node that is listed at `address` is found.
+    /// Returns the address to dial for a node that the roster lists at `address`.
     pub fn resolve(&self, node: NodeId, address: &str) -> String {
         let moves = lock(&self.0);
         moves.get(&node).filter(|it| it.from == address).map_or(address, |it| &it.to).to_owned()

@@ -17,7 +17,8 @@ use crate::net::Channel;
 use crate::net::child::{descriptor, into_channel};
 use crate::tls::Reloadable;
 
-/// The node's side. With a second session, it returns when the connection has ended.
+/// Runs the node's side of the hand-over. If a second TLS session is used, this returns only when the
+/// connection has ended.
 pub async fn pass(channel: Channel, deliver: impl FnOnce(Vec<OwnedFd>)) -> io::Result<()> {
     if !second_session::is_agreed(&channel) {
         deliver(vec![descriptor(channel.detach()?)?]);
@@ -56,7 +57,8 @@ async fn hand_over(
     Ok(())
 }
 
-/// The process's side. Keep the lifeline for as long as the connection.
+/// Runs the child process's side of the hand-over. Keep the lifeline open for as long as the connection is in
+/// use.
 pub async fn receive(
     fds: Vec<OwnedFd>,
     tls: Option<Reloadable<ServerConfig>>,

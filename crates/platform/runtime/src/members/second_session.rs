@@ -44,8 +44,8 @@ pub(crate) fn is_agreed(first: &Channel) -> bool {
     first.has_protocol(SECOND_SESSION)
 }
 
-/// The dialler's side. If the node closes the connection, this returns it as it is, so that the caller
-/// treats it like any that is refused after its handshake.
+/// Runs the dialler's side. If the node closes the connection, the first session is returned unchanged. The
+/// caller then handles it like any connection that is refused after its handshake.
 pub(crate) async fn dial(
     first: Channel,
     config: Arc<ClientConfig>,
@@ -61,13 +61,13 @@ pub(crate) async fn dial(
     Ok(second)
 }
 
-/// The node's side. Afterwards, the node must neither read nor write.
+/// Runs the node's side, and returns the key. Afterwards, the node must not read from or write to the socket.
 pub(crate) async fn end_first(first: &Channel) -> io::Result<Key> {
     tokio::time::timeout(HELLO_TIMEOUT, first.write_all(&[GO_AHEAD])).await??;
     first.export_key(LABEL)
 }
 
-/// The dialling node's side, if it too gives the socket to a child.
+/// Runs the dialling node's side, if that node also passes its socket to a child process.
 pub(crate) async fn await_end_of_first(first: &Channel) -> io::Result<Key> {
     let mut answer = [0];
     tokio::time::timeout(HELLO_TIMEOUT, first.read_exact(&mut answer)).await??;
@@ -77,7 +77,7 @@ pub(crate) async fn await_end_of_first(first: &Channel) -> io::Result<Key> {
     first.export_key(LABEL)
 }
 
-/// The child's side.
+/// Runs the child process's side.
 pub(crate) async fn accept(
     socket: TcpStream,
     config: Arc<ServerConfig>,

@@ -26,7 +26,7 @@ const TLS_BUFFER_BYTES: usize = 64 << 10;
 pub struct Channel {
     stream: TcpStream,
     tls: Option<RefCell<Connection>>,
-    /// A second descriptor of the socket, which lives as long as the connection.
+    /// A duplicate of the socket's descriptor, which lives as long as the connection.
     shared: OnceCell<Arc<OwnedFd>>,
 }
 
@@ -111,18 +111,20 @@ impl Channel {
         &self.stream
     }
 
-    /// Returns a handle with which the socket can be shut down, wherever the connection has moved.
+    /// Returns a weak handle that can shut the socket down, even after the connection has moved to another
+    /// thread or process.
     pub(crate) fn share(&self) -> io::Result<Weak<OwnedFd>> {
         let copy = self.stream.as_fd().try_clone_to_owned()?;
         Ok(Arc::downgrade(self.shared.get_or_init(|| Arc::new(copy))))
     }
 
-    /// Keeps the handles of [`Self::share`] working after the channel has been dropped.
+    /// Returns a strong reference that keeps the handles from [`Self::share`] valid after the channel is
+    /// dropped.
     pub(crate) fn shared(&self) -> Option<Arc<OwnedFd>> {
         self.shared.get().cloned()
     }
 
-    /// Drops the TLS session without a word to the peer.
+    /// Returns the socket, and drops the TLS session without sending `close_notify`.
     pub(crate) fn into_socket(self) -> TcpStream {
         self.stream
     }
@@ -174,7 +176,7 @@ impl Channel {
             Connection::Client(tls) => read_tls(&self.stream, tls, out),
             Connection::Server(tls) => read_tls(&self.stream, tls, out),
         };
-        // The next write reports a failure.
+        // Ignore a failure here, because the next write reports it.
         _ = self.try_flush();
         read
     }
@@ -198,8 +200,8 @@ impl Channel {
         Ok(written)
     }
 
-    /// Like `try_write`, for packets that begin with their length in four bytes. Each ends its TLS
-    /// record. `left` keeps the rest of a packet that is partly written.
+    /// Like `try_write`, for packets with a four-byte length prefix. A TLS record never spans two packets.
+    /// `left` carries the number of unwritten bytes of a partly written packet from call to call.
     pub(super) fn try_write_packets(&self, bytes: &[u8], left: &Cell<usize>) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.stream.try_write(bytes) };
         if !self.try_flush()? {
@@ -376,7 +378,8 @@ pub(crate) mod tests {
         assert!(received == sent);
     }
 
-    /// Records and reads of all sizes meet, also where the rest of a record stays in the TLS layer.
+    /// Combines many record sizes and read sizes, including reads that leave part of a record buffered in the
+    /// TLS layer.
     #[test]
     fn a_reader_that_waits_only_for_an_empty_channel_gets_every_byte() {
         let authority = Authority::new();

@@ -13,7 +13,7 @@ use super::progress::{Progress, STALL_MAX, StallDetector};
 use crate::budget::{Meter, Taken};
 use crate::threads::sync::{Mutex, lock};
 
-/// How often a waiting client looks for stalled ones.
+/// How often a client that waits for memory checks for stalled clients to evict.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
@@ -25,14 +25,15 @@ struct Pool {
     meter: Meter,
     /// One permit for each free byte.
     free: Arc<Semaphore>,
-    /// The key that sets the limit, for the log.
+    /// The name of the setting that configures the limit, for log messages.
     key: &'static str,
     logged_at: Mutex<Option<Instant>>,
     stall_max: Duration,
     awaited: Mutex<Awaited>,
 }
 
-/// The clients that the server waits for.
+/// The clients that hold memory while the server waits for them to send or read. They are evicted if they
+/// stall.
 #[derive(Default)]
 struct Awaited {
     last: u64,
@@ -54,7 +55,8 @@ pub struct Eviction {
 }
 
 impl Eviction {
-    /// For a connection whose client is evicted only if `progress` shows that it has stalled.
+    /// Creates the signal for one connection. Its client is evicted only if `progress` shows that it has
+    /// stalled.
     pub fn new(progress: Progress) -> Self {
         Self { evicted: Arc::default(), progress }
     }
@@ -67,7 +69,8 @@ impl Eviction {
 
 /// Memory that is given back when this is dropped.
 pub struct Reserved {
-    // The meter is lowered first, so that it has room for whoever gets the permits.
+    // Declared before `permits`, so that it is dropped first. The meter then has room for the client that
+    // gets the permits.
     taken: Option<Taken>,
     permits: OwnedSemaphorePermit,
     pool: Arc<Pool>,
@@ -92,8 +95,8 @@ impl ClientMemory {
         self.0.meter.limit()
     }
 
-    /// Waits for memory. After `wait_max`, counts a refusal and returns `None`. Whoever asks for
-    /// more than there is gets all of it.
+    /// Waits for memory. After `wait_max`, counts a refusal and returns `None`. A request for more than the
+    /// limit reserves the whole limit.
     pub async fn reserve(&self, bytes: usize, wait_max: Duration) -> Option<Reserved> {
         if let Some(reserved) = self.try_reserve(bytes) {
             return Some(reserved);
@@ -106,16 +109,17 @@ impl ClientMemory {
         Some(self.reserved(self.0.free.clone().try_acquire_many_owned(self.permits(bytes)).ok()?))
     }
 
-    /// Reserves memory if at most `used_max` bytes are then in use, and nobody waits.
+    /// Reserves memory if the total in use then stays within `used_max`, and no client is waiting.
     pub fn try_reserve_below(&self, bytes: usize, used_max: u64) -> Option<Reserved> {
         (self.0.meter.used() + bytes as u64 <= used_max).then(|| self.try_reserve(bytes))?
     }
 
-    /// Makes `held` cover the `bytes` of a request that have arrived, of at most `bytes_max`. Returns
-    /// false if there is no memory within `wait_max`.
+    /// Grows the reservation `held` to the `bytes` that have arrived of a request, whose final size is at
+    /// most `bytes_max`. Returns false if there is no memory within `wait_max`.
     ///
-    /// Requests grow step by step only within half of the memory. Beyond that, a request waits for
-    /// all that it can need. So requests of up to half of the memory cannot deadlock.
+    /// Reservations grow incrementally only while at most half of the memory is in use. Beyond that, a
+    /// request waits until it can reserve its full size at once. Requests of up to half of the memory
+    /// therefore cannot deadlock.
     pub async fn grow(
         &self,
         held: &mut Option<Reserved>,
@@ -158,8 +162,9 @@ impl ClientMemory {
                 return permits.ok();
             }
         }
-        // The clients that came with a stalled one may all have stalled, which shows only when they
-        // get their turn. So they let later clients go first.
+        // Leave the FIFO queue, and poll instead. Clients that arrived together with a stalled one may all
+        // have stalled, which shows only once they get memory. Later clients must not wait behind all of
+        // them.
         drop(in_order);
         while Instant::now() < end {
             self.evict_stalled();
@@ -217,7 +222,8 @@ impl Reserved {
         }
     }
 
-    /// Says that the memory stays in use until a client has sent or read something.
+    /// Marks this memory as held until the client sends or reads something. The client is evicted if it
+    /// stalls while others wait.
     pub fn await_client(&mut self, eviction: &Eviction) {
         self.client_is_done();
         let mut awaited = lock(&self.pool.awaited);
@@ -227,7 +233,7 @@ impl Reserved {
         awaited.clients.insert(number, AwaitedClient { eviction: eviction.clone(), detector });
     }
 
-    /// Says that the client is not to blame for any further delay.
+    /// Ends [`Self::await_client`]. Any further delay is the server's, so it cannot get the client evicted.
     pub fn client_is_done(&mut self) {
         if let Some(number) = self.awaited.take() {
             lock(&self.pool.awaited).clients.remove(&number);

@@ -12,7 +12,7 @@ use hyper::service::HttpService;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How an HTTP port differs from the others.
+/// The settings that vary between HTTP ports.
 #[derive(Clone, Copy, Default)]
 pub struct HttpOptions {
     /// How long a client may take to send a request's head, if there is a limit.

@@ -1,7 +1,7 @@
 //! The timer for the idle time of an HTTP connection.
 //!
-//! hyper starts a timeout before each request. These timeouts share one timer of the runtime, which
-//! is moved only when it fires.
+//! hyper starts a timeout before each request. These timeouts share one timer of the runtime, which is reset
+//! only when it fires.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::budget::{Meter, Taken};
 use crate::threads::sync::{Mutex, lock};
 
-/// How often a port at its limit looks for room that none of its own connections has freed.
+/// How often a port at its limit polls for a slot that was freed by something other than its own connections.
 const POLL: Duration = Duration::from_millis(20);
 /// How long a client that has sent something is safe from eviction.
 const GRACE: Duration = Duration::from_secs(1);
@@ -35,11 +35,11 @@ struct Slots {
     freed: Notify,
 }
 
-/// What happens to a new client at the limit.
+/// The policy for a new client when the port is at its limit.
 enum AtLimit {
     Wait,
     Refuse(Bytes),
-    /// Holds the open connections, oldest first.
+    /// Evict an idle connection. The queue holds the open connections, oldest first.
     Evict(Mutex<VecDeque<Arc<Activity>>>),
 }
 
@@ -56,9 +56,9 @@ impl Limit {
         Self::new(meter, AtLimit::Wait)
     }
 
-    /// Each connection takes 1 from the meter. At its limit, a new client takes the place of an idle
-    /// one, so idle connections cannot lock anybody out. Whoever serves a connection must report
-    /// its [`Activity`], and close it when it is evicted.
+    /// Each connection takes 1 from the meter. At its limit, a new client takes the place of an idle one, so
+    /// idle connections cannot lock anybody out. The task that serves a connection must report its
+    /// [`Activity`], and close it when it is evicted.
     pub fn evicting(meter: Meter) -> Self {
         Self::new(meter, AtLimit::Evict(Mutex::default()))
     }
@@ -156,7 +156,7 @@ impl Drop for Slot {
     }
 }
 
-/// What a connection is doing, which decides whether it may be evicted.
+/// The state of a connection, which decides whether it may be evicted.
 pub struct Activity {
     since: Instant,
     has_sent_data: AtomicBool,

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use crate::net::{Channel, Progress};
 use crate::threads::tasks::spawn_local;
 
-/// A queue gives up a buffer that has grown beyond this size once it is empty. Otherwise, every
+/// When a queue becomes empty, it releases a buffer that has grown beyond this size. Otherwise, every
 /// connection would keep the memory of its largest reply.
 const KEPT_BYTES_MAX: usize = 32 << 10;
 /// A thread keeps this many bytes of large buffers for reuse, because new ones cost page faults.
@@ -21,7 +21,7 @@ thread_local! {
     static SPARES: RefCell<Spares> = RefCell::default();
 }
 
-/// Empty buffers, each with the most bytes that it has held.
+/// A thread's pool of empty buffers, each with its peak size.
 #[derive(Default)]
 struct Spares {
     buffers: Vec<(BytesMut, usize)>,
@@ -138,7 +138,7 @@ impl Outbox {
         self.buffer.replace(bytes::Bytes::from(bytes).into());
     }
 
-    /// Gives up the empty buffer if it is large.
+    /// Releases the empty buffer if it is large.
     fn release(&self, buffer: &mut BytesMut) {
         let peak = self.peak.replace(0);
         if peak > 0 {

@@ -11,12 +11,12 @@ use crate::threads::tasks::spawn_blocking;
 
 static IS_OWNER_ONLY: AtomicBool = AtomicBool::new(false);
 
-/// Makes the ports of this process refuse other Unix users, as far as they listen on loopback.
+/// Makes this process's loopback ports refuse connections from other Unix users.
 pub fn set_owner_only(is_owner_only: bool) {
     IS_OWNER_ONLY.store(is_owner_only, Ordering::Relaxed);
 }
 
-/// Refuses the other Unix users of one port, if this process must.
+/// Refuses connections from other Unix users on one port, if [`set_owner_only`] has enabled that.
 #[derive(Default)]
 pub struct OwnerCheck {
     logged: LogRateLimit<()>,
@@ -31,7 +31,7 @@ impl OwnerCheck {
         }
         let uid = match find(client, server).await {
             Some(socket) if socket.is_trusted() => return true,
-            // A probe of the port closes its connection at once.
+            // The client has already closed its socket, as a port probe does. That is not worth a log line.
             Some(Socket::Closed) => return false,
             Some(Socket::Open { uid }) => Some(uid),
             None => None,
@@ -44,7 +44,7 @@ impl OwnerCheck {
     }
 }
 
-/// Whether the process at `client`, which is connected to `server`, may do what the node can.
+/// Whether the process at `client`, which is connected to `server`, runs as the node's Unix user or as root.
 pub async fn is_owner(client: SocketAddr, server: SocketAddr) -> bool {
     let is_local = client.ip().is_loopback() || client.ip() == server.ip().to_canonical();
     is_local && find(client, server).await.is_some_and(Socket::is_trusted)

@@ -34,8 +34,8 @@ const TLS_HANDSHAKE: u8 = 22;
 /// How long a refused client has to finish its handshake and to read the refusal.
 const REFUSAL_TIME: Duration = Duration::from_secs(1);
 
-/// Limits the refused clients that all ports still talk to. Their descriptors are part of the
-/// node's reserve.
+/// Limits the number of refusals that are being sent at once, across all ports. Their descriptors come out of
+/// the node's reserve.
 static REFUSALS: Semaphore = Semaphore::const_new(8);
 
 /// A bound listener. It can move to another thread before it accepts.
@@ -54,7 +54,7 @@ pub struct PortOptions {
     pub tls: Option<Reloadable<ServerConfig>>,
     /// Whether a port with TLS also accepts plaintext.
     pub also_plain: bool,
-    /// Whether the port admits other Unix users although the process refuses them.
+    /// Whether the port admits other Unix users even if the process is set to owner-only.
     pub admits_other_users: bool,
     /// The limit on concurrent connections.
     pub limit: Option<Limit>,
@@ -347,7 +347,7 @@ impl Accepted {
         let (options, failures) = &*shared;
         slot.wait_for_input(&socket).await.ok()?;
         let Some(tls) = &options.tls else { return Some((Stream::Plain(socket), slot)) };
-        // The box keeps the handshake's state out of the task of every plaintext connection.
+        // Box the handshake's future, so that it does not enlarge the task of every plaintext connection.
         let stream = Box::pin(secure(socket, tls.current(), options.also_plain)).await;
         Some((stream.inspect_err(|reason| failures.log(peer, reason)).ok()?, slot))
     }

@@ -1,4 +1,4 @@
-//! Tells a slow client from a stalled one. A client that moves 1 kB/s is never given up on.
+//! Distinguishes slow clients from stalled ones. A client that transfers at least 1 kB/s never times out.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
@@ -8,10 +8,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// The time that a client earns with each byte. This is twice what a byte takes at 1 kB/s, because
 /// bytes arrive in packets.
 const TIME_PER_BYTE: Duration = Duration::from_millis(2);
-/// How long a client may move nothing while other clients, or a shutdown, wait for it.
+/// How long a client may make no progress while other clients, or a shutdown, wait for it.
 pub const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// How long the server still waits for a client. Waiting uses it up, and bytes replenish it.
+/// A client's remaining time before it counts as stalled. Waiting for the client uses it up, and each
+/// transferred byte adds to it.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeCredit {
     left: Duration,
@@ -19,12 +20,13 @@ pub struct TimeCredit {
 }
 
 impl TimeCredit {
-    /// The client may pause for `pause_max`, if it has kept the minimum rate before.
+    /// Creates a credit that lets a client pause for up to `pause_max`, provided that it kept the minimum
+    /// rate before.
     pub fn new(pause_max: Duration) -> Self {
         Self { left: pause_max, pause_max }
     }
 
-    /// Gives the client less time for its first bytes.
+    /// Sets a lower initial credit, which gives the client less time for its first bytes.
     pub fn starting_with(self, left: Duration) -> Self {
         Self { left, ..self }
     }
@@ -115,7 +117,7 @@ pub struct StallDetector {
 }
 
 impl StallDetector {
-    /// Starts to watch a client, which may move nothing for `stall_max`.
+    /// Starts to watch a client, which may make no progress for up to `stall_max`.
     pub fn new(progress: Progress, stall_max: Duration) -> Self {
         Self { progress, bytes: progress.bytes(), deadline: Instant::now() + stall_max, stall_max }
     }
@@ -180,7 +182,7 @@ mod tests {
         let (mut server, _) = listener.accept().unwrap();
         server.write_all(&[0; 70]).unwrap();
         client.read_exact(&mut [0; 70]).unwrap();
-        // These bytes carry the acknowledgement.
+        // The client's ACK is piggybacked on these bytes.
         client.write_all(&[0; 1_000]).unwrap();
         server.read_exact(&mut [0; 1_000]).unwrap();
         let progress = Progress::of(&server);

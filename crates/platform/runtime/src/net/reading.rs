@@ -52,10 +52,12 @@ pub(super) fn read_tls<Side>(
     }
 }
 
-/// Returns `None` if the bytes that have arrived complete no record.
+/// Reads from the socket once, and decrypts all complete records. Returns `None` if no record is complete
+/// yet.
 ///
-/// rustls takes no input while it holds more than one record's plaintext. It never does here: this
-/// reads no more than fits into `out`, so the rest is less than the record that had begun before.
+/// rustls accepts no input while it buffers more than one record's plaintext. That cannot happen here. The
+/// read is no larger than `out`, so any plaintext left over is smaller than the record that was incomplete
+/// before this call.
 fn read_many<Side>(
     socket: &TcpStream,
     tls: &mut ConnectionCommon<Side>,
@@ -114,7 +116,8 @@ struct Reader<'a>(&'a TcpStream);
 impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut count = 0;
-        // Tokio keeps the flag if an event has arrived since this call began.
+        // Returning `WouldBlock` after a short read makes Tokio clear the readiness flag. Tokio keeps the
+        // flag if a new event has arrived since this call began, so no wake-up is lost.
         let read = self.0.try_io(Interest::READABLE, || {
             count = rustix::io::read(self.0, &mut *buffer)?;
             if (1..buffer.len()).contains(&count) {

@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// How many polls pass between two samples of the clients' progress.
 const POLLS_PER_SAMPLE: u32 = 50;
 
-/// The transfers of this process, which a signal stops as a whole.
+/// All transfers of this process. It is global because a shutdown signal applies to the whole process.
 pub static TRANSFERS: LazyLock<Transfers> = LazyLock::new(Transfers::default);
 
 /// The connections that carry uploads and downloads.
@@ -94,7 +94,8 @@ impl Transfers {
     }
 }
 
-/// Samples every client. One that has paused counts again if it resumes before the others finish.
+/// Samples every client, and returns whether all have stalled. A stalled client is waited for again if it
+/// resumes before the others finish.
 fn have_all_stalled<'a>(clients: impl Iterator<Item = &'a mut StallDetector>) -> bool {
     clients.map(StallDetector::sample_shows_stall).filter(|has_stalled| !has_stalled).count() == 0
 }

@@ -15,9 +15,9 @@ mod glibc {
     }
 }
 
-/// Makes all threads share one heap if the process's address space or data is limited. Each further
-/// heap reserves 64 MiB of address space, and what it has once used counts as data for good. Call
-/// this before starting any threads.
+/// Makes all threads share one heap if the process's address space or data is limited. Each further heap
+/// reserves 64 MiB of address space, and memory that it has once used counts towards the data limit
+/// permanently. Call this before starting any threads.
 pub fn fit_allocator_to_limits() {
     if [Resource::As, Resource::Data].into_iter().any(|it| getrlimit(it).current.is_some()) {
         #[cfg(target_env = "gnu")]

@@ -1,5 +1,4 @@
-//! The clocks of this process. Whatever is dated or expires uses [`unix_ms`], and leases use
-//! [`Uptime`].
+//! The clocks of this process. Timestamps and expiry times use [`unix_ms`], and leases use [`Uptime`].
 
 use std::ops::RangeInclusive;
 use std::sync::{PoisonError, RwLock};
@@ -8,11 +7,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use quorate_contracts::Time;
 use quorate_node::clock::{Clocks, Reading, Source, Timeline};
 
-/// How long a request waits for the voters' clocks, and how often it looks.
+/// How long a request waits for the voters to agree on the time. The next constant is the polling interval.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const WAIT_STEP: Duration = Duration::from_millis(10);
 
-/// It is `None` in commands.
+/// The current cluster time. It is `None` in command-line tools.
 static CLUSTER_TIME: RwLock<Option<Reading>> = RwLock::new(None);
 
 /// The cluster time in Unix milliseconds. A process that has none reads the host's wall clock.
@@ -20,8 +19,8 @@ pub fn unix_ms() -> u64 {
     cluster_time().map_or_else(wall_ms, |reading| read_ms(reading.time))
 }
 
-/// Waits briefly if the node has not heard a majority's clocks since its host booted. A request that
-/// needs a majority anyway calls this before it reads the time.
+/// Waits briefly if this node has not synchronized with a majority's clocks since its host booted. A request
+/// that needs a majority anyway calls this before it reads the time.
 pub async fn wait_for_voters() {
     for _ in 0..WAIT_MAX.as_millis() / WAIT_STEP.as_millis() {
         if cluster_time().is_none_or(|reading| reading.source != Source::Alone) {
@@ -31,8 +30,8 @@ pub async fn wait_for_voters() {
     }
 }
 
-/// The date for a file that is written at `unix_ms`. The two differ only after the clocks of a
-/// majority have jumped back.
+/// The timestamp to store for a file that is written at `unix_ms`. The two differ only after the clocks of a
+/// majority have jumped back, because a file that is dated too early would expire too early.
 pub fn file_date_ms(unix_ms: i64) -> i64 {
     match cluster_time() {
         Some(reading) if reading.file_date() > reading.time => {
@@ -50,7 +49,8 @@ pub fn file_expiry_ms() -> Option<i64> {
     }
 }
 
-/// The Unix seconds that may turn out to be the present. While the time is certain, there is one.
+/// The range of Unix seconds within which the true time may lie. If cluster time is certain, the range has a
+/// single value.
 pub fn plausible_unix_s() -> RangeInclusive<u64> {
     let Clocks { wall, .. } = read_clocks();
     let times = cluster_time().map_or(wall..=wall, |reading| reading.plausible(wall));
@@ -67,7 +67,7 @@ pub fn set_cluster_time(reading: Option<Reading>) {
     *CLUSTER_TIME.write().unwrap_or_else(PoisonError::into_inner) = reading;
 }
 
-/// What a timeline shows at present, or zero if that is before 1970.
+/// A timeline's current Unix time in milliseconds, or zero if that is before 1970.
 pub(crate) fn read_ms(timeline: Timeline) -> u64 {
     timeline.unix_ms(boot_clock()).try_into().unwrap_or(0)
 }
@@ -91,7 +91,7 @@ pub(crate) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The host's wall clock in Unix milliseconds. It may be wrong, so it only describes the host.
+/// The host's wall clock in Unix milliseconds. It may be wrong, so use it only to report on the host.
 pub(crate) fn wall_ms() -> u64 {
     since_1970().as_millis() as u64
 }
@@ -126,12 +126,12 @@ impl Uptime {
 
     /// Reads the clock.
     pub fn read(&mut self) -> Time {
-        // In this order, a delay between the two readings never looks like a suspension.
+        // Read the boot clock first, so that a delay between the two readings never looks like a suspension.
         let passed = since_boot().saturating_sub(self.started_since_boot);
         self.advance(passed, self.started.elapsed())
     }
 
-    /// When a timer must fire for a deadline on this clock.
+    /// Converts a deadline on this clock to an `Instant` for a timer.
     pub fn instant(&self, deadline: Time) -> Instant {
         self.started + deadline.since(Time::ZERO + self.suspended)
     }

@@ -1,4 +1,4 @@
-//! What a node asks of the operating system, apart from sockets and files.
+//! Operating system interfaces other than sockets and files.
 
 mod allocator;
 mod clock;
@@ -59,7 +59,7 @@ pub(crate) fn resident_bytes() -> u64 {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryUse {
     pub(crate) resident: u64,
-    /// The resident memory that no file backs. It leaves out the program, which processes share.
+    /// The anonymous resident memory. It excludes the executable's pages, which processes share.
     pub anonymous: u64,
     /// The writable mappings, resident or not.
     pub mapped: u64,

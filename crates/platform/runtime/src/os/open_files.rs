@@ -12,7 +12,7 @@ use crate::threads::tasks::spawn_blocking;
 const DIRECTORY: &str = "/proc/self/fd";
 /// The initial size of the descriptor table. Each entry takes eight bytes of kernel memory.
 const TABLE_ENTRIES: u64 = 32 << 10;
-/// A longer list of descriptors is read on another thread.
+/// If there are more descriptors than this, they are counted on another thread.
 const LISTED_INLINE_MAX: u64 = 256;
 
 /// Raises the soft limit on open files to the hard limit, and enlarges the descriptor table. Call

@@ -76,7 +76,8 @@ pub struct StartContext<'a> {
     pub views: ViewService,
     /// The handles that a service offers to the services that start after it, found by their type.
     pub exports: hyper::http::Extensions,
-    /// What the services add to this node's row in the placement table. They may change it later.
+    /// The values that the services publish in this node's row of the placement table. They may change them
+    /// later.
     pub published: tokio::sync::watch::Sender<std::collections::BTreeMap<String, String>>,
     /// The lanes that services have opened.
     pub lanes: Lanes,

@@ -62,7 +62,7 @@ impl Services {
         }
     }
 
-    /// Returns what the services have yet to move off a node.
+    /// Returns the data and work that the services must still move off a draining node.
     pub async fn holdings(&self, node: NodeId) -> Vec<Holding> {
         let mut holdings = Vec::new();
         for service in &*self.running {
@@ -90,7 +90,7 @@ impl Services {
         None
     }
 
-    /// Creates what a user needs to use the granted services.
+    /// Creates the resources that a user needs in the services that the user is granted.
     pub async fn prepare_for(&self, user: &crate::cluster::users::User) -> io::Result<()> {
         for service in &*self.running {
             service.prepare_for(user).await?;
@@ -108,7 +108,7 @@ impl Services {
         metrics
     }
 
-    /// The figures of all services.
+    /// The dashboard's chart metrics of all services.
     pub fn chart_metrics(&self, status: &NodeStatus) -> Vec<ChartMetric> {
         self.running.iter().flat_map(|service| service.chart_metrics(status)).collect()
     }

@@ -1,5 +1,5 @@
-//! What a service implements. [`NodeService`] is a configured service, whether or not it is enabled.
-//! [`Running`] represents a service that has started.
+//! The traits that a service implements. [`NodeService`] is a configured service, whether or not it is
+//! enabled. [`Running`] represents a service that has started.
 
 use std::any::Any;
 use std::fs::File;
@@ -66,7 +66,7 @@ pub enum ChartMetric {
 
 /// A service that has started.
 pub trait Running {
-    /// Takes up the settings that apply at once. `table` is the service's [`NodeService`].
+    /// Applies the settings that take effect without a restart. `table` is the service's [`NodeService`].
     fn reconfigure(&self, _table: &dyn Any) {}
 
     /// Stops accepting connections, and tells connected clients that the node is shutting down.
@@ -95,8 +95,8 @@ pub trait Running {
         Box::pin(async { Ok(None) })
     }
 
-    /// Returns what the service has yet to move off a node. Only voters are asked. A count of 0 must
-    /// mean that removing the node loses no data, no redundancy and no work.
+    /// Returns the data and work that the service must still move off a draining node. Only voters are asked.
+    /// A count of 0 must mean that removing the node loses no data, no redundancy and no work.
     fn holdings(&self, _node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async { Vec::new() })
     }
@@ -106,12 +106,13 @@ pub trait Running {
         Box::pin(async { None })
     }
 
-    /// Says why the cluster, as it is now, cannot do what an operator asks for.
+    /// Returns the reason why an operator's request must be refused in the cluster's current state, if there
+    /// is one.
     fn objection<'a>(&'a self, _: Intent<'a>) -> LocalFuture<'a, Option<String>> {
         Box::pin(async { None })
     }
 
-    /// Creates what a user needs to use the service, after the user has been given grants.
+    /// Creates the resources that a user needs in this service, after the user has been given grants.
     fn prepare_for<'a>(
         &'a self,
         _: &'a crate::cluster::users::User,
@@ -124,7 +125,7 @@ pub trait Running {
         Box::pin(async {})
     }
 
-    /// The service's figures on this node.
+    /// The service's metrics on this node, for the dashboard's charts.
     fn chart_metrics(&self, _: &NodeStatus) -> Vec<ChartMetric> {
         Vec::new()
     }
@@ -135,11 +136,11 @@ pub trait Running {
     }
 }
 
-/// What an operator asks for, if a service may [object](Running::objection) to it.
+/// An operator's request that a service may [veto](Running::objection).
 #[derive(Clone, Copy)]
 pub enum Intent<'a> {
-    /// To move everything off a node.
+    /// Move all data and work off a node.
     Drain(NodeId),
-    /// To give a setting of the cluster this value.
+    /// Set a cluster-wide setting to this value.
     Set(&'a str, &'a serde_json::Value),
 }

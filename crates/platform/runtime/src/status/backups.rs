@@ -13,7 +13,7 @@ pub struct BackupSchedule {
     pub repository: String,
     /// The time between two backups.
     pub every_s: u64,
-    /// The rules of `quorate backup prune`, by the ends of their flags. 0 turns a rule off.
+    /// The retention rules of `quorate backup prune`, keyed by the last word of each flag. 0 disables a rule.
     pub keep: BTreeMap<String, u16>,
     /// Whether backups hold the certificate authority.
     pub keeps_authority: bool,

@@ -1,4 +1,4 @@
-//! How a node's host clock and its cluster time relate.
+//! A node's cluster time, and the offset of its host's clock from it.
 
 use quorate_node::clock::{Clocks, Reading, Source, TOLERANCE};
 use serde::{Deserialize, Serialize};
@@ -27,11 +27,11 @@ pub enum TimeSource {
     /// The host's clock, because the process has no cluster time.
     #[default]
     Host,
-    /// A guess, because the voters have not agreed since the host booted.
+    /// An estimate, because the voters have not agreed on the time since the host booted.
     Provisional,
-    /// An earlier agreement, and the monotonic clock.
+    /// The last time that the voters agreed on, advanced by the monotonic clock.
     Carried,
-    /// A majority of the voters.
+    /// A majority of the voters currently agree on the time.
     Agreed,
 }
 
@@ -69,7 +69,7 @@ impl ClockStatus {
         u128::from(self.host_ahead_ms.unsigned_abs()) > TOLERANCE.as_millis()
     }
 
-    /// Whether this node lets no file expire.
+    /// Whether the expiry of files is paused on this node.
     pub fn is_expiry_paused(&self) -> bool {
         self.source == TimeSource::Provisional || self.jump_ms.is_some()
     }

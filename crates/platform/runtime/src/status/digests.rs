@@ -1,4 +1,4 @@
-//! Shows operators what the comparisons of the replicas' digests have found.
+//! Reports the results of comparing the replicas' digests.
 
 use quorate_contracts::NodeId;
 use quorate_raft::digests::{Alarm, Findings};

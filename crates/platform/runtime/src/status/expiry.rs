@@ -1,4 +1,4 @@
-//! The certificates that end unless somebody acts.
+//! The certificates and credentials that will expire unless an operator renews them.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,37 +6,37 @@ use super::Metrics;
 
 const DAY_S: u64 = 86_400;
 
-/// Whose certificate it is.
+/// The kind of holder of a certificate or credential.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Holder {
     /// A CA of the cluster, or one above it.
     Authority,
-    /// A node that does not renew it.
+    /// A node that does not renew its certificate automatically.
     Node,
     /// A user.
     User,
-    /// A user's token and keys, which end together with their certificate. It needs level 15.
+    /// A user's token and keys, which expire together with their certificate. It needs level 15.
     Credential,
     /// An OpenID issuer that cannot be reached. It needs level 15.
     Issuer,
 }
 
-/// The end of a certificate.
+/// The upcoming expiry of a certificate.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Expiry {
-    /// When it ends, in Unix seconds.
+    /// The expiry time, in Unix seconds.
     pub until_unix_s: u64,
     /// The kind of its holder.
     pub kind: Holder,
     /// The name of the user, the CA or the node.
     pub name: String,
-    /// What an operator should do.
+    /// The action that an operator should take.
     pub remedy: String,
 }
 
 impl Holder {
-    /// The word in JSON and in metrics.
+    /// The holder's name in JSON and in metrics.
     pub fn word(self) -> &'static str {
         match self {
             Self::Authority => "authority",
@@ -49,15 +49,15 @@ impl Holder {
 }
 
 impl Expiry {
-    /// How long before its end a certificate is announced.
+    /// How long before its expiry operators are warned about a certificate.
     pub const NOTICE_S: u64 = 30 * DAY_S;
 
-    /// Whether it is time to announce it.
+    /// Whether the expiry is close enough to warn about.
     pub fn is_near(&self, now_s: u64) -> bool {
         self.until_unix_s <= now_s + Self::NOTICE_S
     }
 
-    /// Says whose certificate ends, and when.
+    /// The text of the warning: whose certificate expires, and when.
     pub fn announcement(&self, now_s: u64) -> String {
         let when = match self.until_unix_s.checked_sub(now_s).map(|it| (it + DAY_S / 2) / DAY_S) {
             None => "has expired".into(),

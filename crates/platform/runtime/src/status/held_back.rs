@@ -1,4 +1,4 @@
-//! For how long bulk work has waited for each resource, and whether it does at present.
+//! Reports how long bulk work has been throttled by each resource, and whether it currently is.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ pub struct BulkWaits {
     pub resource: String,
     /// The sum of all waits since startup.
     pub waited_ms: u64,
-    /// Whether bulk work has waited much in the last second.
+    /// Whether bulk work has waited for at least `HELD_BACK_MS` in the last second.
     pub is_held_back: bool,
 }
 
-/// Takes the sums of the waits. Call it once a second.
+/// Updates the status from each resource's cumulative wait time. Call this once a second.
 pub(crate) fn sample_waits(all: &mut Vec<BulkWaits>, sums: [(&str, Duration); 3]) {
     all.resize_with(sums.len(), BulkWaits::default);
     for (waits, (resource, sum)) in all.iter_mut().zip(sums) {

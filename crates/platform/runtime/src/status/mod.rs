@@ -58,11 +58,11 @@ pub struct NodeStatus<S = Sections> {
     pub cluster: String,
     /// The version of the binary. Older builds leave it empty.
     pub version: String,
-    /// The newest kind of messages and log entries that the node's build understands.
+    /// The highest feature level, the version of the message and log formats, that the node's build supports.
     pub build_level: u32,
-    /// The level that all members have, as far as the node knows.
+    /// The feature level that all members support, as far as the node knows.
     pub cluster_level: u32,
-    /// Whether an operator holds that level.
+    /// Whether an operator has pinned the cluster at that level.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_level_held: bool,
     /// Describes each of the cluster's records that this build cannot decode.
@@ -103,7 +103,7 @@ pub struct NodeStatus<S = Sections> {
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(NodeId, String)>,
-    /// The voters that have come back with another data directory, and so cannot catch up.
+    /// The voters that have come back with a different data directory, and therefore cannot catch up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub wiped: Vec<NodeId>,
     /// The nodes that have joined, and have never started.
@@ -113,7 +113,7 @@ pub struct NodeStatus<S = Sections> {
     pub resident_bytes: u64,
     /// The number of `fdatasync` calls on the log since startup.
     pub fdatasyncs: u64,
-    /// For how long the running write to the log has taken, or 0.
+    /// How long the current write to the log has been running, or 0 if there is none.
     pub log_busy_ms: u64,
     /// Entries written to the log since startup.
     pub log_entries: u64,
@@ -130,7 +130,7 @@ pub struct NodeStatus<S = Sections> {
     /// Counters of the traffic exchanged with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
-    /// The clients of each service, as the meters by user have counted them.
+    /// The client statistics of each service, summed from the per-user meters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub usage: BTreeMap<String, ClientsStatus>,
     /// How long bulk work has waited for each resource.
@@ -168,7 +168,7 @@ pub struct NodeStatus<S = Sections> {
     /// The status of each certificate that the node uses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateStatus>,
-    /// The certificates that expire soon unless somebody acts, the earliest first.
+    /// The certificates that expire soon unless an operator renews them, the earliest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<Expiry>,
     /// The schedule of backups, if the cluster has one.
@@ -184,7 +184,7 @@ pub struct NodeStatus<S = Sections> {
     pub spans: Option<SpanCounts>,
     /// Each limit, and how much of it is used.
     pub budgets: Vec<MeterStatus>,
-    /// How much more data of each service fits into memory.
+    /// Each service's remaining capacity for data.
     pub capacities: Vec<Capacity>,
     /// Whether each service accepts writes.
     pub writes: Vec<WritesStatus>,
@@ -197,7 +197,8 @@ pub struct NodeStatus<S = Sections> {
     pub views: Vec<ViewStatus>,
 }
 
-/// The values that a node runs with, by key. A key that is in no map has its default.
+/// The settings that are in effect on a node, by key. A key that is in none of the maps has its default
+/// value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SettingsStatus {
@@ -207,10 +208,11 @@ pub struct SettingsStatus {
     /// The values in the node's file. Those of the cluster override them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub from_file: BTreeMap<String, serde_json::Value>,
-    /// The defaults that differ because of the number of voters, or of how the cluster has begun.
+    /// The defaults that depend on the number of voters, or on how the cluster was created.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub from_voters: BTreeMap<String, serde_json::Value>,
-    /// Always true. Without it, the command of 0.2.0 says that every new value needs a restart.
+    /// Always true. If it were missing, the command-line tool of 0.2.0 would say that every new value needs a
+    /// restart.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_live: bool,
     /// Why the node does not use the cluster's newest values, if it does not.
@@ -362,7 +364,7 @@ pub struct GroupStatus {
     /// likely cause is that too few members with intact data are running to form a majority.
     #[serde(default)]
     pub stranded: bool,
-    /// What the comparisons with the other replicas have found.
+    /// The results of comparing this replica's digest with those of the other replicas.
     pub digests: DigestStatus,
     /// The service that the group belongs to. Older builds leave it empty.
     pub service: String,
@@ -374,7 +376,8 @@ pub struct GroupStatus {
     /// The cause of the last failure.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub failure: String,
-    /// For how long the group's thread has not run, if it has stalled. The other fields are older.
+    /// How long the group's thread has been stalled, if it is. The other fields then date from before the
+    /// stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled_ms: Option<u64>,
     /// The log begins after this index.

@@ -10,12 +10,12 @@ use super::{GroupStatus, Metrics, NodeStatus, ServiceStatuses};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutageKind {
-    /// Its state is being replaced.
+    /// The replica's state is being rebuilt.
     #[default]
     Rebuilding,
-    /// It cannot apply an entry.
+    /// The replica cannot apply an entry.
     Stuck,
-    /// A majority cannot apply an entry.
+    /// A majority of the replicas cannot apply an entry, so the whole group is out of service.
     Parked,
 }
 
@@ -34,7 +34,7 @@ impl OutageKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OutageStatus {
-    /// How far it reaches.
+    /// The kind of outage.
     pub kind: OutageKind,
     /// The index of the entry that cannot be applied, or 0.
     pub index: u64,
@@ -57,7 +57,7 @@ impl OutageStatus {
         Some(Self { kind, index: entry.index.0, term: entry.term.0, has_promised })
     }
 
-    /// The outage as the replica states it.
+    /// Converts the status back into the replica's own type.
     pub fn outage(self) -> Outage {
         let entry = EntryId::new(LogIndex(self.index), Term(self.term));
         match self.kind {
@@ -81,7 +81,7 @@ impl GroupStatus {
         self.outage.filter(|it| it.kind == OutageKind::Parked)?.outage().entry()
     }
 
-    /// Whether this replica has failed, unlike the majority of its group.
+    /// Whether this replica has failed while the majority of its group has not.
     fn has_failed_alone(&self) -> bool {
         self.outage.is_some() && self.parked_at().is_none()
     }
@@ -94,8 +94,9 @@ impl GroupStatus {
 }
 
 impl<S: ServiceStatuses> NodeStatus<S> {
-    /// Whether clients should be sent to this node. A parked group is out of service on every node,
-    /// and a stall can be, so neither may turn the clients of other services away.
+    /// Whether a load balancer should send clients to this node. Parked and stalled groups do not count
+    /// against it. A parked group is down on every node, and a stalled one may be, so counting them would
+    /// also turn away the clients of all other services.
     pub fn is_ready(&self) -> bool {
         let is_parked = |service| {
             self.groups.iter().any(|it| it.service == service && it.parked_at().is_some())

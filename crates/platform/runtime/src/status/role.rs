@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RaftRole {
-    /// It leads the group.
+    /// The replica leads the group.
     Leader,
-    /// It votes, and follows a leader or waits for one.
+    /// The replica votes, and follows a leader or waits for one.
     Follower,
-    /// It asks for votes or pre-votes.
+    /// The replica is asking for votes or pre-votes.
     Candidate,
-    /// It receives the log, but does not vote.
+    /// The replica receives the log, but does not vote.
     Learner,
     /// The group has not reported a role, or this build does not know that role.
     #[default]

@@ -24,7 +24,7 @@ pub trait ServiceStatus: Any + Send + Sync {
         None
     }
 
-    /// The service's data that lacks replicas, as far as this node knows. While there is any, the
+    /// Describes the service's under-replicated data, as far as this node knows. While there is any, the
     /// controller stops no node.
     fn shortfall(&self) -> Option<String> {
         None
@@ -64,7 +64,7 @@ impl Sections {
         self.put(Arc::new(status));
     }
 
-    /// Replaces the parts that another thread has collected.
+    /// Overwrites these parts with the ones that another thread has collected.
     pub(crate) fn include(&mut self, other: &Self) {
         other.0.iter().cloned().for_each(|part| self.put(part));
     }

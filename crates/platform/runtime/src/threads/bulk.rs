@@ -13,15 +13,17 @@ use rustix::process::{getpid, getpriority_process, setpriority_process};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
-/// Beside one busy thread of normal priority, a bulk thread gets a tenth of the core.
+/// With this nice value, a bulk thread gets a tenth of a core that it shares with a busy thread of normal
+/// priority.
 pub const NICENESS: i32 = 10;
-/// Less than this is not worth a change of thread.
+/// Work on fewer bytes than this is not worth handing to another thread.
 pub const BULK_BYTES: usize = 128 << 10;
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 
 static WAITED_NS: AtomicU64 = AtomicU64::new(0);
 
-/// Runs a function on a bulk thread. It must hold nothing that urgent work needs.
+/// Runs a function on a bulk thread. The function must not hold anything that urgent work waits for, which
+/// would cause a priority inversion.
 pub fn spawn_bulk<T: Send + 'static>(
     function: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -50,7 +52,7 @@ fn lower_priority() {
     quorate_bulk::mark_bulk_thread();
 }
 
-/// Adds the time for which the kernel has kept this thread waiting for a core.
+/// Adds the time that this thread has spent in the kernel's run queue to the total.
 fn sample_waits() {
     thread_local!(static LAST: Cell<Option<(Instant, u64)>> = const { Cell::new(None) });
     if LAST.get().is_some_and(|(at, _)| at.elapsed() < SAMPLE_EVERY) {
@@ -63,7 +65,7 @@ fn sample_waits() {
     WAITED_NS.fetch_add(waited_ns.saturating_sub(before), Relaxed);
 }
 
-/// For how long the bulk threads have waited for a core, in sum.
+/// The total time that the bulk threads have spent waiting for a core.
 pub(crate) fn waited_for_cores() -> Duration {
     Duration::from_nanos(WAITED_NS.load(Relaxed))
 }

@@ -33,7 +33,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut free = lock(&self.0.free);
         *free += 1;
-        // Waking costs a system call, and nobody waits while other permits are free.
+        // Notifying costs a system call, and no thread can be waiting if other permits were already free.
         if *free == 1 {
             self.0.returned.notify_all();
         }

@@ -28,7 +28,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// After this long, a handshake no longer counts towards the concurrency limit, so that slow
 /// clients do not block others.
 const SLOT_TIME: Duration = Duration::from_millis(100);
-/// As much as rustls reads at once. A ClientHello with a post-quantum key has under 2 KiB.
+/// The most bytes that rustls reads at once. Even a ClientHello with a post-quantum key is under 2 KiB.
 const HELLO_BYTES_MAX: usize = 4096;
 const WORKERS_MAX: usize = 8;
 /// The workers run at a lower priority than the threads that serve connected clients.
@@ -46,8 +46,8 @@ pub(crate) async fn accept(
     next_worker()?.spawn(complete_handshake(socket, config)).await?
 }
 
-/// Reads the server name from a ClientHello, and leaves that in the socket. Input that is no
-/// ClientHello has no name; the handshake then says what is wrong with it.
+/// Reads the server name (SNI) from a ClientHello without consuming it. Returns `None` for any other input,
+/// so that the handshake itself reports the error.
 pub(crate) async fn peek_server_name(socket: &TcpStream) -> io::Result<Option<String>> {
     let peek = || {
         let mut input = [0; HELLO_BYTES_MAX];
@@ -105,8 +105,8 @@ fn next_worker() -> io::Result<Handle> {
 }
 
 fn start_worker() -> io::Result<Handle> {
-    // New clients and the input of running handshakes arrive through the global queue. They must
-    // not wait there behind signatures.
+    // New clients and the input of running handshakes arrive through Tokio's global queue. Check it after
+    // every task, so that they do not wait behind a series of slow signatures.
     let runtime = Builder::new_current_thread().global_queue_interval(1).enable_time().build()?;
     let handle = runtime.handle().clone();
     spawn_essential_thread("tls handshakes", move || {

@@ -111,13 +111,14 @@ pub enum TlsError {
 }
 
 impl ClientTls {
-    /// Describes the certificate as that of a table of the configuration.
+    /// Describes the certificate, labelled with the configuration table that uses it.
     pub fn used_by(&self, table: &'static str) -> CertificateUse {
         let Self { certificate, key, ca, .. } = self.clone();
         CertificateUse { table, certificate, key, ca, dialled_as: None }
     }
 
-    /// The settings for a port that checks its clients itself if the cluster has users.
+    /// Returns the settings for a port that also accepts users' tokens. If the cluster has users, a required
+    /// client certificate becomes optional, and the port must authenticate its clients itself.
     pub fn admitting_tokens(&self, has_users: bool) -> Self {
         let client_certificate = match self.client_certificate {
             ClientCertificate::Need if has_users => ClientCertificate::Want,
@@ -227,7 +228,7 @@ fn with_certificate(
     Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
 }
 
-/// The cryptography of all TLS connections.
+/// The crypto provider for all TLS connections.
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -242,7 +243,7 @@ fn bad_authority(path: &Path, error: impl ToString) -> TlsError {
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The limit of a file. Revocation lists can be long.
+/// The size limit for a PEM or DER file. It is generous because revocation lists can be long.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

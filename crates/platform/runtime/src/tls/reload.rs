@@ -44,7 +44,8 @@ impl<T> Reloadable<T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits for a reload that this has not returned for yet. Only one task may wait.
+    /// Waits for the next reload. Returns at once if one has happened since the previous call. Only one task
+    /// may wait.
     pub async fn reloaded(&self) {
         self.1.notified().await;
     }
@@ -130,7 +131,8 @@ impl CertificateLoader {
         Ok(server)
     }
 
-    /// Builds a second configuration from a table's certificate, which asks no client for its own.
+    /// Builds a second server configuration from a table's certificate. This one requests no client
+    /// certificate.
     pub fn acceptor_without_clients(
         &mut self,
         table: &'static str,
@@ -253,7 +255,8 @@ impl Source {
         let renewed = (self.renew)();
         let is_short = |file| std::fs::File::open(file).is_err_and(|error| is_shortage(&error));
         if renewed.is_err() && self.files.iter().any(is_short) {
-            // The files may be fine, so the next look tries again.
+            // The process is short of descriptors or memory. The files may be fine, so retry at the next
+            // poll.
             return self.taken.clear();
         }
         match &renewed {

@@ -64,7 +64,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         while let Some(waiter) = self.0.next_waiter_or_free() {
             let Err(unsent) = waiter.send(Self(self.0)) else { return };
-            // Dropping it would release the slot a second time.
+            // That waiter has gone. Forget the slot, because dropping it would release it a second time.
             std::mem::forget(unsent);
         }
     }

@@ -1,7 +1,8 @@
-//! Checks certificates by cluster time.
+//! Validates certificates against cluster time instead of the host's clock.
 //!
-//! A node learns that time from its members, over TLS. While it is not certain of the time, it
-//! therefore accepts a member's certificate that is valid at any moment from the last trusted time on.
+//! A node learns cluster time from the other members, over TLS. While it is uncertain of the time, it must
+//! therefore be lenient: it accepts a member's certificate that is valid at any moment after the last trusted
+//! time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,8 @@ impl Peer {
     }
 }
 
-/// The first moment at which all certificates have begun, and which may be the present.
+/// The earliest time that could be the present, and that is not before the `notBefore` of any certificate in
+/// the chain.
 fn first_possible<'a, 'b: 'a>(
     reading: Reading,
     chain: impl Iterator<Item = &'a CertificateDer<'b>>,

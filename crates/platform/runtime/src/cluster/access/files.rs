@@ -11,7 +11,7 @@ use rustix::fs::statvfs;
 use crate::config::NodeConfig;
 
 const DIRECTORY: &str = "access";
-/// By default, the log takes this part of the disk, and at most [`DEFAULT_BYTES_MAX`].
+/// By default, the log may use `1 / DISK_PARTS` of the disk, and at most [`DEFAULT_BYTES_MAX`].
 const DISK_PARTS: u64 = 50;
 const DEFAULT_BYTES_MAX: u64 = 4 << 30;
 /// The number of files of a full log.
@@ -36,7 +36,7 @@ pub(super) struct Files {
     pub(super) bytes_max: u64,
     /// The free space that the log leaves on its disk.
     reserve_bytes: u64,
-    /// The newest file, unless it must be opened again.
+    /// The newest file, or `None` if the next append must open it.
     newest: Option<(File, Segment)>,
 }
 
@@ -93,7 +93,8 @@ impl Files {
         segment.bytes == 0 || segment.bytes + bytes <= self.bytes_max / SEGMENTS
     }
 
-    /// Opens the file that gets the next `bytes`, and deletes those that leave no room for it.
+    /// Opens the file for the next append of `bytes`, and deletes the oldest files to stay within the size
+    /// limit.
     fn open(&self, bytes: u64) -> io::Result<(File, Segment)> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let mut older = self.segments()?;
@@ -112,7 +113,8 @@ impl Files {
     }
 }
 
-/// A crash can leave a torn line, to which nothing may be appended.
+/// Whether a file ends with a complete line. A crash can leave a torn line, and nothing may be appended to
+/// that.
 fn is_whole(segment: &Segment) -> bool {
     let mut last = [0];
     let read = |at| File::open(&segment.path).and_then(|file| file.read_exact_at(&mut last, at));

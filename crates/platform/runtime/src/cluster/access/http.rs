@@ -17,7 +17,8 @@ pub struct HttpAccess {
     log: AccessLog,
     /// The port fills this in as it learns about the request.
     pub line: Access<'static>,
-    /// Whether its credential was refused. The line's `user` is then the one that it has claimed.
+    /// Whether the request's credential was rejected. The line's `user` is then the name that the client
+    /// claimed.
     pub is_failed_login: bool,
     has_no_body: bool,
     began: Instant,
@@ -26,7 +27,7 @@ pub struct HttpAccess {
 }
 
 impl HttpAccess {
-    /// Begins to follow a request.
+    /// Starts tracking a request.
     pub fn begin(
         log: &AccessLog,
         service: &'static str,
@@ -50,13 +51,13 @@ impl HttpAccess {
         self.log.meters().of(&self.line.service, user)
     }
 
-    /// Notes that the credential is refused.
+    /// Records that the request's credential was rejected.
     pub fn refuse(&mut self, BadLogin { user, cause }: &BadLogin) {
         (self.line.user, self.line.detail) = (user.clone().into(), (*cause).into());
         self.is_failed_login = true;
     }
 
-    /// Notes the answer to a request for a session of this user, which may not exist.
+    /// Records the result of a request for a session of `user`. That user may not exist.
     pub fn note_session(
         &mut self,
         users: &UserWatch,
@@ -80,13 +81,13 @@ impl HttpAccess {
         }
     }
 
-    /// Records a further object that the request has touched.
+    /// Writes an additional line for another object that the request has touched.
     pub fn record_part(&self, action: &str, path: &str, outcome: Outcome, detail: &str) {
         let (action, path, detail) = (action.into(), path.into(), detail.into());
         self.log.record(&mut Access { action, path, outcome, detail, ..self.line.clone() });
     }
 
-    /// Keeps the request until the response has been sent.
+    /// Wraps the response body, so that the request is recorded once the response has been sent.
     pub fn answer<B: Body>(mut self, response: Response<B>) -> Response<Recorded<B>> {
         let status = response.status().as_u16();
         (self.line.status, self.line.outcome) = (Some(status), Outcome::of_status(status));
@@ -122,7 +123,8 @@ impl Drop for HttpAccess {
 /// A response's body that counts its bytes.
 pub struct Recorded<B> {
     body: B,
-    /// The whole length, once it is known. The connection does not poll beyond that.
+    /// The body's total length, once it is known. The connection stops polling the body after that many
+    /// bytes.
     length: Option<u64>,
     access: HttpAccess,
 }

@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::users::Login;
 
-/// A key of S3 fits, with its bucket.
+/// Large enough for the longest S3 key together with its bucket name.
 const PATH_BYTES_MAX: usize = 1_200;
 const TEXT_BYTES_MAX: usize = 300;
 
-/// How a request has ended.
+/// The outcome of a request.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It has succeeded.
+    /// The request succeeded.
     Ok,
-    /// Its credential or its grants did not suffice.
+    /// The client's credential was rejected, or its user lacks the required grant.
     Denied,
-    /// It got any other error.
+    /// The request failed for any other reason.
     Failed,
-    /// The connection has ended during the response.
+    /// The connection closed while the response was being sent.
     CutOff,
-    /// The connection has ended before the response. A change may have been made.
+    /// The connection closed before the response began. The request may have taken effect.
     #[default]
     Unknown,
 }
@@ -38,7 +38,7 @@ impl Outcome {
         }
     }
 
-    /// The word in JSON.
+    /// The outcome's name in JSON.
     pub fn word(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -50,11 +50,11 @@ impl Outcome {
     }
 }
 
-/// Who did what. Empty fields are left out of the JSON.
+/// One line of the access log. Empty fields are omitted from the JSON.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Access<'a> {
-    /// When it has ended. A search expects this field first.
+    /// When the request ended. The search expects this to be the first field.
     pub unix_ms: u64,
     /// The service, or one of its instances as `SERVICE@INSTANCE`.
     pub service: Cow<'a, str>,
@@ -64,7 +64,7 @@ pub struct Access<'a> {
     /// The id of the credential.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub credential: Cow<'a, str>,
-    /// Who has asked for the session, if the credential is one.
+    /// The identity that requested the session, if the credential is a session.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub subject: Cow<'a, str>,
     /// The client's address.
@@ -75,12 +75,12 @@ pub struct Access<'a> {
     /// The object, the file or the route.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub path: Cow<'a, str>,
-    /// How it has ended.
+    /// The outcome.
     pub outcome: Outcome,
     /// The status of an HTTP response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
-    /// The reason for an error, or what else the action names.
+    /// The reason for an error, or an additional argument of the action.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub detail: Cow<'a, str>,
     /// The bytes that were read of the request's body.
@@ -92,7 +92,7 @@ pub struct Access<'a> {
     /// The time from the request's head to the response's end.
     #[serde(skip_serializing_if = "is_zero")]
     pub duration_us: u64,
-    /// How many equal events the line stands for, if that is more than one.
+    /// The number of identical events that this line represents, if there is more than one.
     #[serde(skip_serializing_if = "is_single")]
     pub count: u64,
 }

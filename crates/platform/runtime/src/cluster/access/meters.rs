@@ -1,4 +1,4 @@
-//! Counts the load by service and user. Unlike the log, the counters lose nothing.
+//! Counts the load by service and user. The log may drop lines, but these counters miss no request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub struct UserUsage {
     /// The service, or one of its instances.
     pub service: String,
-    /// It is empty for anonymous clients.
+    /// The user's name. It is empty for anonymous clients.
     pub user: String,
     /// The open connections.
     pub clients: u64,
@@ -30,7 +30,7 @@ pub struct UserUsage {
 }
 
 impl UserUsage {
-    /// The load of all clients of a service, as that of an anonymous user.
+    /// Reports the total load of a service's clients under the anonymous user.
     pub fn of_all(service: &str, status: &ClientsStatus) -> Self {
         let durations = Histogram::of_counts(&status.answers_us, status.answers_sum_us);
         let usage = Usage { requests: durations.count(), durations, ..Usage::default() };
@@ -68,7 +68,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Whether these are the connections of a meter's user.
+    /// Whether these connections are counted by this meter.
     pub fn are_of(&self, meter: &Meter) -> bool {
         Arc::ptr_eq(&self.meter.0, &meter.0)
     }
@@ -90,7 +90,7 @@ struct OfService {
 #[derive(Default)]
 pub struct Meters(Mutex<BTreeMap<String, OfService>>);
 
-/// The service without its instance.
+/// Strips the `@INSTANCE` suffix from a service's name.
 fn kind_of(service: &str) -> &str {
     service.split('@').next().unwrap_or_default()
 }
@@ -121,7 +121,7 @@ impl Meters {
         all.values().flat_map(|it| it.users.values()).map(|it| lock(&it.0).clone()).collect()
     }
 
-    /// The sum over the users and the instances of each service. The admin port counts as none.
+    /// Each service's totals over all its users and instances. The admin port is left out.
     pub fn totals(&self) -> BTreeMap<String, ClientsStatus> {
         let mut sums = BTreeMap::<String, (u64, Usage)>::new();
         for one in self.read().iter().filter(|it| it.service != ADMIN_SERVICE) {

@@ -1,13 +1,13 @@
-//! The record of access: a line for each HTTP request and each login, and the load by user.
+//! The access log and the usage counters: a line for each HTTP request and each login, and the load by user.
 //!
-//! 1. Recording never waits for a disk. A line that finds no room is dropped and counted.
+//! 1. Recording never waits for a disk. If the queue is full, the line is dropped and counted.
 //! 2. A line holds no query and no header, and a claimed name only if such a user exists.
-//! 3. Repeated failed logins are summed up, so guessing cannot displace other lines.
+//! 3. Repeated failed logins are aggregated, so password guessing cannot displace other lines.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `line` | the format of a line |
-//! | `queue` | the lines that are not written yet, and the sums of failed logins |
+//! | `queue` | the lines that are not written yet, and the aggregated failed logins |
 //! | `files` | appends to the files, and deletes the oldest |
 //! | `search` | reads them backwards |
 //! | `meters` | the counters by service and user |
@@ -47,7 +47,7 @@ use crate::threads::tasks::spawn_blocking;
 pub const ADMIN_SERVICE: &str = "admin";
 /// Lines wait this long, so that many are written at once.
 const WRITE_DELAY: Duration = Duration::from_millis(100);
-/// How often the sums of failed logins are checked, while there are any.
+/// How often aggregated failed logins are checked for being due, while there are any.
 const SUMS_EVERY: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the disk.
 const LAST_WRITE_TIME: Duration = Duration::from_millis(500);
@@ -66,7 +66,7 @@ struct Shared {
 }
 
 impl AccessLog {
-    /// Touches no file yet.
+    /// Creates the log without opening any file.
     pub fn new(config: &NodeConfig) -> Self {
         Self::of(Files::new(config))
     }
@@ -87,12 +87,13 @@ impl AccessLog {
         &self.0.meters
     }
 
-    /// Dates a line, and queues it.
+    /// Timestamps a line, and queues it.
     pub fn record(&self, line: &mut Access<'_>) {
         self.enqueue(|queue| queue.push(line, unix_ms()));
     }
 
-    /// Records a failed login, whose `detail` is the reason. Its `user` must be empty, or exist.
+    /// Records a failed login. The line's `detail` is the reason, and its `user` must be empty or name an
+    /// existing user.
     pub fn record_failed_login(&self, line: Access<'_>) {
         let line = Access { outcome: Outcome::Denied, ..line };
         let Access { service, user, from, detail, count, .. } = &line;
@@ -106,7 +107,7 @@ impl AccessLog {
         self.enqueue(|queue| queue.push_failure(line, unix_ms()));
     }
 
-    /// Counts lines that were lost on their way here.
+    /// Counts lines that were dropped before they reached this log.
     pub fn count_dropped(&self, lines: u64) {
         self.enqueue(|queue| queue.count_dropped(lines));
     }
@@ -133,7 +134,7 @@ impl AccessLog {
         }
     }
 
-    /// Writes what is left when the node stops.
+    /// Flushes the remaining lines when the node stops.
     pub async fn finish(&self) {
         let log = self.clone();
         lock(&self.0.queue).end_sums(u64::MAX, unix_ms());

@@ -1,4 +1,5 @@
-//! The lines that wait for the disk. This module does no I/O, and the caller passes in the time.
+//! The queue of access log lines that have not been written yet. This module does no I/O, and the caller
+//! passes in the time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,12 +7,13 @@ use std::net::IpAddr;
 use super::{Access, Outcome};
 
 const BYTES_MAX: usize = 2 << 20;
-/// After a failed login has got its line, equal ones are summed up for this long.
+/// After a failed login has been logged, identical failures are only counted for this long, and then logged
+/// as one line.
 pub(super) const SUM_MS: u64 = 60_000;
-/// With more sums than this, the failures of further clients are summed up by their service.
+/// Once this many distinct failures are being counted, those of further clients are counted per service.
 pub(super) const SUMS_MAX: usize = 1_000;
 
-/// What makes failed logins equal.
+/// The key by which identical failed logins are aggregated.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Failure {
     service: String,
@@ -29,7 +31,7 @@ struct Sum {
 pub(super) struct Queue {
     batch: Batch,
     sums: BTreeMap<Failure, Sum>,
-    /// All events that were dropped, and those of them that no line mentions yet.
+    /// The total number of dropped events. The next field counts those that no line has reported yet.
     pub(super) dropped: u64,
     unmentioned: u64,
 }
@@ -38,9 +40,9 @@ pub(super) struct Queue {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) bytes: Vec<u8>,
-    /// The events that they stand for.
+    /// The number of events that the lines represent.
     events: u64,
-    /// The dropped events that they mention.
+    /// The number of dropped events that the lines report.
     mentioned: u64,
 }
 
@@ -85,7 +87,7 @@ impl Queue {
         self.unmentioned += events;
     }
 
-    /// Turns the sums that are due at `due_ms` into lines.
+    /// Writes one line for each aggregate of failed logins whose period has ended by `due_ms`.
     pub(super) fn end_sums(&mut self, due_ms: u64, now_ms: u64) {
         let is_due = |_: &Failure, sum: &mut Sum| due_ms.abs_diff(sum.since_ms) >= SUM_MS;
         let due = Vec::from_iter(self.sums.extract_if(.., is_due));
@@ -123,7 +125,8 @@ impl Queue {
         batch
     }
 
-    /// Counts a batch that could not be written. Returns whether this begins a gap.
+    /// Counts the events of a batch that could not be written as dropped. Returns whether this starts a new
+    /// gap in the log.
     pub(super) fn give_up(&mut self, batch: &Batch) -> bool {
         self.unmentioned += batch.mentioned;
         self.count_dropped(batch.events);

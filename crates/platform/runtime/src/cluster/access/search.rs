@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::files::Segment;
 use super::{Access, Outcome};
 
-/// The service of the line that counts dropped lines.
+/// The `service` of the special line that reports dropped lines.
 pub(super) const GAP_SERVICE: &str = "log";
 const BLOCK_BYTES: u64 = 256 << 10;
-/// A search returns what it has found once it reaches either limit, and the caller continues it.
+/// When a search reaches either limit, it returns a partial result, and the caller continues from there.
 const FOUND_BYTES_MAX: usize = 256 << 10;
 const TIME_MAX: Duration = Duration::from_millis(700);
 
-/// Selects lines. An empty text selects all.
+/// The criteria of a search. An empty string matches every line.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Filter {
@@ -31,9 +31,9 @@ pub struct Filter {
     pub since_ms: u64,
     /// The time of the newest line.
     pub until_ms: Option<u64>,
-    /// Whether to leave out what has succeeded.
+    /// Whether to omit successful requests.
     pub failed: bool,
-    /// The most lines of each node.
+    /// The maximum number of lines to return from each node.
     pub limit: Option<usize>,
 }
 
@@ -52,7 +52,7 @@ pub struct Span {
 pub struct Found {
     /// The lines that match, the newest first.
     pub lines: Vec<Access<'static>>,
-    /// The older part of the span, unless it has been searched too.
+    /// The older part of the span that remains to be searched, if any.
     pub rest: Option<Span>,
     /// The positions at which the log begins and ends.
     pub kept: (u64, u64),
@@ -65,7 +65,8 @@ pub struct Found {
 }
 
 impl Filter {
-    /// A text that every matching line contains. It spares the others the parser.
+    /// Returns a substring that every matching line contains, so that other lines can be skipped without
+    /// parsing them.
     fn needle(&self) -> String {
         let field = |name: &str, value: &str| format!("\"{name}\":{}", serde_json::json!(value));
         let open = |mut text: String| text.pop().map_or_else(String::new, |_| text);
@@ -95,7 +96,8 @@ fn time_of(line: &[u8]) -> Option<u64> {
 struct Search<'a> {
     filter: &'a Filter,
     needle: Finder<'a>,
-    /// A gap may hide what the filter selects, so its line is always found.
+    /// Finds the lines that report dropped events. They always match, because a dropped event might have
+    /// matched.
     gap: Finder<'a>,
     lines: Vec<Access<'static>>,
     found_bytes: usize,
@@ -106,7 +108,7 @@ struct Search<'a> {
 enum Stop {
     /// All further lines are too old.
     Finished,
-    /// The lines before this position are left.
+    /// The search reached a limit. The lines before this position remain to be searched.
     Paused(u64),
 }
 
@@ -180,7 +182,8 @@ pub(super) fn find(segments: &[Segment], filter: &Filter, span: Span) -> io::Res
         found_bytes: 0,
         began: Instant::now(),
     };
-    // A position beyond the end is one of a log that has been deleted since.
+    // A position beyond the end refers to an earlier log that has since been deleted, so search from the
+    // start.
     let start = if span.start > kept.1 { 0 } else { span.start };
     let mut rest = None;
     for segment in segments.iter().rev() {

@@ -1,6 +1,6 @@
-//! Submits this node's requests to the system group. All membership changes go through
-//! [`MembershipHandle`], whichever protocol a client uses to ask for them.
-//! The manager guards them, and waits for the groups.
+//! Submits this node's requests to the system group. All membership changes go through [`MembershipHandle`],
+//! whichever protocol a client uses to ask for them. The manager checks that each change is safe, and waits
+//! for the groups to apply it.
 
 mod own_address;
 
@@ -45,8 +45,8 @@ pub struct MembershipHandle {
 }
 
 impl MembershipHandle {
-    /// Creates a handle to the system group behind `inbox`. With `ask`, it asks the other members for
-    /// this node's address.
+    /// Creates a handle to the system group behind `inbox`. The handle uses `ask` to learn this node's
+    /// address from the other members.
     pub fn new(inbox: Inbox, catalog: Catalog, own: &MemberAddress, ask: AskAddress) -> Self {
         let queue = inbox.requests(GroupId::SYSTEM);
         let own = OwnAddress { configured: own.clone(), catalog, ask };
@@ -70,21 +70,23 @@ impl MembershipHandle {
         progress.await.map_err(|_| NotChanged::Unknown)
     }
 
-    /// Changes the member list for a client, if the guard agrees, and waits for the groups.
+    /// Changes the member list on behalf of a client, if the manager's safety check allows it. Waits for the
+    /// groups to apply the change.
     pub async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
         self.validate(&change).await?;
         let manager = self.manager.get().expect("the manager is set before any client is served");
         manager(change, goal).await
     }
 
-    /// Logs a change of the members for the manager, which has asked the guard.
+    /// Commits a membership change to the system group's log. Only the manager calls this, after its safety
+    /// check.
     pub async fn carry_out(&self, change: Change) -> Result<Roster, NotChanged> {
         let before = self.validate(&change).await?;
         let before = self.correct_own_address(before).await?;
         self.ask(before.version, change.edit).await
     }
 
-    /// Returns the present roster.
+    /// Checks that a change may begin and results in a valid member list. Returns the current roster.
     async fn validate(&self, change: &Change) -> Result<Roster, NotChanged> {
         let Progress { roster, convergence, mut heard, .. } = self.now().await?;
         heard.insert(self.own.configured.id);
@@ -110,14 +112,15 @@ impl MembershipHandle {
         Ok(())
     }
 
-    /// Makes a change that leaves the member list as it is.
+    /// Commits a change that does not affect the member list.
     pub async fn commit(&self, change: Change) -> Result<Roster, NotChanged> {
         let roster = self.propose(change).await?;
         self.wait_for_table().await;
         Ok(roster)
     }
 
-    /// A new table is still in the inbox. The caller sees it once a later question is answered.
+    /// Waits until the event loop has installed the new placement table. The table is still in the inbox,
+    /// which is processed in order, so the reply to any later request serves as a barrier.
     async fn wait_for_table(&self) {
         self.group_progress().await;
     }
@@ -217,10 +220,11 @@ impl ClientAdapter<Registrar> for MembershipAdapter {
         }
     }
 
-    /// The node continues with the roster, the table and the records that it has.
+    /// During an outage of the system group, the node keeps using its last roster, placement table and
+    /// records.
     fn set_outage(&mut self, outage: Option<Outage>) {
         self.stuck_at.send_replace(outage.and_then(Outage::entry));
-        // A dropped sender makes the outcome unknown.
+        // Dropping the reply channels tells the callers that the outcome is unknown.
         self.asked.clear();
     }
 

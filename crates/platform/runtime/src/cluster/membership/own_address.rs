@@ -15,7 +15,8 @@ use crate::catalog::Catalog;
 use crate::config::MemberAddress;
 use crate::threads::tasks::LocalFuture;
 
-/// Asks a member, at once, for the `host:port` at which it reaches this node.
+/// Asks a member for the `host:port` at which it reaches this node. The request is sent without waiting for
+/// the future to be polled.
 pub type AskAddress = Rc<dyn Fn(NodeId) -> LocalFuture<'static, Option<String>>>;
 
 /// This node's configured address, and a handle for querying the other members.

@@ -21,7 +21,7 @@ const READ_BYTES: u64 = 64 << 10;
 /// The most entries that one search returns.
 pub const AUDIT_PAGE: usize = 200;
 
-/// Who did what.
+/// An administrative action, and the user who took it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AuditEntry {
     /// The user's name.
@@ -39,7 +39,7 @@ pub struct AuditEntry {
 pub struct AuditLine {
     /// When the request ended.
     pub unix_ms: u64,
-    /// Who did what.
+    /// The user and the action.
     #[serde(flatten)]
     pub entry: AuditEntry,
 }
@@ -48,7 +48,7 @@ pub struct AuditLine {
 pub struct AuditSearch {
     /// The time of the newest line that is wanted.
     pub through_ms: u64,
-    /// What the user's name or the action must contain.
+    /// A substring that the user's name or the action must contain.
     pub text: String,
 }
 
@@ -91,8 +91,8 @@ impl Audit {
         Self(data_dir.map(|directory| Arc::new(Mutex::new(directory.join(FILE)))))
     }
 
-    /// Logs a request that lacked a grant. It stays out of the file, so that no user can push the
-    /// actions of others out of it.
+    /// Logs a request that was denied for lack of a grant. It is not written to the audit file, so that a
+    /// user cannot flood that file and push out the actions of others.
     pub fn refuse(&self, AuditEntry { user, from, action, outcome }: &AuditEntry) {
         if self.0.is_some() {
             let from = from.map(tracing::field::display);

@@ -1,4 +1,4 @@
-//! Bounds the connections of a port that have not logged in.
+//! Limits the number of unauthenticated connections on a port.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use crate::threads::sync::lock;
 
-/// The connections that have not logged in. When it is full, a new one evicts the oldest. A user
-/// logs in at once, so idle strangers cannot keep users out.
+/// The set of connections that have not logged in yet. When it is full, a new connection evicts the oldest. A
+/// legitimate client logs in at once, so idle unauthenticated connections cannot lock it out.
 #[derive(Clone)]
 pub struct Lobby {
     seats_max: usize,
@@ -27,11 +27,11 @@ pub struct Seat {
     seats: Arc<Mutex<Seats>>,
 }
 
-/// Tells a connection that it has lost its seat.
+/// Notifies a connection that it has been evicted from the lobby.
 pub struct Eviction(oneshot::Receiver<()>);
 
 impl Eviction {
-    /// Completes if the connection is evicted, which must then end.
+    /// Completes when the connection is evicted. The caller must then close the connection.
     pub async fn wait(self) {
         if self.0.await.is_err() {
             std::future::pending::<()>().await;

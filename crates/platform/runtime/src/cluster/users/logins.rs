@@ -1,4 +1,4 @@
-//! Finds the user of a password or of an access key, be that a stored credential or a session.
+//! Authenticates passwords and access keys. Each belongs either to a stored credential or to a session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::os::unix_ms;
 use crate::threads::sync::lock;
 
 const VERIFIED_MAX: usize = 1_024;
-/// A sleeper looks at the cluster's time this often, because that can jump.
+/// A task that waits for a point in cluster time rechecks the time this often, because cluster time can jump.
 const SLEEP_MAX: Duration = Duration::from_secs(30);
 
 /// Why a credential is refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BadLogin {
-    /// Its user, if the cluster has issued it.
+    /// The credential's user, if the cluster issued the credential.
     pub user: String,
-    /// The reason, without the client's text.
+    /// The reason. It never quotes the client's input.
     pub cause: &'static str,
 }
 
@@ -30,11 +30,12 @@ impl From<&'static str> for BadLogin {
     }
 }
 
-/// The tokens whose signatures were right, by the signature. Checking one costs more than a small request.
+/// A cache of the session tokens whose signatures have been verified, keyed by signature. Verifying a
+/// signature costs more than serving a small request.
 #[derive(Default)]
 pub(super) struct Verified(BTreeMap<String, Arc<Session>>);
 
-/// Completes at a time of the cluster.
+/// Sleeps until cluster time reaches `unix_s`.
 pub async fn sleep_until_unix_s(unix_s: u64) {
     while let Some(left_ms @ 1..) = unix_s.saturating_mul(1_000).checked_sub(unix_ms()) {
         Box::pin(tokio::time::sleep(SLEEP_MAX.min(Duration::from_millis(left_ms)))).await;
@@ -42,7 +43,7 @@ pub async fn sleep_until_unix_s(unix_s: u64) {
 }
 
 impl UserWatch {
-    /// The login of a user's token, or of a session's password.
+    /// Authenticates a user's token, or a session's password.
     pub fn by_token(&self, password: &str) -> Result<Login, BadLogin> {
         let Some((token, secret)) = split_password(password) else {
             return self.stored(|users| users.by_token(password), WRONG_TOKEN);
@@ -63,12 +64,12 @@ impl UserWatch {
         }
     }
 
-    /// The login of a stored access key. The caller must still check the request's signature.
+    /// Looks up a stored access key. The caller must still verify the request's signature.
     pub fn by_access_key(&self, id: &str) -> Result<Login, BadLogin> {
         self.stored(|users| users.by_access_key(id), "the access key does not exist")
     }
 
-    /// The same for a session's access key.
+    /// Like [`Self::by_access_key`], for a session's access key.
     pub fn by_session_key(&self, id: &str, token: &str) -> Result<Login, BadLogin> {
         self.by_session(token, |it| {
             (it.claims.id == id).then_some(()).ok_or("the token is another session's")
@@ -118,8 +119,8 @@ impl UserWatch {
         Ok(session)
     }
 
-    /// Completes when a login's credential has ceased to be valid, or one of these grants has
-    /// changed. A connection that has checked its client only once must end then.
+    /// Completes when a login's credential is no longer valid, or when one of these grants changes. A
+    /// connection that authenticated its client only once must then close.
     pub async fn revoked(&self, login: &Login, grants: &[&str]) {
         let ended = self.wait_for(|users| !users.upholds(login, grants));
         let Some(session) = login.session() else { return ended.await };

@@ -29,14 +29,14 @@ pub use crate::config::credential_file::{CredentialFile, listed_user, parse_cred
 use crate::os::unix_ms;
 use crate::threads::sync::lock;
 
-/// Why a login has failed.
+/// The reason for a failed login with a password or token.
 pub const WRONG_TOKEN: &str = "the password or token is wrong, or has ended";
-/// Likewise.
+/// The reason for a failed login with a certificate.
 pub const WRONG_CERTIFICATE: &str = "the client has no current certificate of a user";
-/// Likewise.
+/// The reason for a failed login of a user who may not use the service.
 pub const LACKS_GRANT: &str = "the user has no grant for this service";
 
-/// The current users. It works on every thread, and also without a quorum.
+/// A handle to the cluster's current users. It works on any thread, even without a quorum.
 #[derive(Clone)]
 pub struct UserWatch {
     records: ClusterRecords,
@@ -60,7 +60,7 @@ struct Parsed {
     /// The version of the sections that the users were read from.
     version: u64,
     all: Arc<Users>,
-    /// The same without the credentials that have expired, until the next one does.
+    /// The users without their expired credentials. This copy is valid until the next credential expires.
     valid: Arc<Users>,
     next_expiry_unix_s: Option<u64>,
 }
@@ -79,15 +79,15 @@ impl Parsed {
 
 /// How a connection has been admitted.
 pub enum Entry {
-    /// By a user's certificate.
+    /// The connection was authenticated by a user's certificate.
     User(Login),
-    /// It may do nothing but log in.
+    /// The connection is not authenticated yet, and may do nothing but log in.
     Anonymous(Seat, Eviction),
 }
 
 impl UserWatch {
-    /// Follows the users among these records. Clients wait until `records_are_usable`. Somebody must
-    /// answer the `session_requests`.
+    /// Creates a handle that tracks the users in these records. Clients wait until `records_are_usable` is
+    /// set. Another task must serve `session_requests`.
     pub fn new(
         config: &NodeConfig,
         records: ClusterRecords,
@@ -110,13 +110,13 @@ impl UserWatch {
         }
     }
 
-    /// Whether clients must be users. That is so in a cluster that `quorate init` has made.
+    /// Whether clients must authenticate as users. This is true in a cluster that `quorate init` has created.
     pub fn is_enforced(&self) -> bool {
         self.is_enforced
     }
 
-    /// Says whether [`Self::current`] is recent enough to judge a request by. It is renewed only if
-    /// users are enforced.
+    /// The lease that says whether [`Self::current`] is recent enough to authorize a request. It is renewed
+    /// only if users are enforced.
     pub fn lease(&self) -> &UsersLease {
         &self.lease
     }
@@ -131,23 +131,23 @@ impl UserWatch {
         &self.access
     }
 
-    /// What this node has lately refused its users.
+    /// The requests that this node has recently denied, by user.
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
 
-    /// Notes a file whose credentials a port accepts beside those of the users.
+    /// Registers a credential file that a port accepts in addition to the cluster's users.
     pub fn note_file(&self, file: Arc<CredentialFile>) {
         lock(&self.files).push(file);
     }
 
-    /// Describes the credentials that this node's files have for a name. They do not follow the
-    /// user of that name.
+    /// Describes the credentials that this node's credential files hold for a name. Changing or removing the
+    /// cluster's user of that name does not affect them.
     pub fn file_credentials(&self, name: &str) -> Vec<String> {
         lock(&self.files).iter().filter_map(|file| file.describe(name)).collect()
     }
 
-    /// The records that have the users.
+    /// The cluster records in which the users are stored.
     pub fn records(&self) -> &ClusterRecords {
         &self.records
     }
@@ -157,7 +157,7 @@ impl UserWatch {
         self.parsed(|it| it.valid.clone())
     }
 
-    /// The users as they are stored. No client may be admitted by them.
+    /// The users as stored, including expired credentials. Never use these to authenticate a client.
     pub fn with_expired(&self) -> Arc<Users> {
         self.parsed(|it| it.all.clone())
     }
@@ -190,16 +190,16 @@ impl UserWatch {
         }
     }
 
-    /// Completes when a port may accept clients, who would not retry a refused credential. A node
-    /// that knows no user at all waits for as long as it takes.
+    /// Completes when a port may start accepting clients. Accepting earlier could reject a valid credential,
+    /// and clients do not retry after that. A node that knows no users at all waits without a time limit.
     pub async fn ready(&self) {
         self.caught_up().await;
         self.wait_for(|users| !self.is_enforced || users.iter().next().is_some()).await;
     }
 
-    /// Admits a connection by its certificate in DER, if that is a user's with this grant. One without
-    /// a certificate waits in the lobby, which a port has only with TLS. A refusal is logged, because
-    /// the client only sees its connection close.
+    /// Admits a connection if its certificate (DER) belongs to a user with this grant. A connection without a
+    /// certificate enters the lobby instead; only a port with TLS has one. A refusal is logged, because the
+    /// client only sees its connection close.
     pub fn admit(
         &self,
         der: Option<&[u8]>,
@@ -218,7 +218,7 @@ impl UserWatch {
         self.admit_login(login, grant, peer).map(Entry::User)
     }
 
-    /// Records a login, and admits its user if that has this grant.
+    /// Records a login in the access log, and returns it if its user has this grant.
     pub fn admit_login(&self, login: Login, grant: &str, peer: SocketAddr) -> Option<Login> {
         let mut line = Access::login(grant, peer.ip());
         line.set_login(&login);
@@ -231,8 +231,8 @@ impl UserWatch {
         None
     }
 
-    /// Records a failed login. The name that it has claimed may be a mistyped password, so it is kept only
-    /// if it is a user's.
+    /// Records a failed login. The claimed name could be a password typed into the wrong field, so it is
+    /// logged only if such a user exists.
     pub fn refuse_login(&self, service: &str, from: IpAddr, claimed: &str, cause: &str) {
         let user = if self.current().by_name(claimed).is_some() { claimed } else { "" };
         let line =
@@ -290,7 +290,8 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Completes a certificate with random secrets. Also returns what the user's record keeps.
+    /// Adds random secrets to an issued certificate. Also returns the credential to store in the user's
+    /// record.
     pub fn generate(issued: Issued) -> std::io::Result<(Self, Credential)> {
         let Issued { certificate, key, ca, fingerprint, issuer, expires_unix_s } = issued;
         let Credential { id, access_key, secret_key, .. } = new_access_key()?;
@@ -333,8 +334,8 @@ pub fn random_hex(bytes: usize) -> std::io::Result<String> {
     Ok(quorate_contracts::hex(&random))
 }
 
-/// Makes a user without grants, with a number that none of `others` has. The number is large, so
-/// that what it marks differs from the small ids that people choose.
+/// Creates a user without grants, with a numeric id that none of `others` has. The id is at least 2^30, so
+/// that it does not collide with the small ids that people choose by hand.
 pub fn new_user(name: &str, credential: Credential, others: &Users) -> std::io::Result<User> {
     loop {
         let number = (crate::os::random_u64()? >> 34) as u32 | 1 << 30;

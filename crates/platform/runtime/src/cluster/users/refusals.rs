@@ -1,4 +1,4 @@
-//! What this node has lately refused each user for lack of a grant.
+//! Remembers the requests that this node has recently denied for lack of a grant, by user.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,8 @@ use crate::threads::sync::lock;
 const USERS_MAX: usize = 512;
 const REFUSALS_PER_USER_MAX: usize = 32;
 const ACTION_BYTES_MAX: usize = 300;
-/// Within this time, a refusal is logged once, and a user causes at most [`LINES_MAX`] lines.
+/// The rate limit's window. Within it, each refusal is logged once, and each user causes at most
+/// [`LINES_MAX`] lines.
 const QUIET_MS: u64 = 60_000;
 const LINES_MAX: u32 = 10;
 
@@ -21,7 +22,7 @@ const LINES_MAX: u32 = 10;
 pub struct Refusal {
     /// The service that refused it.
     pub service: String,
-    /// What the user tried. It contains the user's own text.
+    /// The action that the user attempted. It contains untrusted input.
     pub action: String,
     /// A grant that allows it.
     pub grant: Grant,
@@ -32,7 +33,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Whether both refused the same.
+    /// Whether `other` is a refusal of the same request.
     pub fn repeats(&self, other: &Self) -> bool {
         self.service == other.service && self.action == other.action && self.grant == other.grant
     }
@@ -46,12 +47,12 @@ pub struct Refusals(Arc<Mutex<BTreeMap<String, History>>>);
 struct History {
     /// The newest first, each with the time at which it was last logged.
     refusals: VecDeque<(Refusal, Option<u64>)>,
-    /// When the present quiet time began, and the lines since then.
+    /// The start of the current rate limit window, and the number of lines logged in it.
     lines: (u64, u32),
 }
 
 impl History {
-    /// Returns whether to log the refusal.
+    /// Records a refusal, and returns whether it should be logged.
     fn add(&mut self, mut new: Refusal) -> bool {
         let is_same = |(old, _): &(Refusal, _)| new.repeats(old);
         let old = self.refusals.iter().position(is_same).and_then(|at| self.refusals.remove(at));

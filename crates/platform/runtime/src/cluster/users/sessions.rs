@@ -3,10 +3,10 @@
 //! A session's *token* is a JWT that a voter has signed. Its *secret* is an HMAC of its id. S3 takes the id, the secret and
 //! the token as AWS's three values. Every other port takes the password `TOKEN.SECRET`.
 //!
-//! 1. The token alone opens nothing, because presigned URLs show it.
+//! 1. The token alone grants no access, because presigned URLs expose it.
 //! 2. Checking a password needs only the public key, so a Redis process can issue no session.
 //! 3. A session with a policy has no password, because only S3 can enforce the policy.
-//! 4. No session is valid while the cluster's time is a guess.
+//! 4. No session is valid while the node's cluster time is provisional.
 
 use std::io;
 use std::sync::Arc;
@@ -33,12 +33,12 @@ const RECORD: &str = "keys";
 pub const EXPIRED: &str = "the session has expired";
 const FOREIGN: &str = "the session's token is altered, or is not of this cluster";
 
-/// What all nodes know.
+/// The session keys that all nodes know. The private signing key is not among them.
 #[derive(Serialize, Deserialize)]
 pub struct SessionKeys {
-    /// Ed25519, in Base64.
+    /// The public Ed25519 key, in Base64.
     pub(super) public: String,
-    /// The secrets are derived from this.
+    /// The key from which the sessions' secrets are derived.
     secrets: String,
 }
 
@@ -55,7 +55,7 @@ pub struct SessionSecrets {
 }
 
 impl SessionSecrets {
-    /// What every port but S3 takes in place of a user's token.
+    /// The session's password, which every port except S3 accepts in place of a user's token.
     pub fn password(&self) -> String {
         format!("{}.{}", self.token, self.secret_key)
     }
@@ -115,7 +115,7 @@ pub fn split_password(password: &str) -> Option<(&str, &str)> {
     password.rsplit_once('.').filter(|(token, _)| token.contains('.'))
 }
 
-/// Checks that a secret makes a token a password.
+/// Checks that the secret belongs to the session, and that the session may log in with a password.
 pub(super) fn check_secret(claims: &SessionClaims, secret: &str) -> Result<(), &'static str> {
     match () {
         () if digest(secret.as_bytes()) != claims.secret_sha256 => {
@@ -126,7 +126,8 @@ pub(super) fn check_secret(claims: &SessionClaims, secret: &str) -> Result<(), &
     }
 }
 
-/// The session of a password, for a process that has only the public key. Neither its time nor its user is checked.
+/// Verifies a session's password in a process that has only the public key. The caller must still check the
+/// session's expiry and its user.
 pub fn session_of(
     public_key: Option<&str>,
     (token, secret): (&str, &str),
@@ -146,10 +147,10 @@ pub fn check_session_time(expires_unix_s: u64) -> Result<(), &'static str> {
     }
 }
 
-/// What a client shows for a session.
+/// The proof of identity that a client presents to get a session.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum SessionProof {
-    /// A credential that a node has checked. Its user may name the session.
+    /// A credential that a node has already verified. Its user may choose the session's name, `subject`.
     #[expect(missing_docs, reason = "the names say it")]
     Credential { user: String, id: String, subject: String },
     /// The token of an OpenID issuer.
@@ -161,11 +162,11 @@ pub enum SessionProof {
 pub struct SessionRequest {
     /// The user that the client has named.
     pub user: String,
-    /// Why it should get the session.
+    /// The client's proof that it may act as that user.
     pub proof: SessionProof,
     /// How long the session lasts.
     pub seconds: u64,
-    /// The policy that narrows it. It must be valid.
+    /// A policy that restricts the session's permissions. It must already have been validated.
     pub policy: Option<String>,
 }
 
@@ -175,10 +176,11 @@ pub enum NoSession {
     /// The issuer's token is not valid.
     #[error("{0}")]
     InvalidToken(String),
-    /// It has expired.
+    /// The issuer's token has expired.
     #[error("the issuer's token has expired")]
     ExpiredToken,
-    /// The client may not be this user. Only the log gets the text, which names the claim that differs.
+    /// The client may not act as this user. The text names the claim that does not match, so it goes only to
+    /// the log.
     #[error("this credential gives no session of that user; `quorate audit --failed` shows why")]
     Untrusted(String),
     /// The cluster can issue no session.

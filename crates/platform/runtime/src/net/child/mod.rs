@@ -23,9 +23,9 @@ pub use relay::descriptor;
 pub use relay::into_channel;
 
 const DESCRIPTORS_MAX: usize = 8;
-/// Linux's default send buffer takes no larger packet.
+/// The largest packet that fits into Linux's default send buffer.
 const PACKET_BYTES_MAX: usize = 208 << 10;
-/// With this many packets queued, those that may be lost are dropped.
+/// Once this many packets are queued, optional ones are dropped.
 const QUEUED_MAX: usize = 256;
 
 /// Creates the two ends of a packet socket.
@@ -128,7 +128,8 @@ impl ChildSocket {
             let socket = &self.socket;
             let mut buffer = self.buffer.borrow_mut();
             let (length, fds) = match try_receive(socket, &mut buffer) {
-                // A process that exits with unread packets causes one error. Its own packets follow.
+                // If the peer exited without reading all packets, one read fails. The packets that it sent
+                // can still be read afterwards, so try again.
                 Err(error) if has_exited(&error) => try_receive(socket, &mut buffer)?,
                 other => other?,
             };

@@ -33,7 +33,7 @@ const TIMER_SLACK: Duration = Duration::from_micros(500);
 /// from starving the sockets.
 pub(crate) const WAKES_MAX: usize = 64;
 
-/// Estimates from the replies of the last rounds whether many clients are active.
+/// Estimates whether many clients are active, from the number of replies in recent rounds.
 #[derive(Debug, Default)]
 pub struct LoadEstimate {
     /// The moving average of replies per round, multiplied by `ROUNDS`.
@@ -43,7 +43,7 @@ pub struct LoadEstimate {
 impl LoadEstimate {
     /// The number of rounds that the average covers.
     const ROUNDS: usize = 4;
-    /// The average from which a crowd is large.
+    /// The average number of replies per round at which the loop counts as busy.
     const LARGE: usize = 4;
 
     /// Adds a round with this many replies.
@@ -51,7 +51,7 @@ impl LoadEstimate {
         self.replies = self.replies - self.replies.div_ceil(Self::ROUNDS) + replies;
     }
 
-    /// Whether many clients are active.
+    /// Whether many clients are active, so that the loop counts as busy.
     pub fn is_large(&self) -> bool {
         self.replies >= Self::ROUNDS * Self::LARGE
     }
@@ -79,9 +79,9 @@ pub trait LoopDriver {
 
 /// What the loop does after a round.
 pub enum Next<End> {
-    /// It waits for the next round.
+    /// Wait for the next round.
     Wait,
-    /// It ends.
+    /// End the loop.
     End(End),
 }
 

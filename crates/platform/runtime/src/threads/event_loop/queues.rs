@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 use crate::threads::sync::lock;
 use crate::threads::tasks::spawn_essential;
 
-/// The capacity that an empty queue keeps. Without this spare capacity, the queue would allocate
-/// and free large blocks in every round. That is slow, because it makes the allocator scan all its
-/// small blocks.
+/// The capacity, in items, that an empty queue keeps. Without this spare capacity, the queue would allocate
+/// and free large blocks in every round. That is slow, because it makes the allocator scan all its small
+/// blocks.
 pub const KEPT: usize = 1024;
 
 /// Input from tasks on the loop's own thread.
@@ -75,7 +75,8 @@ impl<T> Mailbox<T> {
         self.waker.notify_one();
     }
 
-    /// Waits for an item, before the loop runs. The loop's first round is then due.
+    /// Waits for the first item without taking it. Call this before the loop runs; its first round then
+    /// starts at once.
     pub(crate) async fn wait_for_first(&self) {
         while lock(&self.items).is_empty() {
             self.waker.notified().await;

@@ -1,4 +1,5 @@
-//! The delay before a restart, which keeps a part that fails at every start from spinning.
+//! The delay before a restart, which keeps a component that fails at every start from restarting in a tight
+//! loop.
 
 use std::time::Duration;
 

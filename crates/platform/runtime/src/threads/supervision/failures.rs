@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::threads::sync::lock;
 
-/// A panic's message can quote a large value. The log has all of it.
+/// The cause is truncated to this length, because a panic's message can quote a large value. The log has the
+/// full text.
 const CAUSE_BYTES_MAX: usize = 300;
 
 static FAILURES: Mutex<Vec<FailureStatus>> = Mutex::new(Vec::new());
@@ -26,20 +27,20 @@ pub struct FailureStatus {
     pub is_down: bool,
     /// The host's clock at the latest failure, in Unix milliseconds.
     pub unix_ms: u64,
-    /// What the latest failure has restarted.
+    /// The scope of the restart after the latest failure.
     pub restarts: Restarts,
 }
 
-/// What a failure restarts.
+/// The scope of a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Restarts {
-    /// Only the task.
+    /// Only the task restarts.
     #[default]
     Task,
-    /// The thread, with all of its tasks.
+    /// The thread restarts, with all of its tasks.
     Thread,
-    /// The whole node.
+    /// The whole node restarts.
     Node,
 }
 
@@ -90,7 +91,8 @@ impl Drop for Downtime {
     }
 }
 
-/// Adopts the failures of the previous run. The restart has brought all of them up again.
+/// Takes over the failure records of the node's previous run. None of them is down any more, because the node
+/// has restarted.
 pub(super) fn adopt(earlier: Vec<FailureStatus>) {
     lock(&FAILURES).extend(earlier.into_iter().map(|it| FailureStatus { is_down: false, ..it }));
 }

@@ -39,7 +39,8 @@ pub fn panic_count() -> u64 {
     PANICS.load(Ordering::Relaxed)
 }
 
-/// A state machine cannot return an error, so it panics with these words when stored data is damaged.
+/// Whether a panic reports damaged data on disk rather than a bug. A state machine cannot return an error, so
+/// it panics with one of these phrases.
 fn is_failed_read(message: &str) -> bool {
     message.contains("cannot be read") || message.contains("cannot read")
 }
@@ -63,7 +64,7 @@ fn log(panic: &PanicHookInfo<'_>) {
     log_backtrace(location);
 }
 
-/// Looking up the functions' names can take half a second, so another thread does that if possible.
+/// Logs a backtrace. Resolving symbols can take half a second, so another thread does that if possible.
 fn log_backtrace(location: String) {
     let backtrace = Arc::new(Backtrace::force_capture());
     let write = move || tracing::error!(%location, "the backtrace of the panic:\n{backtrace}");
@@ -96,7 +97,8 @@ pub async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, String
     .await
 }
 
-/// When each location was last logged, and its number of panics since. The program's size bounds it.
+/// For each source location, when a panic there was last logged, and the number of panics since. The map is
+/// bounded by the number of locations in the program.
 struct Locations(BTreeMap<String, (Instant, u64)>);
 
 impl Locations {

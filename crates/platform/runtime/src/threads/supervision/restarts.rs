@@ -1,4 +1,4 @@
-//! Requests to restart a thread or the node, and what the node's next run learns of them.
+//! Requests to restart a thread or the node, and the failure history that is passed to the node's next run.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -27,7 +27,7 @@ thread_local! {
 
 struct Scope {
     thread: &'static str,
-    /// The first failure takes it.
+    /// The channel on which the thread's first failure is reported. Later failures find `None`.
     report: Option<oneshot::Sender<String>>,
 }
 
@@ -81,7 +81,7 @@ impl Drop for ThreadScope {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct History {
-    /// Children inherit the variable, and must ignore it.
+    /// The process that the history is meant for. Child processes inherit the variable, and must ignore it.
     pid: u32,
     backoff: Backoff,
     delay: Duration,
