@@ -1,10 +1,9 @@
-//! A node's address and names, as its own files give them. `quorate address` edits these files, and
-//! the node tells the cluster when it starts (`quorate_manager::enrolment`).
+//! A node's address and host names, as stored in its own files. `quorate address` edits these files, and the
+//! node tells the cluster when it starts (`quorate_manager::enrolment`).
 //!
 //! - The configuration has the address.
-//! - `tls/names` has the further names, one on each line. Without it, they are those that the cluster
-//!   knows.
-//! - `tls/announced` has what the cluster has last recorded.
+//! - `tls/names` lists the additional names, one per line. Without it, they are those that the cluster knows.
+//! - `tls/announced` holds the address and names that the cluster last recorded.
 //! - `moves.json` in the data directory says where the members are after a renumbering, until the
 //!   roster says so.
 
@@ -65,7 +64,7 @@ pub struct AddressFiles {
 }
 
 impl AddressFiles {
-    /// Finds them, unless the node was set up by hand.
+    /// Locates the node's files, or returns `None` if the node was configured by hand.
     pub fn of(config: &NodeConfig) -> Option<Self> {
         let member = config.member_tls.as_ref().filter(|_| config.managed)?;
         let tls = member.certificate.parent()?.to_owned();
@@ -83,7 +82,7 @@ impl AddressFiles {
         Claim { address: self.address.clone(), names }
     }
 
-    /// The node's further names.
+    /// The node's additional host names.
     pub fn names(&self) -> Vec<String> {
         self.claim().names.unwrap_or_else(|| {
             let certificate = fs::read_to_string(&self.server_certificate).unwrap_or_default();
@@ -92,14 +91,14 @@ impl AddressFiles {
         })
     }
 
-    /// The names under which clients may ask the admin port.
+    /// The host names under which clients may reach the admin port.
     pub fn admin_names(&self) -> impl Iterator<Item = String> + use<> {
         let names = self.claim().names.unwrap_or_default().into_iter();
         let all = names.chain([host_of(&self.address).to_owned()]);
         all.filter(|name| name.parse::<IpAddr>().is_err() && !name.starts_with('*'))
     }
 
-    /// Replaces the further names.
+    /// Replaces the additional host names.
     pub fn set_names(&self, names: &[String]) -> io::Result<()> {
         let lines: String = names.iter().flat_map(|name| [name, "\n"]).collect();
         write_atomically(&self.tls.join(NAMES), lines.as_bytes())
@@ -111,7 +110,7 @@ impl AddressFiles {
         names_of(&certificate).iter().any(|name| is_same_host(name, host))
     }
 
-    /// What the cluster has not recorded yet, if anything.
+    /// The node's address and names, if the cluster has not recorded them yet.
     pub fn unannounced(&self) -> Option<Claim> {
         let claim = self.claim();
         let is_announced = match fs::read(self.tls.join(ANNOUNCED)) {
@@ -121,13 +120,14 @@ impl AddressFiles {
         (!is_announced).then_some(claim)
     }
 
-    /// Notes what the cluster has recorded. `None` notes that it lacks what the files say.
+    /// Stores the address and names that the cluster has recorded. `None` means that the cluster's record is
+    /// out of date.
     pub(crate) fn set_announced(&self, claim: Option<&Claim>) -> io::Result<()> {
         write_atomically(&self.tls.join(ANNOUNCED), &serde_json::to_vec(&claim)?)
     }
 }
 
-/// Reads the moves in a data directory.
+/// Reads the members' address changes from a data directory.
 pub fn read_moves(data_dir: &Path) -> io::Result<BTreeMap<NodeId, Move>> {
     let path = data_dir.join(MOVES);
     match fs::read(&path) {
@@ -138,12 +138,13 @@ pub fn read_moves(data_dir: &Path) -> io::Result<BTreeMap<NodeId, Move>> {
     }
 }
 
-/// Replaces the moves in a data directory.
+/// Replaces the members' address changes in a data directory.
 pub fn write_moves(data_dir: &Path, moves: &BTreeMap<NodeId, Move>) -> io::Result<()> {
     write_atomically(&data_dir.join(MOVES), &serde_json::to_vec(moves)?)
 }
 
-/// Makes the node dial the moved members, each until the roster has another address for it.
+/// Makes the node dial moved members at their new addresses. Each override lasts until the roster changes
+/// that member's address.
 pub(crate) fn follow_moves(
     data_dir: &Path,
     shared: Moves,
@@ -162,7 +163,8 @@ pub(crate) fn follow_moves(
             if stored.extract_if(.., |id, moved| !is_pending(id, moved)).count() > 0 {
                 let data_dir = data_dir.clone();
                 let left = stored.clone();
-                // A move that stays in the file is dropped again after the next start.
+                // Ignore errors. An obsolete move that stays in the file is dropped again after the next
+                // start.
                 _ = spawn_blocking(move || write_moves(&data_dir, &left)).await;
             }
         }

@@ -1,6 +1,6 @@
-//! Says what this node's services want from the pool of memory, and gives them their grants.
-//! `quorate_controller::lending` decides. What no service has claimed is the room for named instances,
-//! and what those reserve on the fullest member leaves the pool.
+//! Reports this node's services' demand for the shared memory pool, and applies the grants that
+//! `quorate_controller::lending` decides on. Memory that no service has claimed is available to named
+//! instances. The pool shrinks by the amount that those reserve on the fullest member.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use quorate_runtime::config::MemberAddress;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::threads::tasks::spawn_essential;
 
-/// The name under which the pool holds what named instances reserve. No service has it.
+/// The pseudo-service under which the pool accounts for the reservations of named instances.
 const INSTANCES: &str = "named instances";
 
 /// The pool, as a node sees it.
@@ -49,7 +49,7 @@ impl Lending {
         lending
     }
 
-    /// The grants stay as they are while the claims are malformed.
+    /// Recomputes the services' grants. While the claims record is malformed, the grants stay unchanged.
     fn grant(&self) {
         let own = self.budgets.plan();
         let records = self.records.current();
@@ -84,11 +84,11 @@ impl Lending {
         }
     }
 
-    /// Returns `None` if the size of the pool is not known.
+    /// Returns the services' demands, or `None` if the size of the pool is not known.
     pub(crate) fn demands(&self, records: &Records) -> Option<MemoryDemands> {
         let own = self.budgets.plan();
         let placement = self.placement.borrow().clone();
-        // A worker's own plan lacks the services that run only on voters.
+        // A worker cannot size the pool from its own plan, which lacks the services that run only on voters.
         if self.is_worker && smallest_voter(&placement).is_none() {
             return None;
         }
@@ -111,8 +111,8 @@ fn smallest_voter(placement: &Placement) -> Option<&NodeRow> {
     voters.map(|(_, row)| row).min_by_key(|row| row.registration.memory_bytes)
 }
 
-/// The pool of the smallest voter, by what it has last reported. A worker that holds a service's
-/// data limits its loan too.
+/// Computes the pool from the memory that the smallest voter last reported. A service's loan is also limited
+/// by each worker that holds its data.
 fn pool(own: &Plan, placement: &Placement, reserved: &BTreeMap<NodeId, u64>) -> Pool {
     let plan_of = |row| plan_of(own, row);
     let plan = smallest_voter(placement).map_or_else(|| own.clone(), plan_of);
@@ -138,8 +138,9 @@ fn plan_of(own: &Plan, NodeRow { registration, .. }: &NodeRow) -> Plan {
     own.for_node(registration.memory_bytes, |service| registration.services.contains(service))
 }
 
-/// On a member, instances get what no service has claimed. On a worker, they get what the services that
-/// are at their floors can lend there.
+/// Computes each node's memory for named instances. On a member, that is the memory that no service has
+/// claimed. On a worker, it is the memory above the floors of the services that need no more than their
+/// floors.
 fn capacity_for_instances(
     own: &Plan,
     records: &Records,
@@ -178,7 +179,7 @@ fn capacity_for_instances(
     InstanceCapacity { bytes: bytes.collect(), is_final }
 }
 
-/// Translates a grant on the smallest voter. A larger node has more to lend.
+/// Converts a grant, which is sized for the smallest voter, to this member. A larger node has more to lend.
 fn on_member(own: &Plan, service: &str, pool: &Pool, bytes: u64) -> u64 {
     let share = own.share(service).memory_bytes;
     match pool.0[service].share.checked_sub(bytes) {
@@ -187,8 +188,10 @@ fn on_member(own: &Plan, service: &str, pool: &Pool, bytes: u64) -> u64 {
     }
 }
 
-/// A worker holds too little of the borrowed data to lend to other services. But what its instances
-/// reserve comes out of the services that run programs, once it exceeds what the others can spare.
+/// Converts a grant to this worker. A service that stores data keeps at least its share, because a worker
+/// holds too little of the borrowed data to need loans between services. Reservations of named instances
+/// first use the memory that those services can spare. Any excess comes out of the services that run
+/// programs.
 fn on_worker(own: &Plan, service: &str, pool: &Pool, bytes: u64, reserved: u64) -> u64 {
     let share = own.share(service).memory_bytes;
     if own.sizing(service).is_some() {
@@ -203,7 +206,8 @@ fn on_worker(own: &Plan, service: &str, pool: &Pool, bytes: u64, reserved: u64) 
     share - part as u64
 }
 
-/// A service that runs programs wants its share as soon as it is used.
+/// Converts a service's demand into a request to the pool. A service that runs programs requests its whole
+/// share as soon as it is used.
 fn loan_request(own: &Plan, service: &str, share: u64, demand: Demand) -> LoanRequest {
     let is_used = demand.data_bytes.is_some();
     let Some(sizing) = own.sizing(service) else {

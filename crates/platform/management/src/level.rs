@@ -1,8 +1,9 @@
-//! Where a node finds the cluster's level, and an operator's hold of it.
+//! Reads the cluster's feature level from a status, and names the file with which an operator pins that
+//! level.
 
 use serde::Deserialize;
 
-/// The file in a member's data directory that holds the level.
+/// The marker file in a member's data directory that pins the cluster's level.
 pub const HOLD_FILE: &str = "hold-level";
 
 /// The cluster's level in another node's status.

@@ -18,7 +18,7 @@
 //! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; the hold of its level; stores the entries that its groups skip |
 //! | `calls` | calls between members |
 //! | `malformed` | finds the records that do not decode, and protects them |
-//! | `issuers` | OpenID issuers: their records, their keys, and whose token is whose |
+//! | `issuers` | OpenID issuers: their records, their keys, and which user a token maps to |
 //! | `authority` | the cluster's certificate authority |
 //! | `health` | pure functions from the nodes' status to named findings |
 

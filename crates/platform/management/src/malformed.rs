@@ -1,6 +1,6 @@
-//! Finds the records that this build cannot decode, and keeps the node from overwriting them. That is
-//! decided before the log, so replicas of all builds apply the same entries. Named instances check
-//! their own records, because only their service knows the settings in them.
+//! Finds the records that this build cannot decode, and keeps the node from overwriting them. That check runs
+//! before a change is proposed, so replicas of all builds apply the same entries. Named instances check their
+//! own records, because only their service knows the settings in them.
 
 use std::cell::RefCell;
 

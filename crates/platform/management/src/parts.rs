@@ -18,11 +18,12 @@ const FILE: &str = "parts.json";
 const FORMAT: u32 = 1;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a node expects to find in its data directory.
+/// The parts that a node expects to find in its data directory.
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Parts {
     format: u32,
-    /// The member that has written a log. After a promotion or a recovery, the node is another one.
+    /// The identity under which the node has written a log. A promotion or a recovery changes that identity,
+    /// and the old log is then no longer expected.
     log_of: Option<LogOwner>,
     /// The subdirectories, and their logs, that are on a file system of their own.
     mounts: BTreeSet<PathBuf>,
@@ -41,7 +42,8 @@ pub(crate) fn check(data_dir: &DataDir, has_log: bool) -> Result<(), DataDirErro
         return Err(DataDirError::LogGone { path: data_dir.log() });
     }
     let mut mounts = parts.mounts.iter().map(|name| data_dir.path().join(name));
-    // A mount that has files of its own has been copied to the data directory's disk.
+    // A former mount point that is not empty is fine: its files have been copied to the data directory's
+    // disk.
     let unmounted = mounts.find(|path| !is_mount(path) && is_empty(path));
     unmounted.map_or(Ok(()), |path| Err(DataDirError::NotMounted { path }))
 }

@@ -11,6 +11,6 @@ pub use quorate_manager::roles::{
 };
 pub use quorate_roster::{REMOVED, Role};
 
-/// Says why the installed program would not start with the node's files at this level of the
-/// cluster, if so. It blocks.
+/// Returns the reason why the installed binary would fail to start with the node's files at this cluster
+/// level, if any. The call blocks.
 pub type RestartCheck = Arc<dyn Fn(u32) -> Result<(), String> + Send + Sync>;

@@ -49,7 +49,7 @@ use crate::settings::{self, Settings};
 use crate::skip_file;
 use crate::timekeeping::{ClusterClock, Timekeeping};
 
-/// What a node runs. The caller has checked the configuration.
+/// The configuration and the services of a node to run. The caller has validated the configuration.
 pub struct Setup<'a> {
     /// The node's own settings.
     pub config: &'a NodeConfig,
@@ -104,11 +104,11 @@ pub enum Stop {
 /// Why a node has stopped running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// It was told to stop.
+    /// The node was told to stop.
     Stopped,
-    /// Its role has changed, and it must be started again.
+    /// The node's role has changed, and it must be started again.
     InOtherRole,
-    /// An operator has asked it to start again, with the program that is installed.
+    /// An operator has asked the node to restart with the installed binary.
     ToRestart,
     /// An essential thread or task has failed, and the same program must be started again.
     Failed,
@@ -190,12 +190,12 @@ async fn run(
                 restarts = Some(Ended::ToRestart);
                 Stop::Graceful
             }
-            // The node may be unable to finish its transfers.
+            // Do not wait for transfers, because the failed node may be unable to finish them.
             _ = restart_requested() => {
                 restarts = Some(Ended::Failed);
                 return Stop::Graceful;
             }
-            // The cluster waits for the new role, so transfers do not delay it.
+            // Do not wait for transfers, because the cluster is waiting for the node to take its new role.
             Ok(roster) = new_role.wait_for(Option::is_some) => {
                 new_roster.clone_from(&roster);
                 tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
@@ -221,7 +221,7 @@ async fn run(
     if let Some(ended) = restarts {
         return Ok(ended);
     }
-    // A crash before this point leaves the old role, in which the node finds out again.
+    // After a crash before this point, the node starts in its old role, and learns of the change again.
     let Some(roster) = new_roster else { return Ok(Ended::Stopped) };
     data_dir.switch(is_worker, &roster)?;
     Ok(Ended::InOtherRole)
@@ -446,7 +446,7 @@ async fn finish_transfers(grace: Duration) -> Stop {
         return Stop::Graceful;
     }
     tracing::info!(connections, ?grace, "waiting for uploads and downloads to finish");
-    // The unit's own time limit may be shorter than the setting.
+    // Extend systemd's stop timeout, which may be shorter than the grace period.
     let limit = grace.saturating_add(4 * SHUTDOWN_TIMEOUT);
     notify_service_manager(&format!("EXTEND_TIMEOUT_USEC={}", limit.as_micros()));
     let interrupted = async { signal(SignalKind::interrupt()).ok()?.recv().await };

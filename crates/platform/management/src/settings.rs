@@ -1,5 +1,5 @@
-//! The settings that are set once for the whole cluster. They override the nodes' files. A node takes
-//! up some while it runs, and the others when it starts. The runtime does not know their keys.
+//! The settings that are set once for the whole cluster. They override the nodes' files. Some take effect on
+//! a running node, and the others when it restarts. The runtime does not know their keys.
 //!
 //! All values are in one record, a JSON object, so that each change is checked against all others.
 
@@ -35,22 +35,22 @@ pub type Values = BTreeMap<String, Value>;
 /// Says why the cluster's values must not change from the first to the second, if so.
 pub type Check = Arc<dyn Fn(&Values, &Values) -> Result<(), String> + Send + Sync>;
 
-/// What a node knows about these settings.
+/// The functions and data with which a node handles these settings.
 #[derive(Clone)]
 pub struct Settings {
-    /// Judges a change.
+    /// Validates a change.
     pub check: Check,
     /// Whether any of these values applies only when a node starts.
     pub need_restart: fn(&Values) -> bool,
     /// Reads a key's value as a person writes it, such as `7d`.
     pub parse: fn(key: &str, text: &str) -> Result<Value, String>,
-    /// Lists all keys for the dashboard, from the cluster's values and what this node runs with.
+    /// Lists all keys for the dashboard, from the cluster's values and those in effect on this node.
     pub describe: fn(&Values, &SettingsStatus) -> Value,
-    /// Derives what the running node must use.
+    /// Computes the settings that the running node must apply.
     pub update: Arc<dyn Fn(&Facts) -> Update + Send + Sync>,
 }
 
-/// What a node's settings depend on, besides its file.
+/// The inputs to a node's settings, other than its configuration file.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Facts {
     /// The cluster's values.
@@ -63,9 +63,9 @@ pub struct Facts {
     pub has_one_voter: bool,
 }
 
-/// What a running node must use.
+/// The settings that a running node must apply.
 pub struct Update {
-    /// The values that it runs with afterwards.
+    /// The values that are in effect afterwards.
     pub status: SettingsStatus,
     /// Each service's name and table.
     pub tables: Vec<(&'static str, Box<dyn Any>)>,
@@ -85,7 +85,7 @@ pub fn read(records: &Records) -> Result<Values, MalformedRecord> {
     Ok(stored::read(records, Section::SETTINGS, RECORD)?.unwrap_or_default())
 }
 
-/// What a stopped node has last seen. If its directory cannot be read, there are no values;
+/// Reads the settings that a stopped node last stored. If its directory cannot be read, there are no values;
 /// the node's start then reports the cause.
 pub fn stored(config: &NodeConfig) -> Result<Facts, MalformedRecord> {
     let data_dir = DataDir::open(&config.data_dir, config.node).ok();
@@ -106,7 +106,7 @@ pub(crate) async fn adopt_first(
     if !watch.wait_for(|it| it.version() > 0).await.is_ok_and(|it| is_needed(&it)) {
         return;
     }
-    // Without the file, the next start would be the same as this one.
+    // Wait until the records are stored. Otherwise the node would restart without the settings again.
     for _ in 0..STORE_POLLS {
         if records::load(&file, false).is_ok_and(|it| it.version() > 0) {
             tracing::info!("restarting with the cluster's settings");
@@ -117,8 +117,8 @@ pub(crate) async fn adopt_first(
 }
 
 impl Settings {
-    /// Gives the services their tables, at once and after each change of the settings or the
-    /// grants of memory, and keeps `status` true.
+    /// Passes the services their configuration tables, initially and after each change of the settings or of
+    /// the memory grants. Keeps `status` up to date.
     pub(crate) fn follow(
         &self,
         records: &ClusterRecords,

@@ -1,7 +1,7 @@
 //! The file `skips.json`: the entries that this node's Raft groups must not apply.
 //!
-//! The file lies next to the log. A recovery, a restore and an import all make a new directory for
-//! their log, so a skip never meets another history.
+//! The file lies next to the log. A recovery, a restore and an import all make a new directory for their log,
+//! so a skip is never applied to a different log.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -19,7 +19,7 @@ struct File {
     format: u32,
     records: u64,
     skips: Vec<Row>,
-    /// An index and a term.
+    /// The index and term of the entry that the system group cannot apply.
     system_stuck_at: Option<(u64, u64)>,
 }
 
@@ -76,7 +76,8 @@ pub(crate) fn write(path: &Path, stored: &StoredSkips) -> io::Result<()> {
 /// Reads the file when a node starts, before any group runs.
 pub(crate) fn open(path: &Path) -> io::Result<StoredSkips> {
     let mut stored = read(path)?;
-    // This run may be able to apply the entry, which must not be skipped afterwards.
+    // Clear the record of the stuck entry. This run may be able to apply it, and it must not be skipped after
+    // that.
     if stored.system_stuck_at.take().is_some() {
         write(path, &stored)?;
     }

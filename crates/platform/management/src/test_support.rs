@@ -1,4 +1,4 @@
-//! What the tests of several modules need.
+//! Helpers that the tests of several modules share.
 
 use quorate_runtime::status::ServiceStatus;
 use serde_json::{Value, json};

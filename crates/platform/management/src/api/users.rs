@@ -49,12 +49,14 @@ admin_routes! {
     REFUSALS = GET "/users/{name}/refusals", User, Read, () => RefusalList;
 }
 
-/// The query that lets a new user have a removed user's name.
+/// The query parameter that lets a new user take the name of a removed one.
 pub const INHERIT: &str = "inherit=true";
-/// The query that lets a change of grants lead a login to another instance.
+/// The query parameter that allows a change of grants even if the user's logins would then reach another
+/// instance.
 pub const MOVE_LOGIN: &str = "move_login=true";
 
-/// Empty digests are not sent, because older builds refuse fields that they do not know.
+/// The body of a request about a user. Empty digests are not sent, because older builds refuse unknown
+/// fields.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UserRequest {
@@ -80,12 +82,12 @@ pub struct UserRequest {
     pub claims: BTreeMap<String, String>,
 }
 
-/// Ends the warning that a user's directories or znodes could not be made.
+/// The suffix of the warning that a user's directories or znodes could not be created.
 pub const REPEAT_GRANTS: &str = "; repeat the grants with `quorate user grant`";
 
 #[derive(Serialize, Deserialize)]
 pub struct Declared {
-    /// They name no secret.
+    /// Descriptions of the differences. They contain no secrets.
     pub differences: Vec<String>,
     pub warning: Option<String>,
 }
@@ -94,12 +96,12 @@ pub struct Declared {
 pub struct Described {
     pub name: String,
     pub grants: Vec<Grant>,
-    /// Oldest first.
+    /// The user's credentials, oldest first.
     pub credentials: Vec<Validity>,
     /// The ids of the further access keys.
     #[serde(default)]
     pub access_keys: Vec<String>,
-    /// When each credential and further key ends that has an expiry, by the id of the credential or of the key.
+    /// The expiry time of each credential and additional key that has one, by its id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ends_unix_s: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -129,7 +131,7 @@ pub struct Removed {
 
 #[derive(Serialize, Deserialize)]
 pub struct Renewed {
-    /// The credential that the certificate belongs to.
+    /// The id of the credential that the certificate belongs to.
     pub id: String,
     pub issued: Issued,
 }

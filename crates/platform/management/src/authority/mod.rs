@@ -1,6 +1,6 @@
-//! The certificate authority of a cluster that `quorate init` has created. It has two CAs. One signs
-//! only the certificates of the member port, so no user's certificate opens that port. The other
-//! signs the nodes' server certificates and the users' client certificates.
+//! The certificate authority of a cluster that `quorate init` has created. It has two CAs. One signs only the
+//! certificates of the member port, so no user's certificate is accepted on that port. The other signs the
+//! nodes' server certificates and the users' client certificates.
 //!
 //! When the authority is replaced, the old CAs certify the new ones. Each new certificate carries
 //! that cross-certificate, so a peer that knows only the old CA accepts it.
@@ -52,7 +52,7 @@ pub const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 struct Signers {
     clients: Signer,
     members: Signer,
-    /// The CAs that have signed before, until they are retired. Older builds do not keep them.
+    /// The previous CAs, which are kept until they are retired. Older builds do not keep them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     former: Option<Box<Self>>,
 }
@@ -66,7 +66,8 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates an authority. An operator may bring the CA of the client ports.
+    /// Creates an authority. `own` is an optional CA from the operator, which then signs for the client
+    /// ports.
     pub fn create(own: Option<Signer>, lifetime: Duration) -> io::Result<Self> {
         let clients = own.map_or_else(|| Signer::generate("clients"), Ok)?;
         let members = Signer::generate("members")?;
@@ -152,7 +153,7 @@ impl Authority {
         // One name outside a CA's constraints would make the whole certificate invalid.
         let loopback = loopback.filter(|it| self.signers.clients.permits(it));
         let all: Vec<String> = hosts.iter().cloned().chain(loopback).collect();
-        // With a wildcard, the node could pass for other members.
+        // Leave out wildcards, with which the node could impersonate other members.
         let own = Vec::from_iter(hosts.iter().filter(|it| !it.starts_with('*')).cloned());
         let Signers { clients, members, .. } = &self.signers;
         Ok(NodeCertificates {
@@ -191,8 +192,8 @@ impl Authority {
         Self::of(self.signers.clone(), self.trust.generation + 1, self.trust.lifetime_s)
     }
 
-    /// Returns the former authority. What the abandoned CAs have signed stays valid by its
-    /// cross-certificate.
+    /// Rolls back a rotation, and returns the former authority. Certificates from the abandoned CAs stay
+    /// valid through their cross-certificates.
     pub fn abandoned(&self, records: &Records) -> io::Result<Self> {
         let former = self.signers.former.as_deref().ok_or_else(|| {
             io::Error::other(match self.is_rotating() {
@@ -203,7 +204,8 @@ impl Authority {
             })
         })?;
         let mut back = Self::of(former.clone(), self.trust.generation + 1, self.trust.lifetime_s);
-        // A CA with pathlen:0 has certified nothing, so the users of the other one need it trusted.
+        // A former CA with pathlen:0 could not issue a cross-certificate. If any user has a certificate from
+        // the abandoned CA, that CA must therefore stay trusted itself.
         let abandoned = self.fingerprint();
         check_section(records, Section::USERS).map_err(io::Error::other)?;
         if users(records).flat_map(|user| user.credentials).any(|it| it.issuer == abandoned) {
@@ -212,7 +214,7 @@ impl Authority {
         Ok(back)
     }
 
-    /// The edits that make the member port refuse what the former CAs have signed.
+    /// The edits that make the member port refuse certificates from the former CAs.
     pub(crate) fn revoke_former(&self, records: &Records) -> Vec<RecordEdit> {
         let all = CertificateDer::pem_slice_iter(self.trust.members.as_bytes()).flatten();
         let revoke =

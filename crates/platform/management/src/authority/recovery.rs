@@ -1,9 +1,9 @@
 //! Lets backups keep the CA of the client ports, so that users' folders outlive the cluster.
 //!
-//! An administrator holds a random *recovery secret*. The voters hold a key derived from it, beside
-//! the authority's own keys, and no backup or worker gets that key. They seal the CA for each backup
-//! with AES-256-GCM. The seal also covers the backup's users and settings, so whoever can write to
-//! the repository can neither exchange the CA nor add an administrator unnoticed.
+//! An administrator holds a random *recovery secret*. The voters hold a key derived from it, beside the
+//! authority's own keys, and no backup or worker gets that key. They seal the CA for each backup with
+//! AES-256-GCM. The seal also covers the backup's users and settings, so an attacker who can write to the
+//! repository can neither replace the CA nor add an administrator unnoticed.
 //!
 //! The member port's CA is never kept. A restored cluster has a new one, and so refuses the old nodes.
 
@@ -29,11 +29,11 @@ pub(super) const KEY: &str = "recovery key";
 const SEALED: &str = "sealed authority";
 const ID_BYTES: usize = 8;
 
-/// The key that a recovery secret stands for.
+/// The key that is derived from a recovery secret.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct RecoveryKey([u8; 32]);
 
-/// What a backup keeps of the authority.
+/// The part of the authority that a backup keeps.
 #[derive(Serialize, Deserialize)]
 struct SavedAuthority {
     signer: Signer,
@@ -54,7 +54,7 @@ fn derive<const N: usize>(key: &[u8], purpose: &str) -> [u8; N] {
     *tag.as_ref().first_chunk().expect("a tag has 32 bytes")
 }
 
-/// What the seal covers besides its content.
+/// The additional authenticated data of the seal: the backup's users, settings and issuers.
 fn covered(backup: &Records) -> Aad<Vec<u8>> {
     let mut bytes = Vec::new();
     for section in [Section::USERS, Section::SETTINGS, Section::ISSUERS] {
@@ -81,7 +81,7 @@ impl RecoveryKey {
         (secret.len() == 32).then(|| Self(derive(&secret, "quorate recovery key 1")))
     }
 
-    /// Names the secret, and reveals nothing about it.
+    /// An identifier for the secret, which reveals nothing about it.
     pub fn id(&self) -> String {
         hex(&self.id_bytes())
     }

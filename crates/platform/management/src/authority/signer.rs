@@ -25,7 +25,8 @@ const LIFETIME_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
 /// Certificates are backdated by this much, to tolerate clock skew.
 const SLACK: Duration = Duration::from_secs(3_600);
 
-/// The Unix seconds from which a certificate must be valid, and from which its lifetime counts.
+/// The validity period for a new certificate. It must be valid from `earliest_s` on, and its lifetime counts
+/// from `latest_s`. Both are Unix seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Term {
     earliest_s: u64,
@@ -40,8 +41,8 @@ impl Term {
         Self::covering(now_s..=now_s, lifetime)
     }
 
-    /// A node's certificate is valid at every time that may be the present, so that the node can reach
-    /// its members and learn the time.
+    /// The validity period for a node's certificate. It covers every time that may be the present, so that
+    /// the node can reach the other members and learn the time from them.
     pub(crate) fn of_node(lifetime: Duration) -> Self {
         Self::covering(plausible_unix_s(), lifetime)
     }
@@ -51,8 +52,8 @@ impl Term {
         Self { earliest_s, latest_s, lifetime: lifetime.min(LIFETIME_MAX) }
     }
 
-    /// The seconds until a certificate must be renewed. That is halfway through its lifetime, and at
-    /// once if it was signed for other times.
+    /// The seconds until a certificate must be renewed, which is halfway through its lifetime. Returns 0 if
+    /// it is not valid yet or lasts too long, as when it was signed with a wrong clock.
     pub(crate) fn fresh_for_s(self, certificate: &str) -> u64 {
         let Some(valid) = validity_s(certificate) else { return 0 };
         let lifetime_s = self.lifetime.as_secs();
@@ -64,7 +65,7 @@ impl Term {
     }
 }
 
-/// What a certificate is for.
+/// The extended key usage of a certificate.
 pub use rcgen::ExtendedKeyUsagePurpose as Purpose;
 
 /// A certificate with its private key, in PEM.
@@ -82,7 +83,7 @@ pub struct Signer {
     key: String,
     /// The CAs above it, up to the root.
     pub(super) parents: String,
-    /// Its public key, certified by its predecessor.
+    /// The cross-certificate: this CA's public key, signed by the previous CA.
     pub(super) cross: String,
 }
 
@@ -168,8 +169,8 @@ impl Signer {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes.to_vec();
         let own = self.issue(params, key)?;
-        // OpenSSL follows the first certificate that fits, and does not turn back. The clients of the
-        // former CA need the cross-certificate, unless they trust the same parents.
+        // The order matters, because OpenSSL takes the first matching issuer and does not backtrack. Clients
+        // that trust the former CA need the cross-certificate first, unless both CAs have the same parents.
         Ok(match !self.parents.is_empty() && self.cross.ends_with(&self.parents) {
             true => own + &self.intermediates() + &self.cross,
             false => own + &self.cross + &self.intermediates(),
@@ -205,7 +206,7 @@ impl Signer {
         Ok(params.signed_by(key, &issuer).map_err(io::Error::other)?.pem())
     }
 
-    /// What a peer needs that trusts only the root. A root itself needs nothing.
+    /// The intermediate certificates that a peer needs if it trusts only the root. A root CA has none.
     fn intermediates(&self) -> String {
         if self.parents.is_empty() {
             String::new()
@@ -221,7 +222,8 @@ fn params(name: &str, hosts: &[String], term: Term) -> io::Result<CertificatePar
     params.distinguished_name.push(DnType::OrganizationName, "Quorate");
     params.distinguished_name.push(DnType::CommonName, name);
     params.serial_number = Some((random_u64()? | 1 << 62).into());
-    // Peers cannot parse a date before 1970, which a host without a battery would write.
+    // Clamp to 1970. Peers cannot parse an earlier date, which a host without a clock battery would otherwise
+    // produce.
     params.not_before =
         (UNIX_EPOCH + Duration::from_secs(term.earliest_s).saturating_sub(SLACK)).into();
     params.not_after = (UNIX_EPOCH + Duration::from_secs(term.latest_s) + term.lifetime).into();
@@ -229,7 +231,7 @@ fn params(name: &str, hosts: &[String], term: Term) -> io::Result<CertificatePar
 }
 
 fn as_ca(mut params: CertificateParams) -> CertificateParams {
-    // Without a limit on the path's length, it can certify its successor.
+    // Set no path length limit, so that this CA can cross-certify its successor.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -279,8 +281,8 @@ pub(crate) fn names_of(certificate: &str) -> Vec<String> {
     names.ok().flatten().unwrap_or_default()
 }
 
-/// The Unix seconds during which a certificate is valid.
-/// The lifetime of a user's certificate, unless its dates show that it comes from elsewhere.
+/// The lifetime of a user's certificate in days. Returns `None` if that is not a whole number, which means
+/// that the certificate was issued elsewhere.
 pub fn lifetime_days(certificate: &str) -> Option<u64> {
     let valid = validity_s(certificate)?;
     let lifetime_s = valid.end().checked_sub(valid.start() + SLACK.as_secs())?;
@@ -293,7 +295,7 @@ fn validity_s(certificate: &str) -> Option<RangeInclusive<u64>> {
     Some(from..=until)
 }
 
-/// Reads the first certificate of a PEM text.
+/// Parses the first certificate of a PEM text.
 pub(super) fn parse<T>(
     text: &str,
     read: impl FnOnce(&[u8], &X509Certificate<'_>) -> T,

@@ -86,8 +86,8 @@ impl Signer {
     }
 }
 
-/// What OpenSSL, Go and Java check of a trusted CA, while our own verifier takes it on trust. `below`
-/// is the number of CAs between it and a node's certificate.
+/// Returns the reason why OpenSSL, Go or Java would reject this trusted CA, if any. Our own verifier does not
+/// make these checks. `below` is the number of CAs between this one and a node's certificate.
 fn fault_of(ca: &X509Certificate<'_>, below: usize, now_s: u64) -> Option<&'static str> {
     let validity = ca.validity();
     let valid_s = validity.not_before.timestamp()..=validity.not_after.timestamp();

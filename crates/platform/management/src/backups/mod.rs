@@ -14,7 +14,7 @@ pub(crate) use run::Site;
 
 pub use quorate_controller::backups::{Keep, Run, S3Access, Schedule, ScheduleRequest};
 
-/// Why a cluster is no place for its own backups.
+/// The error for a repository that is stored in the cluster that it backs up.
 pub const INSIDE_CLUSTER: &str =
     "the repository is on this cluster's own S3, so the backups would be lost with the cluster";
 

@@ -1,4 +1,5 @@
-//! One run. The node starts its own program for each step, so a backup fails alone.
+//! One run of a scheduled backup. Each step runs `quorate` in a child process, so its failure cannot affect
+//! the node.
 //!
 //! The secrets are in a folder of the data directory, which tasks cannot read, and in the child's
 //! environment. They are never on its command line.
@@ -28,12 +29,12 @@ use crate::authority::trusted;
 /// The folder in the data directory. It exists only during a run.
 const FOLDER: &str = "backup-run";
 const PASSWORD: &str = "password";
-/// How the error of a run starts whose backup is verified, but incomplete.
+/// The prefix of the error for a backup that passed verification, but is incomplete.
 const LACKS: &str = "the backup lacks";
 /// A step that takes longer than this, and than the period, counts as hung.
 const STEP_TIMEOUT_MIN: Duration = Duration::from_secs(24 * 3_600);
 
-/// What a run needs to know about its node.
+/// The facts about the node that a run needs.
 pub(crate) struct Site {
     folder: PathBuf,
     /// The node's admin port, under a name that its certificate has.
@@ -62,7 +63,7 @@ struct Saved {
 struct Verified {
     bad_files: Vec<String>,
     new_damage: Vec<String>,
-    /// By the backups' ids.
+    /// The backups that have lost data, by id.
     lost: BTreeMap<String, IgnoredAny>,
 }
 
@@ -143,7 +144,8 @@ impl Steps {
         if is_known_inside_cluster(runs, *requested_run) {
             return Err(INSIDE_CLUSTER.into());
         }
-        // Otherwise a host that lacks the mount would begin a new repository on its own disk.
+        // Check that the repository exists. Otherwise a host that lacks the mount would start a new one on
+        // its own disk.
         if *has_stored && repository.starts_with('/') {
             let listed = self.take::<IgnoredAny>(&["list".into()]).await;
             listed.map_err(|cause| format!("{cause}; is it mounted on this host?"))?;
@@ -169,7 +171,7 @@ impl Steps {
         summary(&saved.omitted).map_or(Ok(()), |it| Err(format!("{LACKS} {it}")))
     }
 
-    /// Runs `quorate backup` with these words, and returns its JSON.
+    /// Runs `quorate backup` with these arguments, and returns its JSON output.
     async fn take<T: DeserializeOwned>(&self, words: &[String]) -> Result<T, String> {
         // This path works even after an upgrade has replaced the program's file.
         let mut command = Command::new("/proc/self/exe");
@@ -188,8 +190,8 @@ impl Steps {
     }
 }
 
-/// A backup finds itself inside the cluster only after it has stored snapshots. So that those do not
-/// fill the cluster, only a run that an operator has asked for looks again.
+/// Whether the last run found that the repository is inside this cluster, and no operator has requested a run
+/// since. A run detects that only after it has stored snapshots, so automatic retries would fill the cluster.
 fn is_known_inside_cluster(runs: &[Run], requested_run: u64) -> bool {
     runs.first().is_some_and(|last| {
         last.number >= requested_run
@@ -203,13 +205,15 @@ fn last_verified(runs: &[Run]) -> Option<&str> {
     runs.iter().find(has_passed)?.backup.as_deref()
 }
 
-/// Damage that fails a run, so that the next one follows soon and stores the data again. Known
-/// damage of older backups does not: repetitions cannot heal it, and would displace whole backups.
+/// Describes the damage that must fail this run, so that the next run starts soon and stores the data again.
+/// Known damage that affects only older backups does not count. More runs cannot repair it, and their backups
+/// would push intact ones out of the retention window.
 fn unhealed_damage(found: &Verified, backup: &str) -> Option<String> {
     summary(if found.lost.contains_key(backup) { &found.bad_files } else { &found.new_damage })
 }
 
-/// A command that exits with 1 and prints JSON has run to its end, and its JSON says what is wrong.
+/// Parses a command's JSON output. Exit code 1 with valid JSON is no error here: the command has finished,
+/// and the JSON describes the problem.
 fn result_of<T: DeserializeOwned>(Output { status, stdout, stderr }: &Output) -> Result<T, String> {
     let json = serde_json::from_slice(stdout).ok().filter(|_| matches!(status.code(), Some(0 | 1)));
     json.ok_or_else(|| {
@@ -218,7 +222,8 @@ fn result_of<T: DeserializeOwned>(Output { status, stdout, stderr }: &Output) ->
     })
 }
 
-/// What failed and why. The command's advice is left out, since it is about flags.
+/// Extracts what failed, and why, from a command's error output. The advice is omitted, because it refers to
+/// command-line flags.
 fn failure_in(errors: &str) -> Option<String> {
     let (what, rest) = errors.rsplit_once("quorate: cannot ")?.1.split_once("\n  cause: ")?;
     Some(format!("cannot {what}: {}", rest.split("\n  help: ").next()?))

@@ -17,16 +17,16 @@ pub type ByNode<T> = BTreeMap<NodeId, Option<T>>;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Search {
-    /// What the lines must have.
+    /// The criteria that lines must match.
     pub filter: Filter,
-    /// What to search of each node's log. The whole log of another node is searched.
+    /// The part of each node's log to search. If a node is not listed, its whole log is searched.
     pub spans: BTreeMap<NodeId, Span>,
 }
 
 /// A node's counters.
 #[derive(Serialize, Deserialize)]
 pub struct NodeUsage {
-    /// The node's own clock, by which rates are computed. It does not jump.
+    /// The node's monotonic clock, from which rates are computed.
     pub clock_ms: u64,
     /// One for each pair of a user and a service.
     pub users: Vec<UserUsage>,
@@ -57,7 +57,8 @@ impl MemberClient {
     pub(super) async fn own_usage(&self) -> Option<NodeUsage> {
         let status = self.inbox.status().await?;
         let mut users = self.users.access().meters().read();
-        // These services meter only the cluster's users. Without any, their own statistics stand in.
+        // These services meter only the cluster's users. In a cluster without users, report each service's
+        // own totals instead.
         for (service, clients) in status.clients().filter(|_| !self.users.is_enforced()) {
             users.push(UserUsage::of_all(service, clients));
         }

@@ -114,7 +114,7 @@ pub struct MemberClient {
     pub(crate) fetches: Rc<super::sessions::Fetches>,
     pub(crate) malformed: Rc<crate::malformed::Scan>,
     pub(crate) calls: RequestQueue<calls::CallInput>,
-    /// A connected voter, unless this node is one.
+    /// The connected voter that relays this node's calls, or `None` if this node is a voter itself.
     pub(crate) relay: Rc<Cell<Option<NodeId>>>,
 }
 
@@ -225,7 +225,8 @@ impl MemberClient {
         }
     }
 
-    /// The status names no leader for a group that is still unused, so every voter is asked.
+    /// Transfers the leadership of the groups that are still unused. The status names no leader for those, so
+    /// every reachable voter is asked.
     async fn hand_over_unused(&self, status: &NodeStatus, to: NodeId) {
         let groups = self.catalog.groups().chain([views::GROUP]);
         let mut up = self.members.heard();
@@ -297,7 +298,8 @@ impl MemberClient {
     }
 }
 
-/// A healthy node forgets its leader for a moment: during an election, or when a connection closes.
+/// Waits briefly for a group to have a known leader. Even a healthy node has none for a moment during an
+/// election, or when a connection closes.
 async fn wait_for_leader(inbox: &Inbox, group: GroupId, known: Option<NodeId>) -> Option<NodeId> {
     let mut leader = known;
     for _ in 0..LEADER_CHECKS {

@@ -24,7 +24,7 @@ pub struct AuditPage {
     unanswered: Vec<NodeId>,
 }
 
-/// The figures of a cluster.
+/// The time series of a cluster's metrics.
 #[derive(Default, Serialize)]
 pub struct ClusterHistory {
     members: BTreeMap<NodeId, Series>,
@@ -34,7 +34,8 @@ pub struct ClusterHistory {
 }
 
 impl MemberClient {
-    /// Sends a request to every other node. One that is down, or has an older build, gives `None`.
+    /// Sends a request to every other node. The result is `None` for a node that is down or runs an older
+    /// build.
     pub(crate) async fn ask_others<T: DeserializeOwned>(
         &self,
         request: &MemberRequest,
@@ -43,7 +44,8 @@ impl MemberClient {
         others.extend(self.members.placement().workers().map(|(id, _)| id));
         others.retain(|node| *node != self.own);
         let mut answers = BTreeMap::new();
-        // Relayed calls all count against the limit of one peer.
+        // Send the calls in batches, because relayed calls all count against the relaying voter's limit on
+        // concurrent calls.
         for batch in others.chunks(CALLS_MAX / 2) {
             let ask = |to: &NodeId| (*to, self.ask(*to, request.clone(), TIMEOUT));
             for (node, answer) in Vec::from_iter(batch.iter().map(ask)) {
@@ -73,7 +75,7 @@ impl MemberClient {
 }
 
 impl Reporter {
-    /// Collects the figures of all nodes.
+    /// Collects the time series of all nodes.
     pub async fn cluster_history(&self, range: Range) -> ClusterHistory {
         let client = self.client();
         let own = (client.own, self.history(range).await);

@@ -1,4 +1,4 @@
-//! Finds the certificates that end unless somebody acts.
+//! Finds the certificates and credentials that will expire unless an operator renews them.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::MemberClient;
 use crate::authority::Trust;
 use crate::issuers::Issuer;
 
-/// The most expiries in a status.
+/// The maximum number of expiries that a status lists.
 const ANNOUNCED_MAX: usize = 50;
 
 impl MemberClient {
@@ -47,7 +47,8 @@ fn all(
     let chains = trust.into_iter().flat_map(|it| [&it.clients, &it.members, &it.parents]);
     let mut all: Vec<Expiry> = chains.flat_map(|chain| of_authorities(chain)).collect();
     let lifetime_s = trust.map_or(0, |trust| trust.lifetime_s);
-    // A node renews what the cluster's CAs have signed, halfway through its lifetime.
+    // A node automatically renews a certificate from the cluster's CAs halfway through its lifetime, so
+    // report such a certificate only if that renewal is overdue.
     let is_renewed = |it: &CertificateStatus| all.iter().any(|ca| ca.name == it.issuer);
     let is_overdue = |it: &CertificateStatus| it.until_unix_s < now_s + lifetime_s / 3;
     let ending = certificates.iter().filter(|it| !is_renewed(it) || is_overdue(it));
@@ -81,7 +82,8 @@ fn of_authorities(chain: &str) -> impl Iterator<Item = Expiry> {
     })
 }
 
-/// A credential is announced for the last third of its life, so a short-lived one is not always.
+/// The user's credentials that are in the last third of their lifetime. A fixed notice period would warn
+/// about a short-lived credential all the time.
 fn of_credentials(user: &User, now_s: u64) -> impl Iterator<Item = Expiry> {
     let name = &user.name;
     user.all_credentials().filter_map(move |credential| {
@@ -94,7 +96,8 @@ fn of_credentials(user: &User, now_s: u64) -> impl Iterator<Item = Expiry> {
     })
 }
 
-/// A voter renews the user of its host by itself.
+/// The earliest expiry among a user's certificates. The users of hosts are skipped, because each voter renews
+/// its own.
 fn of_user(user: &User) -> Option<Expiry> {
     let credentials = user.credentials.iter().filter(|_| user.host().is_none());
     let first = credentials.min_by_key(|it| it.expires_unix_s)?;

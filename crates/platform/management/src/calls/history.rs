@@ -1,5 +1,5 @@
-//! A node's figures of the last 24 hours, for the dashboard's charts. This module does no I/O, and
-//! the caller passes in the node's uptime.
+//! A node's metrics for the last 24 hours, for the dashboard's charts. This module does no I/O, and the
+//! caller passes in the node's uptime.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,7 @@ pub const POINTS_MAX: usize = 150;
 const MINUTE_MS: u64 = 60_000;
 const MINUTES_MAX: usize = 24 * 60;
 
-/// The values of each figure, the oldest first. `None` stands for a step without a measurement.
+/// The values of each metric, oldest first. `None` is a step without a measurement.
 pub(super) type Series = BTreeMap<String, Vec<Option<f32>>>;
 
 /// A time range that ends now.
@@ -18,19 +18,20 @@ pub(super) type Series = BTreeMap<String, Vec<Option<f32>>>;
 pub struct Range {
     /// The time that one value covers.
     pub step_ms: u64,
-    /// The number of values, of which at most [`POINTS_MAX`] are given.
+    /// The number of values. At most [`POINTS_MAX`] are returned.
     pub steps: u64,
 }
 
 wire_format!(struct Range { step_ms, steps });
 
-/// The values of one sample or minute, in the order of the names. One that was not measured is NaN.
+/// The values of one sample or one minute, in the order of the metrics' names. A value that was not measured
+/// is NaN.
 pub(super) struct Point {
     pub(super) at_ms: u64,
     pub(super) values: Box<[f32]>,
 }
 
-/// Combines the values of one figure over time.
+/// Aggregates the values of one metric over time.
 #[derive(Clone, Copy, Default)]
 struct Summary {
     sum: f32,
@@ -52,17 +53,19 @@ impl Summary {
     }
 }
 
-/// Percentiles cannot be averaged or summed, so the worst one stands for several.
+/// Whether a metric is a percentile. Percentiles cannot be averaged or summed, so they are aggregated by
+/// their maximum.
 fn is_percentile(name: &str) -> bool {
     matches!(name, "p50" | "p99" | "fsync99")
 }
 
 #[derive(Default)]
 pub(super) struct History {
-    /// In the order of their first appearance. Services have a fixed set of figures.
+    /// The metrics' names, in order of first appearance. The list is bounded, because each service has a
+    /// fixed set of metrics.
     pub(super) names: Vec<String>,
     pub(super) samples: VecDeque<Point>,
-    /// The last one is the running minute.
+    /// One point per minute. The last one is the current, incomplete minute.
     minutes: VecDeque<Point>,
     running_minute: Vec<Summary>,
 }
@@ -91,7 +94,7 @@ impl History {
         push(&mut self.samples, POINTS_MAX, Point { at_ms, values: values.into() });
     }
 
-    /// The figures in a range. It leaves out the services' figures that were always 0.
+    /// The time series in a range. It omits the services' metrics that were always 0.
     pub(super) fn series(&self, now_ms: u64, range: Range) -> Series {
         let steps = POINTS_MAX.min(range.steps as usize);
         let points = if range.step_ms < MINUTE_MS { &self.samples } else { &self.minutes };
@@ -116,7 +119,7 @@ fn push(points: &mut VecDeque<Point>, count_max: usize, point: Point) {
     points.push_back(point);
 }
 
-/// Adds one node's figures to those of other nodes.
+/// Adds one node's time series to the total of the other nodes.
 pub(super) fn add_up(total: &mut Series, more: Series) {
     for (name, values) in more {
         let join = if is_percentile(&name) { f32::max } else { |a: f32, b: f32| a + b };

@@ -72,15 +72,15 @@ pub(crate) enum MemberRequest {
     Relay(NodeId, Bytes),
     /// Carries a manager's request about records.
     Records(Bytes),
-    /// Returns what the receiver has lately refused the user with this name, as JSON.
+    /// Returns the requests of the named user that the receiver has recently denied, as JSON.
     Refusals(String),
-    /// Asks a voter to prepare its services for a user, whose record this is in JSON.
+    /// Asks a voter to prepare its services for a user. The payload is the user's record in JSON.
     Prepare(Bytes),
-    /// Returns what the receiver's files of credentials have for this name, as JSON.
+    /// Returns the credentials that the receiver's credential files hold for this name, as JSON.
     FileCredentials(String),
     /// Returns the newest lines of the audit log that match, as JSON.
     Audit { through_ms: u64, text: String },
-    /// Returns the receiver's figures, as JSON.
+    /// Returns the receiver's time series of metrics, as JSON.
     History(Range),
     /// Searches the access log. The search and the answer are JSON.
     Access(Bytes),
@@ -356,7 +356,7 @@ impl Calls {
         self.caller.wake(now, &mut self.out, &mut self.done);
     }
 
-    /// Chooses the voter through which this node reaches those that it has no connection to.
+    /// Chooses the voter that relays this node's calls to nodes that it has no connection to.
     fn choose_relay(&self, shared: &Shared) {
         let client = self.reporter.client();
         let voters = client.members.roster().voters();
@@ -367,7 +367,8 @@ impl Calls {
 
     fn reconcile(&mut self, shared: &Shared) {
         for (to, message) in self.out.drain(..) {
-            // A silent member would run the call whenever it wakes up.
+            // Send no call to an unresponsive member, which would execute it at some arbitrary later time,
+            // when it recovers.
             let may_send = shared.known.hears(to) || !matches!(message, Message::Call(_));
             let left = self.link.send(to, &message)
                 || may_send && shared.members.push(to, CALLS, &message);

@@ -26,7 +26,7 @@ use crate::calls::{MemberClient, MemberListed, MemberRequest, WorkerListed};
 
 /// The sampling interval.
 const EVERY: Duration = Duration::from_secs(2);
-/// The figures that every node has, in the order of `NODE_KEYS` in `pages/figures.js`.
+/// The metrics that every node has, in the order of `NODE_KEYS` in `pages/figures.js`.
 const STATS: [&str; 15] = [
     "ops",
     "p50",
@@ -88,7 +88,7 @@ pub struct Cursor {
     pub through_ms: u64,
 }
 
-/// What a node sends to a dashboard at each poll.
+/// The data that a node sends to a dashboard at each poll.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Update {
@@ -176,7 +176,7 @@ impl Reporter {
         }
     }
 
-    /// This node's figures, or `None` if the node is shutting down.
+    /// This node's time series of metrics, or `None` if the node is shutting down.
     pub(super) async fn history(&self, range: Range) -> Option<Series> {
         let now_ms = self.0.client.inbox.status().await?.uptime_ms;
         Some(self.0.history.borrow().series(now_ms, range))
@@ -373,8 +373,8 @@ fn values(stats: &Stats) -> [f32; STATS.len()] {
     ]
 }
 
-/// Encodes a data point as its timestamp, the values of [`STATS`], and an object with the services'
-/// figures that are not 0. Values below 100 are rounded to one decimal place, and others to integers.
+/// Encodes a data point as its timestamp, the values of [`STATS`], and an object with the services' metrics
+/// that are not 0. Values below 100 are rounded to one decimal place, and others to integers.
 fn point_json(point: &Point, names: &[String]) -> Value {
     let value = |value: &f32| match f64::from(*value) {
         value if value.is_nan() => Value::Null,

@@ -26,7 +26,7 @@ const FETCH_EVERY: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 const SUBJECT_BYTES_MAX: usize = 256;
 
-/// When this node has last asked each issuer. The lock is held while it asks.
+/// When this node last fetched each issuer's keys. The lock is held during a fetch.
 #[derive(Default)]
 pub(crate) struct Fetches(RefCell<BTreeMap<String, std::rc::Rc<Mutex<Option<Time>>>>>);
 
@@ -39,7 +39,7 @@ fn now_s() -> u64 {
 }
 
 impl MemberClient {
-    /// Answers this node's ports, and refreshes the issuers' keys.
+    /// Serves the session requests from this node's ports, and refreshes the issuers' keys.
     pub(crate) async fn serve_sessions(self, mut requests: mpsc::Receiver<AskedSession>) {
         let answer = async {
             while let Some((request, answer)) = requests.recv().await {
@@ -93,7 +93,8 @@ impl MemberClient {
             SessionProof::IssuerToken(token) => self.exchange(&named, &token).await?,
             SessionProof::Credential { user, id, subject } => {
                 let users = self.users.current();
-                // Tools send a made-up role to stores without roles, so only another user's name is refused.
+                // Clients send a placeholder role name to S3 stores that have no roles. So accept an unknown
+                // name, and refuse only that of another user.
                 if named != user && users.by_name(&named).is_some() {
                     return Err(NoSession::Untrusted(format!(
                         "{user} has asked for a session of {named}"
@@ -121,7 +122,7 @@ impl MemberClient {
         SessionKeys::sign(&self.users.records().current(), claims).map_err(unavailable)
     }
 
-    /// Gives the cluster its keys before its first session.
+    /// Generates the cluster's session keys, unless it already has them.
     async fn make_keys(&self, user: &str) -> Result<(), NoSession> {
         if SessionKeys::read(&self.users.records().current()).is_some() {
             return Ok(());
@@ -142,7 +143,8 @@ impl MemberClient {
             }
             let mut edits = SessionKeys::generate(records)
                 .map_err(|it| RecordError::Refused(it.to_string()))?;
-            // This gives the users a new version. After the wait, no node judges a request without that, or the keys.
+            // Rewrite the user's record to advance the version of the users. After the wait below, every node
+            // that authorizes requests has that version, and therefore the keys too.
             edits.extend(read_users(records).by_name(user).map(|user| put_user(records, user)));
             Ok((edits, ()))
         });
@@ -178,7 +180,8 @@ impl MemberClient {
             });
             match trusted {
                 Ok(found) => return Ok(found),
-                // Two records may have the same URL. The one that has accepted the token says most.
+                // Two issuers may have the same URL. Keep the error of the one that accepted the token,
+                // because it is the most specific.
                 Err(_) if matches!(refusal, NoSession::Untrusted(_)) => {}
                 Err(cause) => refusal = cause,
             }

@@ -1,4 +1,5 @@
-//! The calls about a user: what each node has refused or has in its files, and preparing the voters' services.
+//! The calls that concern one user. They collect each node's denied requests and file credentials, and
+//! prepare the voters' services for the user.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -40,15 +41,16 @@ impl MemberClient {
         }
     }
 
-    /// What each node's files of credentials have for a name. A node that is down, or has an older
-    /// build, gives `None`.
+    /// The credentials that each node's credential files hold for a name. The result is `None` for a node
+    /// that is down or runs an older build.
     pub async fn file_credentials(&self, user: &str) -> BTreeMap<NodeId, Option<Vec<String>>> {
         let mut answers = self.ask_others(&MemberRequest::FileCredentials(user.into())).await;
         answers.insert(self.own, Some(self.users.file_credentials(user)));
         answers
     }
 
-    /// What each node has refused a user. A node that is down, or has an older build, gives `None`.
+    /// The requests of a user that each node has denied. The result is `None` for a node that is down or runs
+    /// an older build.
     pub async fn refusals(&self, user: &str) -> BTreeMap<NodeId, Option<Vec<Refusal>>> {
         let mut answers = self.ask_others(&MemberRequest::Refusals(user.into())).await;
         answers.insert(self.own, Some(self.users.refusals().of(user)));

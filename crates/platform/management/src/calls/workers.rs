@@ -47,7 +47,8 @@ impl MemberClient {
         let mut workers: BTreeMap<_, _> =
             placement.workers().map(|(id, row)| (id, WorkerListed::new(row))).collect();
         let others: Vec<NodeId> = workers.keys().copied().filter(|id| *id != self.own).collect();
-        // Relayed calls all count against the limit of one peer.
+        // Send the calls in batches if they are relayed, because they then all count against one peer's limit
+        // on concurrent calls.
         let batch = if self.relay.get().is_some() { CALLS_MAX / 2 } else { usize::MAX };
         for ids in others.chunks(batch) {
             let ask = |id: &NodeId| (*id, self.ask(*id, MemberRequest::Status, STATUS_TIMEOUT));

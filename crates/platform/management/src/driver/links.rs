@@ -59,7 +59,8 @@ impl ManagerDriver {
         }
     }
 
-    /// The manager gets each message at once, so that it admits the link before the services' messages that follow.
+    /// Reads a link until it closes. Each message goes to the manager synchronously, so that the manager
+    /// admits the link before any service's message behind it is handled.
     async fn read_link(self: &Rc<Self>, id: ConnectionId, connection: &Rc<Connection>) {
         let receive = |body| self.input(Some(Event::Received(id, body)));
         // A panic in a service's handler ends only the link.

@@ -1,4 +1,5 @@
-//! Drives `quorate_manager` on the control thread: tells it what the node sees, and carries out its effects.
+//! Drives `quorate_manager` on the control thread: passes it the node's state and events, and carries out its
+//! effects.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -50,7 +51,8 @@ use crate::roles::RestartCheck;
 pub(crate) use queries::NodeLookups;
 pub use quorate_manager::Node;
 
-/// An idle node checks its users this often, so that they are recent when it is cut off.
+/// An idle node confirms its copy of the users this often, so that the copy is recent if the node is
+/// partitioned.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The parts of a node that its manager works with.
@@ -69,18 +71,19 @@ pub(crate) struct Parts {
     pub(crate) enrolment: Option<(TlsFolder, AddressFiles)>,
     pub(crate) backups: Site,
     pub(crate) check_restart: RestartCheck,
-    /// What the node says about itself, and what its services add to that.
+    /// The node's own description for the placement table. The next field holds the values that its services
+    /// publish.
     pub(crate) registration: Registration,
     pub(crate) published: watch::Receiver<BTreeMap<String, String>>,
     pub(crate) level: watch::Sender<u32>,
     /// Why each voter refuses this worker.
     pub(crate) refusals: Rc<RefCell<BTreeMap<NodeId, String>>>,
     pub(crate) restart: Rc<Notify>,
-    /// Takes the roster with which the node starts again in the other role.
+    /// The channel for the roster that changes this node's role. The node then restarts in the new role.
     pub(crate) new_role: watch::Sender<Option<Roster>>,
 }
 
-/// A running node's management.
+/// Runs the manager of a running node.
 pub struct ManagerDriver {
     node: Parts,
     manager: RefCell<Manager>,
@@ -163,8 +166,8 @@ impl ManagerDriver {
         self.node.enrolment.is_some()
     }
 
-    /// Starts some work of the manager, and returns the wait for its result. Dropping that cancels the work, and a
-    /// panic of the work is passed to it.
+    /// Starts a task in the manager, and returns a future for its result. Dropping the future cancels the
+    /// task. If the task panics, the future does too.
     pub fn run<T: 'static, W: AsyncFnOnce(&Node) -> T + 'static>(
         self: &Rc<Self>,
         work: W,
@@ -176,7 +179,8 @@ impl ManagerDriver {
                 _ = answer.send(result);
             }
         }))));
-        // The manager drops its tasks only with the driver.
+        // Keep the driver alive. The manager drops a task only when the driver is dropped, so the answer must
+        // arrive.
         let driver = self.clone();
         async move {
             let result = answered.await.expect("the driver is alive");
@@ -206,7 +210,7 @@ impl ManagerDriver {
     ) -> JoinHandle<()> {
         let driver = self.clone();
         spawn_local(async move {
-            // After a panic, the manager must notice that `done` is gone.
+            // Call the manager even after a panic, so that it notices that `done` was dropped.
             let finished = catch_panic(async { done.with(work(&driver.node).await) }).await;
             driver.input(finished.ok().map(Event::Finished));
         })
@@ -244,7 +248,7 @@ impl ManagerDriver {
 
     /// Passes every change of the members that a client asks for to the manager.
     fn manage_members(self: &Rc<Self>) {
-        // The driver owns the handle that keeps this closure.
+        // Use a weak reference to avoid a cycle: the driver owns the handle that stores this closure.
         let driver = Rc::downgrade(self);
         self.node.membership.set_manager(Box::new(move |change, goal| {
             let driver = driver.upgrade().ok_or(NotChanged::Refused("the node is stopping"));

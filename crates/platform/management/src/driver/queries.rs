@@ -76,7 +76,8 @@ impl ManagerDriver {
 impl Parts {
     async fn status(&self) -> Option<Status> {
         let status = self.client.status().await?;
-        // A parked service repairs nothing, so a restart would wait for it for ever.
+        // Ignore the under-replicated data of parked services. They repair nothing, so a restart would wait
+        // for them forever.
         let services = self.client.catalog.services().zip(status.services.all());
         let mut running = services.filter(|(service, _)| !is_parked(service, &status.groups));
         let member = status.certificates.iter().find(|it| it.table == "member_tls");
@@ -123,12 +124,12 @@ fn group_state(group: &GroupStatus) -> GroupState {
     }
 }
 
-/// The lookups of a real node.
+/// Implements the manager's lookups on a real node, as opposed to a simulated one.
 pub(crate) struct NodeLookups {
     node: NodeId,
     catalog: Catalog,
     moves: Moves,
-    /// The delay that applies while the cluster has no setting for it.
+    /// The delay from the node's configuration file, which applies unless the cluster has its own setting.
     delay_in_file: Option<Duration>,
 }
 
@@ -150,7 +151,8 @@ impl Lookups for NodeLookups {
         malformed::check_edits(records, edits)
     }
 
-    /// A malformed setting may forbid replacements, so it allows none.
+    /// How long a voter must be dead before it is replaced. A malformed setting allows no replacement,
+    /// because it might be one that forbids them.
     fn replacement_delay(&self, view: View<'_>) -> Option<Duration> {
         let setting = match view.placement.table.settings.get(DELAY_KEY) {
             Some(text) => Some(serde_json::from_str(text).ok()?),

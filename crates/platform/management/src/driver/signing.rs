@@ -1,4 +1,4 @@
-//! Signs for the manager, with the node's key or as the authority.
+//! Creates the signatures that the manager requests, with the node's key or with the certificate authority's.
 
 use std::io;
 use std::rc::Rc;

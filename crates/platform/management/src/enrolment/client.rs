@@ -23,7 +23,7 @@ use super::{
 use crate::authority::NodeKey;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A join may include the removal of a member.
+/// The timeout is long because a join may have to remove a member first.
 const TIMEOUT: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 

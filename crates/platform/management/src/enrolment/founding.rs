@@ -18,7 +18,7 @@ const FIRST: NodeId = NodeId(1);
 pub struct Founding {
     /// Its first records. The caller adds the first administrator.
     pub records: Records,
-    /// What its first node needs.
+    /// The information that the first node needs to start.
     pub welcome: Welcome,
     fingerprint: String,
 }

@@ -59,7 +59,8 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     fs::remove_dir_all(directory.join(FOLDER))
 }
 
-/// Replaces the whole folder in one step, so that a crash leaves a key that fits its certificate.
+/// Replaces the whole folder in one step, so that a crash never leaves a key that does not match its
+/// certificate.
 pub(crate) fn replace(directory: &Path, files: &HostFiles) -> io::Result<()> {
     let folder = directory.join(FOLDER);
     let draft = directory.join(DRAFT);
@@ -68,7 +69,8 @@ pub(crate) fn replace(directory: &Path, files: &HostFiles) -> io::Result<()> {
     files
         .iter()
         .try_for_each(|(name, text)| write_privately(&draft.join(name), text.as_bytes()))?;
-    // There may be no folder yet, and not every file system can exchange two.
+    // Fall back if the atomic exchange fails: the folder may not exist yet, and not every file system
+    // supports it.
     if renameat_with(CWD, &draft, CWD, &folder, RenameFlags::EXCHANGE).is_err() {
         _ = fs::remove_dir_all(&folder);
         fs::rename(&draft, &folder)?;

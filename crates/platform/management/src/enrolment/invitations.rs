@@ -1,4 +1,4 @@
-//! The answers about tokens.
+//! Answers the requests about join tokens.
 
 use quorate_controller::joining::Invitation;
 use quorate_manager::Node;
@@ -9,7 +9,7 @@ use super::token::prove;
 use super::{EnrolError, Terms, Token, unix_s};
 use crate::authority::Trust;
 
-/// The number of voters that a token names.
+/// The maximum number of voter addresses in a token.
 const ADDRESSES_MAX: usize = 3;
 
 /// The answer to `GET /authority`: the CAs, and a proof for the holder of the token with this id.
@@ -20,7 +20,7 @@ pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Publ
     Some(PublicAuthority { ca: clients, parents, generation, proof })
 }
 
-/// The first answer to a host that joins.
+/// Answers the first request of a joining host: returns the CAs, with a proof for the holder of this token.
 pub async fn authority_for(node: &Node, token: &str) -> Result<PublicAuthority, EnrolError> {
     let records = node.records_for_token(token).await?;
     Ok(describe_authority(&records, Some(token)).expect("the records have the authority"))

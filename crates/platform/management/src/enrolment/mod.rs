@@ -44,14 +44,14 @@ pub use tls_folder::TlsFolder;
 pub use token::Token;
 pub(crate) use token::key_of;
 
-/// What a new node needs to start.
+/// The information that a new node needs to start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Welcome {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// The node's id.
     pub node: NodeId,
-    /// What `init` has chosen.
+    /// The cluster-wide choices that `quorate init` made.
     pub shape: Shape,
     /// Each other voter's member address, and the address that its admin port listens on.
     pub voters: BTreeMap<NodeId, (String, String)>,

@@ -17,7 +17,7 @@ const MEMBER: &str = "member.pem";
 const MEMBERS_CA: &str = "members-ca.pem";
 const SERVER: &str = "server.pem";
 const CA: &str = "ca.pem";
-/// The authority's generation. It is written last, so an interrupted change is repeated.
+/// The file with the authority's generation. It is written last, so an interrupted change is repeated.
 const GENERATION: &str = "generation";
 
 /// The folder with a node's key and certificates.
@@ -61,7 +61,8 @@ impl TlsFolder {
         std::fs::read_to_string(self.0.join(name)).unwrap_or_default()
     }
 
-    /// What the files say. A certificate's lifetime is the authority's, if that is known.
+    /// Describes the stored certificates. The renewal time follows from the authority's lifetime setting if
+    /// that is known, and otherwise from the certificate's own lifetime.
     pub(crate) fn describe(&self, trust: Option<&Trust>) -> StoredCertificates {
         let certificate = self.read(MEMBER);
         let lifetime = trust.map(|trust| Duration::from_secs(trust.lifetime_s));

@@ -18,11 +18,12 @@ const SECRET_BYTES: usize = 16;
 const FINGERPRINT_BYTES: usize = 32;
 const SHARED_BYTES: std::ops::RangeInclusive<usize> = 32..=1_024;
 
-/// What a host needs to join.
+/// A join token: everything that a host needs to join a cluster.
 #[derive(Clone)]
 pub struct Token {
     pub(super) secret: String,
-    /// Without it, the cluster must prove that it knows the secret.
+    /// The fingerprint of the cluster's CA. If it is absent, the cluster must instead prove that it knows the
+    /// secret.
     fingerprint: Option<String>,
     /// Admin addresses of voters.
     pub addresses: Vec<String>,
@@ -35,7 +36,7 @@ impl Token {
         Ok(Self { secret: hex(&secret), fingerprint: Some(fingerprint), addresses })
     }
 
-    /// A secret that was chosen before the cluster existed.
+    /// Creates a token from a pre-shared secret, which was chosen before the cluster existed.
     pub fn shared(secret: &str) -> Result<Self, &'static str> {
         if !SHARED_BYTES.contains(&secret.len()) {
             return Err("the secret must have 32 to 1,024 random characters");
@@ -93,7 +94,7 @@ impl FromStr for Token {
     }
 }
 
-/// What the cluster stores instead of the secret.
+/// Derives the key that the cluster stores instead of the secret.
 pub(crate) fn key_of(secret: &str) -> TokenKey {
     let digest = fingerprint(secret.as_bytes());
     TokenKey { id: fingerprint(digest.as_bytes())[..12].to_owned(), digest }

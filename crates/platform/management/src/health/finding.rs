@@ -109,7 +109,7 @@ impl Serialize for Name {
     }
 }
 
-/// Something that an operator should know. `quorate doctor` names its findings by their topic.
+/// A problem or a piece of advice for an operator. `quorate doctor` names its findings by their topic.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Finding<N = Name> {
     /// Its kind.
@@ -118,7 +118,7 @@ pub struct Finding<N = Name> {
     pub severity: Severity,
     /// What is wrong, and where. It may quote users' text.
     pub cause: String,
-    /// What to do.
+    /// The action that the operator should take next.
     pub next: String,
     /// The services that it affects, if those are known.
     pub services: Services,
@@ -133,11 +133,12 @@ struct Affected {
     services: Services,
 }
 
-/// Collects what the rules find.
+/// Collects the findings of the rules.
 #[derive(Default)]
 pub struct Findings {
     found: Vec<Finding>,
-    /// The nodes of the findings that several may share, by name, words and remedy.
+    /// The findings that can apply to several nodes, with the affected nodes. The key is the name, the text
+    /// before and after the list of nodes, and the remedy.
     shared: BTreeMap<(Name, [String; 2], String), Affected>,
     /// The services that new findings affect.
     services: Services,
@@ -157,7 +158,7 @@ impl Findings {
         self.services = outer;
     }
 
-    /// Adds a finding, unless it is there.
+    /// Adds a finding, unless it is a duplicate.
     pub fn add(&mut self, name: Name, cause: impl Into<String>, next: impl Into<String>) {
         let cause = cause.into();
         let next = next.into();
@@ -174,7 +175,8 @@ impl Findings {
         }
     }
 
-    /// Adds a finding about a node. Its cause lists all such nodes between the two `words`.
+    /// Adds a finding about a node. Equal findings are merged into one, whose cause lists all affected nodes
+    /// between the two `words`.
     pub fn add_on(&mut self, name: Name, node: NodeId, words: [&str; 2], next: &str) {
         let Affected { nodes, services } =
             self.shared.entry((name, words.map(str::to_owned), next.into())).or_default();
@@ -182,14 +184,14 @@ impl Findings {
         services.extend(self.services.iter().cloned());
     }
 
-    /// Notes that something stops if more than `hosts` more hosts fail.
+    /// Records that the component `by` tolerates at most `hosts` more host failures.
     pub fn limit(&mut self, hosts: usize, by: impl Into<String>) {
         if self.tolerance.as_ref().is_none_or(|least| hosts < least.hosts) {
             self.tolerance = Some(Tolerance { hosts, limited_by: by.into() });
         }
     }
 
-    /// The findings in the order of their names, and the lowest limit.
+    /// Returns the findings, ordered by name, and the lowest fault tolerance that was recorded.
     pub fn finish(mut self) -> (Vec<Finding>, Option<Tolerance>) {
         for ((name, [before, after], next), Affected { mut nodes, services }) in
             std::mem::take(&mut self.shared)

@@ -15,8 +15,8 @@ const NEARLY_FULL_BYTES: u64 = 1 << 30;
 /// How long a failure is shown after its restart.
 const SHOWN_FOR_MS: u64 = 24 * 3_600_000;
 
-/// Why a node that answers counts as lost, for the guard of restarts and drains and for the number
-/// of hosts that may fail.
+/// The reason why a node counts as failed although it responds. The safety check of restarts and drains uses
+/// this, and so does the cluster's fault tolerance.
 pub fn impairment<S: ServiceStatuses>(status: &NodeStatus<S>) -> Option<Impairment> {
     let is_damaged = status.groups.iter().any(|group| group.missing.is_some())
         || status.digests().any(|(_, digests)| digests.contradicted);
@@ -24,7 +24,8 @@ pub fn impairment<S: ServiceStatuses>(status: &NodeStatus<S>) -> Option<Impairme
         () if status.log_busy_ms >= HANGS_AFTER_MS => Some(Impairment::DiskHangs),
         () if status.room != DiskState::Enough => Some(Impairment::DiskFull),
         () if is_damaged => Some(Impairment::Damaged),
-        // A parked group is no reason to keep other nodes running, and a restart may be its cure.
+        // A parked group does not count. It is no reason to block the restart of other nodes, and a restart
+        // may even fix it.
         () if status.groups.iter().any(GroupStatus::is_impaired) => Some(Impairment::ReplicaFailed),
         () if !status.is_ready() => Some(Impairment::NotServing),
         () => None,
@@ -156,7 +157,8 @@ fn examine_disk<S>(status: &NodeStatus<S>, found: &mut Findings) {
         }
     };
     let next = "free some space: the node continues by itself";
-    // A leader without room keeps its place only if no voter has more.
+    // A leader with a full disk stays the leader only if no other voter has more space, so its groups refuse
+    // writes.
     if status.groups.iter().any(|group| group.leader == Some(id)) {
         let cause = format!("writes to the groups that {id} leads are refused: its disk is full");
         found.add(Name::WritesRefused, cause, next);

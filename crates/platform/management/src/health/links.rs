@@ -7,7 +7,8 @@ use quorate_runtime::status::{NodeStatus, names};
 
 use crate::health::{Cluster, Findings, Name, quorum};
 
-/// A node that has run for this long has had the time to connect, and its start has been forgotten.
+/// A node's links are checked only after this uptime. By then it has had time to connect, and the
+/// disconnections caused by its restart no longer count.
 const SETTLED_AFTER_MS: u64 = 16_000;
 
 const NEXT: &str = "check the routes, firewalls and MTU between these hosts";
@@ -16,7 +17,7 @@ fn settled<'a, S>(cluster: &Cluster<'a, S>) -> Vec<&'a NodeStatus<S>> {
     cluster.answers().filter(|it| it.uptime_ms >= SETTLED_AFTER_MS).collect()
 }
 
-/// What is wrong with each link between two members, by their ids in order.
+/// Describes each broken link between two members. The key is the pair of their ids, in ascending order.
 pub(crate) fn broken<S>(cluster: &Cluster<'_, S>) -> BTreeMap<(NodeId, NodeId), &'static str> {
     let settled = settled(cluster);
     let mut links = BTreeMap::new();

@@ -46,7 +46,7 @@ pub struct Node<'a, S> {
 
 /// The nodes that have been asked.
 pub struct Cluster<'a, S> {
-    /// Them, in the order of their ids.
+    /// The nodes, in the order of their ids.
     pub nodes: Vec<Node<'a, S>>,
 }
 
@@ -71,7 +71,7 @@ fn services_of<S>(status: &NodeStatus<S>) -> impl Iterator<Item = &str> {
     status.groups.iter().map(|group| group.service.as_str())
 }
 
-/// What the model says about a cluster.
+/// The assessment of a cluster's health.
 #[derive(Clone, Debug, Serialize)]
 pub struct Health {
     /// Whether a majority of the voters that were asked serve everything, and know every leader.
@@ -110,7 +110,8 @@ impl Health {
         self.is_available && self.tolerance.is_some() && self.problems().next().is_none()
     }
 
-    /// Writes a sample for each name, so that a rule can tell a healthy cluster from a silent one.
+    /// Writes a sample for every name, even with a count of 0, so that an alerting rule can tell a healthy
+    /// cluster from one that exports nothing.
     pub fn add_metrics(&self, metrics: &mut Metrics) {
         metrics.head("quorate_findings", "findings with this name in the whole cluster", "gauge");
         for name in Name::ALL {

@@ -12,9 +12,9 @@ use crate::health::{Cluster, Findings, Name, Node, impairment, links};
 /// How many more hosts may fail at once, whichever they are, without stopping any service.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Tolerance {
-    /// The number.
+    /// The number of hosts.
     pub hosts: usize,
-    /// What would stop with one more.
+    /// The component that would stop if one more host failed.
     pub limited_by: String,
 }
 
@@ -35,7 +35,8 @@ pub(crate) fn voters<S>(cluster: &Cluster<'_, S>) -> Vec<NodeId> {
     members.max_by_key(|it| it.roster_version).map_or(Vec::new(), |it| it.groups[0].voters.clone())
 }
 
-/// Whether each member has been asked. A silent address may be any member's.
+/// Whether every member has been asked for its status. An address that did not respond has no id, so it may
+/// belong to any member that seems to be missing.
 pub(crate) fn covers_members<S>(cluster: &Cluster<'_, S>) -> bool {
     let groups = cluster.answers().flat_map(|it| &it.groups);
     let mut members = groups.flat_map(|group| group.voters.iter().chain(&group.learners));
@@ -64,7 +65,8 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     let is_parked = cluster.answers().flat_map(|it| &it.groups).any(|it| it.parked_at().is_some());
     let voters = voters(cluster);
     examine_racks(cluster, &voters, found);
-    // A removal is pending while the remaining voters lack a majority.
+    // Look for a voter that is being removed. Its removal stays pending while the remaining voters lack a
+    // majority.
     let is_unlisted = |id: &&NodeId| judged.iter().all(|node| node.id != Some(**id));
     let unlisted = voters.iter().find(is_unlisted).filter(|_| !is_available);
     let commits = cluster.answers().any(|it| !it.is_worker() && works(it) && hears_majority(it));
@@ -87,7 +89,7 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     is_available
 }
 
-/// The voters that were asked. Observers count only if there is none.
+/// The nodes that count towards availability: the voters that were asked, or the observers if no voter was.
 fn judged<'c, 'a, S>(cluster: &'c Cluster<'a, S>) -> Vec<&'c Node<'a, S>> {
     let groups = cluster.answers().flat_map(|status| &status.groups);
     let learners: BTreeSet<_> = groups.flat_map(|group| &group.learners).collect();
@@ -97,7 +99,8 @@ fn judged<'c, 'a, S>(cluster: &'c Cluster<'a, S>) -> Vec<&'c Node<'a, S>> {
     if voters.is_empty() { observers } else { voters }
 }
 
-/// One end of each broken link counts as lost.
+/// The number of voters that can fail without losing the majority. One end of each broken link counts as
+/// already failed.
 fn spare_voters<S: ServiceStatuses>(cluster: &Cluster<'_, S>, voters: &[NodeId]) -> usize {
     let is_well = |id: &&NodeId| cluster.answer_of(**id).is_some_and(|it| impairment(it).is_none());
     let mut well: BTreeSet<_> = voters.iter().filter(is_well).copied().collect();

@@ -1,4 +1,4 @@
-//! Clocks, and what ends or grows old: certificates and backups.
+//! Checks clocks, the expiry of certificates, and the age of backups.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use crate::health::{Cluster, Findings, Name};
 const EXPIRIES_MAX: usize = 10;
 /// A daily backup may be late by two hours.
 const BACKUP_OLD_AFTER_S: u64 = 26 * 3_600;
-/// A backup may take longer than a short interval.
+/// The minimum delay before a scheduled backup counts as overdue, because a backup may take longer than a
+/// short interval.
 const BACKUP_OVERDUE_MIN_S: u64 = 3_600;
 
 pub(crate) fn examine<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
@@ -86,7 +87,8 @@ fn examine_certificates<S>(cluster: &Cluster<'_, S>, now_s: u64, found: &mut Fin
     }
 }
 
-/// Only a cluster from `quorate init` is reminded, because others are often made to be thrown away.
+/// Reports missing or old backups. Having none at all is reported only for a cluster from `quorate init`,
+/// because other clusters are often disposable.
 fn examine_backups<S>(cluster: &Cluster<'_, S>, now_s: u64, found: &mut Findings) {
     let schedules = cluster.answers().filter_map(|it| it.backup_schedule.as_ref());
     if let Some(newest) = schedules.max_by_key(|it| (it.last_success_unix_ms, it.next_unix_ms)) {

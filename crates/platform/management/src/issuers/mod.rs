@@ -31,16 +31,17 @@ const KEEP_S: u64 = 86_400;
 /// An issuer's record. Its JSON is a stored format.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Issuer {
-    /// What its tokens have as `iss`.
+    /// The `iss` claim of its tokens.
     pub url: String,
-    /// What they must have as `aud`. It is also the client's id in `quorate login`.
+    /// The `aud` claim that its tokens must have. It is also the client id in `quorate login`.
     pub audience: String,
-    /// The authorities of its certificate in PEM, in place of the system's.
+    /// The CAs (PEM) that verify its HTTPS certificate, instead of the system's trust store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
     /// Its public keys.
     pub keys: Vec<Key>,
-    /// When they were fetched. It is `None` if an operator has given them, and they are never fetched.
+    /// When the keys were fetched, or `None` if an operator has supplied them. Supplied keys are never
+    /// refreshed.
     pub fetched_unix_s: Option<u64>,
 }
 
@@ -79,7 +80,8 @@ pub fn read_keys(document: &[u8]) -> Result<Vec<Key>, String> {
 }
 
 impl Issuer {
-    /// All issuers by their names. One whose record cannot be read is trusted by nobody.
+    /// All issuers by name. An issuer whose record cannot be read is left out, so its tokens are not
+    /// accepted.
     pub fn all(records: &Records) -> BTreeMap<String, Self> {
         let all = records.list(Section::ISSUERS);
         all.filter_map(|(name, it)| Some((name.into(), serde_json::from_slice(&it.value).ok()?)))
@@ -91,7 +93,7 @@ impl Issuer {
         records.put(Section::ISSUERS, name, serde_json::json!(self).to_string())
     }
 
-    /// The age of its keys. Those that an operator has given stay new.
+    /// The age of the issuer's keys. Keys that an operator has supplied always have age 0.
     pub(crate) fn age_s(&self, now_s: u64) -> u64 {
         self.fetched_unix_s.map_or(0, |then_s| now_s.abs_diff(then_s))
     }
@@ -100,7 +102,7 @@ impl Issuer {
         self.age_s(now_s) >= KEEP_S
     }
 
-    /// Announces the end of the keys, once refreshing them has failed for an hour.
+    /// The warning that the keys will expire, once refreshing them has failed for an hour.
     pub(crate) fn expiry(&self, name: &str, now_s: u64) -> Option<Expiry> {
         Some(Expiry {
             until_unix_s: self.fetched_unix_s.filter(|_| self.age_s(now_s) >= 2 * REFRESH_S)?

@@ -86,7 +86,8 @@ impl<'a> Token<'a> {
     /// Returns the claims if this issuer has signed them for this cluster, and they are valid now.
     pub(crate) fn check(&self, issuer: &Issuer, now_s: u64) -> Result<Claims, NoSession> {
         quorate_runtime::jwt::install();
-        // The library would ask the host's clock, and its errors do not name the claim.
+        // Let the library check only the signature. For the claims it would use the host's clock, and its
+        // errors do not name the claim.
         let mut validation = Validation::new(self.header.alg);
         (validation.validate_exp, validation.validate_aud) = (false, false);
         validation.required_spec_claims.clear();
@@ -109,7 +110,8 @@ impl<'a> Token<'a> {
     }
 }
 
-/// The first rule for this issuer that the claims satisfy, or what the closest one lacks.
+/// Returns the first trust rule for this issuer that the claims satisfy. Otherwise, the error describes the
+/// claim that the closest rule misses.
 pub(crate) fn find_rule<'a>(
     rules: &'a [TrustRule],
     issuer: &str,

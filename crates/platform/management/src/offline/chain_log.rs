@@ -1,9 +1,9 @@
 //! Reads and changes single entries in the log of a stopped chain replica.
 //!
-//! An entry is replaced by one further record in the log, as when a damaged entry is repaired. A
-//! crash therefore leaves either the old entry or the new one. The entry keeps its id, so the same
-//! record marks the log as written offline. No replica then takes equal ids for equal entries, and a
-//! replica that was not changed gets a copy of the state when it joins.
+//! An entry is replaced by one further record in the log, as when a damaged entry is repaired. A crash
+//! therefore leaves either the old entry or the new one. The entry keeps its id, so the same record marks the
+//! log as written offline. No replica then assumes that equal ids mean equal entries, and a replica that was
+//! not changed gets a copy of the state when it joins.
 
 use std::fs::{self, File};
 use std::io;
@@ -95,7 +95,7 @@ pub(super) fn distrust_entries(directory: &Directory, node: Identity) -> Result<
 }
 
 fn options() -> StorageOptions {
-    // A reserve is left as it is, because its configured size is not known here.
+    // Use no reserve, which leaves an existing reserve file unchanged. Its configured size is not known here.
     let segment_bytes = 1 << 20;
     let reserve_bytes = 0;
     StorageOptions {

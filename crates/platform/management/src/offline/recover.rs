@@ -206,7 +206,8 @@ impl Survivor {
         List::from([(self.data_dir.identity().node, self.own.clone())])
     }
 
-    /// Keeps the skips of the entries that the new log takes over. Any other could hit a new entry.
+    /// Copies only the skips whose entries are in the new log. Any other skip could wrongly match a future
+    /// entry.
     fn copy_skips(&mut self, generation: &Generation) -> Result<(), RecoverError> {
         let path = self.data_dir.skips();
         let io = |error| RecoverError::Io { path: path.clone(), error };

@@ -1,8 +1,8 @@
-//! Lets a stopped node join, as a worker, the cluster that a recovery has made of its own. The node
-//! keeps its chunks.
+//! After `quorate recover`, lets a stopped node of the old cluster join the recovered one as a worker. The
+//! node keeps its chunks.
 //!
-//! A master deletes the chunks that it does not know, so a node must never join any other cluster.
-//! The lower half of a recovered cluster's id is a checksum over the old id, which tells them apart.
+//! A master deletes the chunks that it does not know, so a node must never join any other cluster. The lower
+//! half of a recovered cluster's id is a checksum over the old id, which proves that it is the successor.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use quorate_runtime::os::random_u64;
 use super::chain_log::distrust_entries;
 use super::{RecoverError, Recovery};
 
-/// Draws the id for a cluster that is recovered from `old`.
+/// Generates the id for a cluster that is recovered from `old`.
 pub(super) fn successor(old: ClusterId) -> io::Result<ClusterId> {
     Ok(with_checksum(ClusterId(random_u64()?), old))
 }
@@ -28,7 +28,8 @@ fn with_checksum(new: ClusterId, old: ClusterId) -> ClusterId {
     ClusterId(upper | u64::from(checksum))
 }
 
-/// Makes a worker or a given-up member a worker of the recovered cluster.
+/// Turns a worker of the old cluster, or a member that the recovery gave up, into a worker of the recovered
+/// cluster.
 pub fn rejoin(
     config: &NodeConfig,
     catalog: Catalog,
@@ -42,13 +43,15 @@ pub fn rejoin(
     if with_checksum(cluster, old) != cluster {
         return Err(RecoverError::Unrelated { old, new: cluster });
     }
-    // A recovery starts the epochs of chains again, so equal ids no longer mean equal entries.
+    // A recovery resets the chains' epochs, so an entry in this node's logs may have the id of a different,
+    // new entry.
     for service in catalog.services() {
         for directory in Directory::all_of_service(data_dir.path(), service.name) {
             distrust_entries(&directory, data_dir.identity())?;
         }
     }
-    // Any former member may be the survivor, and its roster may have a lower version.
+    // List every former member as a voter, because any of them may be the survivor. Reset the version,
+    // because the survivor's roster may have a lower one.
     let mut roster = catalog.roster(&config.members);
     roster.members.extend(data_dir.roster()?.into_iter().flat_map(|stored| stored.members));
     roster.members.remove(&config.node);

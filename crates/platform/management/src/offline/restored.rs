@@ -1,4 +1,5 @@
-//! A backup with users, between `quorate restore --to` and `quorate init`.
+//! The intermediate state of a restored backup that has users, between `quorate restore --to` and `quorate
+//! init`.
 //!
 //! The users need an authority and a node's address, which only `init` knows. So the restore writes
 //! the services' states into a data directory that it does not seal, and that no node can open. The
@@ -68,7 +69,7 @@ impl Restored {
             .concat()
     }
 
-    /// The log refuses to open with a damaged identity.
+    /// Decodes the file. The identity needs no checksum, because the log refuses to open with a wrong one.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (cluster, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
         let (incarnation, records) = rest.split_first_chunk()?;

@@ -14,8 +14,8 @@ use crate::authority::RecoveryKey;
 
 const MAGIC: &[u8; 8] = b"QRTRECS1";
 
-/// Returns a backup's first part, or `None` if the cluster has no users, settings or loans of
-/// memory. Without its loan, a restored cache would evict keys.
+/// Returns a backup's first part, or `None` if the cluster has no users, settings or loans of memory. Loans
+/// are saved because a restored cache would otherwise have to evict keys.
 pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
     let mut kept =
         vec![Section::USERS, Section::REMOVED_USERS, Section::SETTINGS, Section::ISSUERS];

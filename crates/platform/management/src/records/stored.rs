@@ -21,7 +21,7 @@ pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
         tracing::warn!(file = %file.display(), "ignored a damaged copy of the cluster's records");
         return Ok(Records::default());
     };
-    // A former member must not keep the authority's keys.
+    // A member that has become a worker must not keep the authority's private keys.
     if is_worker && records != records.shared() {
         store(file, &records.shared())?;
         return Ok(records.shared());

@@ -109,7 +109,7 @@ impl<'a> Handles<'a> {
         })
     }
 
-    /// What the services start with. The caller sets the disk's gauge.
+    /// Builds the context that the services start with. The caller sets the disk's gauge.
     pub(super) fn start_context<'b>(&'b self, groups: GroupBuilder<'b>) -> StartContext<'b> {
         let &Setup { config, catalog, ref settings, .. } = self.setup;
         let MemberClient { members, inbox, users, .. } = &self.client;
@@ -224,7 +224,7 @@ impl<'a> Handles<'a> {
         }
     }
 
-    /// Begins to connect to the members. Also returns what follows the roster's changes.
+    /// Starts connecting to the members. Also returns the trackers that apply later changes of the roster.
     pub(super) fn dial_members(
         &self,
         own: &MemberAddress,

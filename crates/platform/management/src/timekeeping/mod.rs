@@ -24,7 +24,8 @@ use tokio::sync::Mutex;
 
 /// The group id reserved for the time's heartbeats.
 const CLOCK: GroupId = GroupId(u64::MAX - 2);
-/// The groups learn of a larger correction at once, and of a smaller one within a second.
+/// A correction of at least this size is announced to the groups at once. They learn of a smaller one within
+/// a second.
 const STEP_MIN: Duration = Duration::from_millis(50);
 
 /// Why the time was not confirmed.
@@ -50,7 +51,7 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Accepts a jump of cluster time, if it has led to about `unix_ms`. The other nodes learn of that
+    /// Accepts a jump of cluster time, if the new time is close to `unix_ms`. The other nodes learn of that
     /// from their next heartbeats.
     pub async fn confirm(&self, unix_ms: i64) -> Result<(), ConfirmError> {
         let now = boot_clock();
@@ -65,7 +66,7 @@ impl ClusterClock {
         self.store(unstored).await.map_err(ConfirmError::NotStored)
     }
 
-    /// Gives the time to the process. Returns whether it has stepped.
+    /// Publishes cluster time to the whole process. Returns whether the time has jumped.
     fn publish(&self) -> bool {
         let new = self.keeper.borrow().reading();
         let old = cluster_time();
@@ -121,7 +122,8 @@ impl Timekeeping {
         let last = stored::read(&file)?;
         let clocks = read_clocks();
         let mut keeper = Timekeeper::new(node, stored::boot_id(), random_u64()?, last, clocks);
-        // The only voter agrees with itself at once. The others have no connections yet.
+        // A sole voter reaches agreement in this first step. In a larger cluster, the node has no connections
+        // yet.
         keeper.wake(clocks, known.roster().voters());
         let keeper = RefCell::new(keeper);
         let clock = Rc::new(ClusterClock { keeper, file, writing: Mutex::new(()) });
@@ -151,7 +153,7 @@ impl Timekeeping {
         }
     }
 
-    /// Asks the voters if that is due, and passes the result on.
+    /// Polls the voters for their time if that is due, and publishes the result.
     fn reconcile(&mut self, now: Time, shared: &mut Shared) {
         let clocks = read_clocks();
         if self.clock.keeper.borrow().deadline() <= clocks.now {
