@@ -123,7 +123,7 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     /// Authorizes the request again, because the policy that has allowed it was stale.
-    pub(crate) async fn reconsider(&self) -> Result<()> {
+    pub(crate) async fn reauthorize(&self) -> Result<()> {
         self.assumed.take();
         let operation = Operation::of(&self.request)?;
         let action = operation.action().ok_or_else(denied)?;

@@ -166,7 +166,7 @@ impl<E: Exchange> Call<'_, E> {
     pub(crate) async fn must_repeat<T>(&self, result: &Result<T>) -> Result<bool> {
         match result {
             Err(error) if error.code == Code::OperationAborted => {
-                Box::pin(self.reconsider()).await.map(|()| true)
+                Box::pin(self.reauthorize()).await.map(|()| true)
             }
             Err(_) => Ok(false),
             Ok(_) => {

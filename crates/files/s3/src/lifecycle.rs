@@ -110,7 +110,7 @@ fn all_of(failures: Vec<Error>) -> Result<()> {
 struct Sweep<'a, S> {
     store: &'a S,
     bucket: &'a str,
-    /// The first failure that the sweep has passed over.
+    /// The first failure after which the sweep has continued.
     failure: OnceCell<Error>,
 }
 
@@ -126,14 +126,14 @@ impl<S: ObjectStore> Sweep<'_, S> {
         let is_versioned = settings.contains_key(Versioning::SETTING);
         let rules = stored.as_deref().map(rules::enabled).unwrap_or_default();
         for rule in rules.iter().flatten() {
-            self.pass_over(self.apply(rule, &stored, is_versioned).await)?;
+            self.record_failure(self.apply(rule, &stored, is_versioned).await)?;
         }
         let invalid = rules.into_iter().filter_map(Result::err);
         all_of(invalid.chain(self.failure.get().cloned()).collect())
     }
 
     /// Notes a failure, unless a client has changed or locked what was listed. Only an outage ends the sweep.
-    fn pass_over(&self, result: Result<()>) -> Result<()> {
+    fn record_failure(&self, result: Result<()>) -> Result<()> {
         let Err(error) = result else { return Ok(()) };
         match error.code {
             _ if error.is_outage() => return Err(error),
@@ -186,7 +186,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
         join_all(due.map(|(key, object)| self.delete(rule, key, object)))
             .await
             .into_iter()
-            .try_for_each(|result| self.pass_over(result))?;
+            .try_for_each(|result| self.record_failure(result))?;
         if !has_more {
             return Ok(None);
         }
@@ -233,7 +233,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
         let results =
             join_all(due.iter().map(|(key, version)| self.delete_version(rule, key, version)))
                 .await;
-        results.into_iter().try_for_each(|result| self.pass_over(result))?;
+        results.into_iter().try_for_each(|result| self.record_failure(result))?;
         Ok(has_more.then_some(walk))
     }
 
@@ -273,7 +273,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
                 selection.after = key.clone();
                 after_upload = Some(upload.id.clone());
                 if after_days(upload.begun_ms, days) <= self.store.unix_ms() {
-                    self.pass_over(
+                    self.record_failure(
                         self.change(ObjectChange::AbortUpload { key, upload: upload.id }).await,
                     )?;
                 }

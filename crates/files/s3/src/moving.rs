@@ -97,7 +97,7 @@ impl PublicAccess {
         let by_acl = from.is_exposed_by_acl(&to, own);
         Exposure {
             by_acl,
-            by_lost_rule: by_acl && from.holds_back(own),
+            by_lost_rule: by_acl && from.has_overridden_acl(own),
             by_policy: from.is_exposed_by_policy(&to, own),
         }
     }
@@ -164,7 +164,7 @@ pub async fn check_move(store: &impl ObjectStore, edit: &Edit) -> Result<()> {
 }
 
 /// Returns `None` if the namespace refuses the query to the edit's caller.
-async fn look(
+async fn query_as_caller(
     store: &impl ObjectStore,
     edit: &Edit,
     path: &str,
@@ -184,7 +184,8 @@ pub(crate) async fn find_in_trash(
 ) -> Result<Option<Trashed>> {
     // An id selects an entry whatever the edit's path is.
     let below = if id.is_some() { "/" } else { &edit.path };
-    let Some(Answer::Trash(all)) = look(store, edit, below, QueryKind::Trash).await? else {
+    let Some(Answer::Trash(all)) = query_as_caller(store, edit, below, QueryKind::Trash).await?
+    else {
         return Ok(None);
     };
     let path = edit.path.trim_end_matches('/');
@@ -206,7 +207,7 @@ pub(crate) async fn status(
     edit: &Edit,
     path: &str,
 ) -> Result<Option<Inode>> {
-    let answer = look(store, edit, path, QueryKind::Status).await?;
+    let answer = query_as_caller(store, edit, path, QueryKind::Status).await?;
     Ok(if let Some(Answer::Status(inode)) = answer { Some(inode) } else { None })
 }
 

@@ -63,7 +63,7 @@ impl PageFiles {
         if let Some((_, file)) = lock(&self.open).iter().find(|(id, _)| *id == segment) {
             return Ok(file.clone());
         }
-        let file = Arc::new(despite_shortages(|| File::open(self.path(segment)))?);
+        let file = Arc::new(retry_on_shortage(|| File::open(self.path(segment)))?);
         let mut open = lock(&self.open);
         open.push_front((segment, file.clone()));
         open.truncate(OPEN_FILES_MAX);
@@ -117,7 +117,7 @@ impl PageFiles {
 }
 
 /// A lack of descriptors or memory says nothing about the pages, so it must not fail the replica.
-fn despite_shortages<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retry_on_shortage<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(error) if is_shortage(&error) => std::thread::sleep(SHORTAGE_PAUSE),
@@ -145,7 +145,7 @@ impl PageVolume for PageFiles {
 
     fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let file = self.file(segment)?;
-        despite_shortages(|| file.read_exact_at(buffer, offset))
+        retry_on_shortage(|| file.read_exact_at(buffer, offset))
     }
 
     fn try_read(
@@ -175,7 +175,7 @@ impl PageVolume for PageFiles {
         let mut paths = Vec::from_iter(segments.into_iter().map(|segment| self.path(segment)));
         paths.extend([self.directory(), self.data_dir.clone()]);
         let (sender, result) = channel();
-        let sync = |path| despite_shortages(|| File::open(&path))?.sync_all();
+        let sync = |path| retry_on_shortage(|| File::open(&path))?.sync_all();
         let lost = self.lost_write.clone();
         self.in_background(move || {
             let earlier = lock(&lost).take().map_or(Ok(()), Err);

@@ -25,19 +25,19 @@ pub(super) struct Compaction {
     writing: usize,
     moved: bool,
     /// The earliest time at which the rate limit allows the running step to finish.
-    paid_until: Option<Time>,
+    throttled_until: Option<Time>,
 }
 
 impl Compaction {
     pub(super) fn new(cx: &Context, extents: Vec<Extent>, replication: u16) -> Self {
         let duration = pace(Extent::total(&extents) as usize, cx.config.repair_rate);
-        let paid_until = Some(cx.now + duration.max(cx.tick()));
+        let throttled_until = Some(cx.now + duration.max(cx.tick()));
         let moves_many = cx.config.has_level_15();
-        Self { replication, unread: extents.into(), paid_until, moves_many, ..Self::default() }
+        Self { replication, unread: extents.into(), throttled_until, moves_many, ..Self::default() }
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.paid_until.is_some()
+        self.throttled_until.is_some()
     }
 
     pub(super) fn read(&mut self, cx: &mut Context, uploads: &mut Uploads, bytes: Bytes) {
@@ -68,7 +68,7 @@ impl Compaction {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        if self.unread.is_empty() && self.writing == 0 { self.paid_until } else { None }
+        if self.unread.is_empty() && self.writing == 0 { self.throttled_until } else { None }
     }
 
     pub(super) fn wake(&mut self, cx: &mut Context) {

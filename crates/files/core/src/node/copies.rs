@@ -34,7 +34,7 @@ struct Incoming {
 pub(super) struct Copies {
     all: BTreeMap<ChunkId, Incoming>,
     /// The time at which the rate limit allows copying to continue.
-    paid_until: Time,
+    throttled_until: Time,
 }
 
 impl Copies {
@@ -91,7 +91,7 @@ impl Copies {
             return;
         }
         let name = staged_name(chunk, cx.serial());
-        let due = Some(self.paid_until);
+        let due = Some(self.throttled_until);
         self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), check, due });
         downloads.add(cx, Sink::Copy(chunk), &[whole], Sources::Among(places));
     }
@@ -112,7 +112,8 @@ impl Copies {
         bytes: Bytes,
     ) {
         let Some(copy) = self.all.get_mut(&chunk) else { return };
-        self.paid_until = self.paid_until.max(cx.now) + pace(bytes.len(), cx.config.repair_rate);
+        self.throttled_until =
+            self.throttled_until.max(cx.now) + pace(bytes.len(), cx.config.repair_rate);
         cx.counters.copied_bytes += bytes.len() as u64;
         copy.check.iter_mut().for_each(|check| check.update(&bytes));
         let piece = Piece::after(copy.tail, bytes);
@@ -127,7 +128,7 @@ impl Copies {
     }
 
     pub(super) fn written(&mut self, chunk: ChunkId) {
-        self.all.entry(chunk).and_modify(|copy| copy.due = Some(self.paid_until));
+        self.all.entry(chunk).and_modify(|copy| copy.due = Some(self.throttled_until));
     }
 
     /// Registers a finished copy. If another disk has an older replica, the chunk stays locked

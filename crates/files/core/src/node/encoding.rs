@@ -60,7 +60,7 @@ struct Conversion {
 pub(super) struct Conversions {
     all: BTreeMap<u64, Conversion>,
     /// The time at which the rate limit allows the next round.
-    paid_until: Time,
+    throttled_until: Time,
 }
 
 impl Conversions {
@@ -111,7 +111,7 @@ impl Conversions {
         match (&conversion.step, result) {
             (Step::Beginning, Ok(Ok(Done::Chunk(first)))) => {
                 conversion.first = Some(first);
-                conversion.step = Step::Pausing(self.paid_until);
+                conversion.step = Step::Pausing(self.throttled_until);
             }
             (Step::Committing, Ok(Ok(_))) => {
                 cx.counters.encoded_bytes += u64::from(conversion.order.length);
@@ -155,7 +155,8 @@ impl Conversions {
             return conversion.verify(cx);
         }
         let bytes = conversion.round_bytes(cx) as usize * usize::from(conversion.order.layout.data);
-        self.paid_until = self.paid_until.max(cx.now) + pace(bytes, cx.config.repair_rate);
+        self.throttled_until =
+            self.throttled_until.max(cx.now) + pace(bytes, cx.config.repair_rate);
         conversion.write(cx);
     }
 
@@ -167,7 +168,7 @@ impl Conversions {
                 && unsynced.remove(&index)
                 && unsynced.is_empty()
             {
-                conversion.end_written_round(cx, self.paid_until);
+                conversion.end_written_round(cx, self.throttled_until);
             }
         }
     }
@@ -264,9 +265,9 @@ impl Conversion {
         self.step = Step::Writing((0..layout.width()).collect(), cx.now + cx.config.timeout / 2);
     }
 
-    fn end_written_round(&mut self, cx: &mut Context, paid_until: Time) {
+    fn end_written_round(&mut self, cx: &mut Context, throttled_until: Time) {
         self.offset += self.round_bytes(cx);
-        self.step = Step::Pausing(paid_until);
+        self.step = Step::Pausing(throttled_until);
         if self.offset == self.fragment_bytes() {
             self.finish_appends(cx);
             self.hashes = Some(self.hashers.iter().map(finish_hash).collect());

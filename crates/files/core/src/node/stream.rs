@@ -178,7 +178,7 @@ impl Stream {
 
     /// Handles a refused allocation, and returns whether to retry. A retry may succeed, because
     /// servers may be only briefly unavailable.
-    pub(super) fn tolerates(&mut self, cx: &Context, error: Error) -> bool {
+    pub(super) fn should_retry(&mut self, cx: &Context, error: Error) -> bool {
         self.allocating = false;
         self.retry_at = cx.now + cx.tick();
         error != Error::NoSpace && cx.now.since(self.active) < cx.config.timeout / 2

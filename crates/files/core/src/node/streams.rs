@@ -125,7 +125,7 @@ impl Streams {
     }
 
     pub(super) fn refused(&mut self, cx: &mut Context, id: u64, error: Error) {
-        if self.all.get_mut(&id).is_some_and(|stream| !stream.tolerates(cx, error)) {
+        if self.all.get_mut(&id).is_some_and(|stream| !stream.should_retry(cx, error)) {
             self.fail(cx, id, error);
         }
     }

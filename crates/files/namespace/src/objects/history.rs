@@ -248,7 +248,7 @@ impl Namespace {
     /// Moves a version from the history to the key's path. Any file there is deleted.
     fn promote(&mut self, edit: &Edit, key: &str, stamp: Stamp, inode: Inode) -> Result<()> {
         let to = self.destination_of_object(&edit.path, key, &[])?;
-        self.check_way(&to)?;
+        self.check_placement(&to)?;
         inode.file().into_iter().for_each(|file| self.share_content(file));
         self.place(edit, &to, |_, _| inode)?;
         self.remove(edit, &path_in_history(&edit.path, key, stamp.id()))
@@ -264,7 +264,7 @@ impl Namespace {
         }
         let Located { inode: old, .. } = self.locate_object(&edit.path, key, id)?;
         let mut to = self.destination_of_object(&edit.path, key, &[])?;
-        self.check_way(&to)?;
+        self.check_placement(&to)?;
         let lock = locks::of_new_version(&bucket, edit, Lock::default())?;
         let stamp = self.begin_version(edit, &bucket, key, to.replaced.take(), lock)?;
         old.file().into_iter().for_each(|file| self.share_content(file));

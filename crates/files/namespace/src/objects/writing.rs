@@ -57,7 +57,7 @@ fn is_only_a_parent(inode: &Inode) -> bool {
 }
 
 /// The path with its last component escaped. A file is stored there if a directory needs its plain name.
-fn aside(path: &str) -> String {
+fn escaped_path(path: &str) -> String {
     let (parent, name) = path.rsplit_once('/').unwrap_or_default();
     format!("{parent}/{}", escape(name))
 }
@@ -304,14 +304,14 @@ impl Namespace {
     }
 
     /// Checks that a file can be placed, whatever the quotas are.
-    pub(super) fn check_way(&self, to: &Destination) -> Result<()> {
+    pub(super) fn check_placement(&self, to: &Destination) -> Result<()> {
         self.clear_trail(&Caller::default(), to).map(drop)
     }
 
     /// The trail to a destination, as if a file that is in the way had been moved aside.
     fn clear_trail<'a>(&self, caller: &'a Caller, to: &'a Destination) -> Result<ResolvedPath<'a>> {
         let mut trail = self.at(caller, &to.path)?;
-        if let Some(beside) = trail.skip_obstacle().map(aside) {
+        if let Some(beside) = trail.skip_obstacle().map(escaped_path) {
             let is_taken = self.inode_at(&beside).is_some_and(|it| it.is_directory());
             ensure!(!is_taken, Other, "{beside} is a directory");
         }
@@ -423,7 +423,7 @@ impl Namespace {
     ) -> Result<()> {
         let mut trail = self.at(&edit.caller, &to.path)?;
         if let Some(obstacle) = trail.skip_obstacle() {
-            self.move_file(edit, obstacle, &aside(obstacle))?;
+            self.move_file(edit, obstacle, &escaped_path(obstacle))?;
             trail = self.at(&edit.caller, &to.path)?;
         }
         let inode = make(self, trail.parent()?.0);
@@ -458,7 +458,7 @@ impl Namespace {
         trail.inodes.truncate(depth);
         let Step { name, path: top } = trail.last();
         self.overwrite(trail, None, edit.unix_ms);
-        let displaced = (emptied > 0 && is_plain(name)).then(|| aside(top));
+        let displaced = (emptied > 0 && is_plain(name)).then(|| escaped_path(top));
         match displaced.filter(|it| self.inode_at(it).is_some_and(|it| !it.is_directory())) {
             Some(displaced) => self.move_file(edit, &displaced, top),
             None => Ok(()),

@@ -51,7 +51,7 @@ impl Place<'_> {
     }
 
     /// Whether the object has a public ACL that a policy or a block on public access overrides.
-    pub(crate) fn holds_back(&self, own: Option<bool>) -> bool {
+    pub(crate) fn has_overridden_acl(&self, own: Option<bool>) -> bool {
         self.has_public_acl(own) && !self.is_open(own)
     }
 

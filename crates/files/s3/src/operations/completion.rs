@@ -8,7 +8,7 @@ use quorate_namespace::objects::{
     Algorithm, Checksum, Content, Digest, Etag, Object, Parts, Span, Target, Upload,
 };
 
-use super::copying::until_fresh;
+use super::copying::retry_while_stale;
 use crate::call::{Call, LARGE_BODY_BYTES};
 use crate::checksums::{self, ALGORITHMS, Field};
 use crate::conditions;
@@ -142,7 +142,7 @@ fn assemble(request: &Request, upload: &Upload, parts: &[&Object]) -> Result<Dig
 impl<E: Exchange> Call<'_, E> {
     pub(super) async fn complete_upload(&mut self) -> Result<Response> {
         let listed = parse(&self.payload()?.read(self.exchange, LARGE_BODY_BYTES).await?)?;
-        match until_fresh(async || self.complete(&listed).await).await {
+        match retry_while_stale(async || self.complete(&listed).await).await {
             Err(error) if error.code == Code::NoSuchUpload => {
                 self.earlier_completion().await.ok_or(error)
             }

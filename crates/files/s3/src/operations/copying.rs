@@ -24,7 +24,9 @@ use crate::{attributes, dates};
 const ATTEMPTS_MAX: usize = 5;
 
 /// Repeats a write while its source keeps changing.
-pub(super) async fn until_fresh(attempt: impl AsyncFn() -> Result<Response>) -> Result<Response> {
+pub(super) async fn retry_while_stale(
+    attempt: impl AsyncFn() -> Result<Response>,
+) -> Result<Response> {
     let mut retries = 1..ATTEMPTS_MAX;
     loop {
         match attempt().await {
@@ -44,7 +46,7 @@ struct Source {
     /// Whether the client may read the source's tags.
     shows_tags: bool,
     /// Whether the source's public ACL is overridden by a rule that does not reach the copy.
-    is_held_back: bool,
+    has_overridden_acl: bool,
 }
 
 impl Source {
@@ -73,7 +75,7 @@ impl Source {
                     == Ok(true)
             }
         };
-        self.is_held_back || (!shares_fate && !is_public)
+        self.has_overridden_acl || (!shares_fate && !is_public)
     }
 
     fn is_whole(&self) -> bool {
@@ -178,10 +180,10 @@ impl<E: Exchange> Call<'_, E> {
         ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");
         let own = opened.object.attributes.is_public;
         let place = rules.place(&bucket, &key);
-        let is_held_back = place.holds_back(own)
+        let has_overridden_acl = place.has_overridden_acl(own)
             && (bucket != self.request.bucket
                 || place.is_exposed_by_acl(&rules.place(&bucket, &self.request.key), own));
-        Ok(Source { bucket, key, version, opened, shows_tags, is_held_back })
+        Ok(Source { bucket, key, version, opened, shows_tags, has_overridden_acl })
     }
 
     /// Reads the source if the copy needs a checksum that `known` lacks.
@@ -230,7 +232,7 @@ impl<E: Exchange> Call<'_, E> {
             InvalidRequest,
             "A copy of an object to itself must replace its metadata"
         );
-        until_fresh(async || {
+        retry_while_stale(async || {
             let source = self.open_source(Span::ALL).await?;
             let attributes = self.attributes_of_copy(&source)?;
             if !attributes.tags.is_empty() {
@@ -251,7 +253,7 @@ impl<E: Exchange> Call<'_, E> {
         let range = range_of(&self.request)?;
         let (target, upload) = self.part_target().await?;
         let wanted = upload.checksum.as_ref().map(|it| it.algorithm);
-        until_fresh(async || {
+        retry_while_stale(async || {
             let source = self
                 .open_source(
                     range.map_or(Span::ALL, |(offset, length)| Span::From { offset, length }),

@@ -57,7 +57,7 @@ pub(super) struct Peer {
     /// The user who has made the latest request.
     pub(super) login: RefCell<Option<Login>>,
     /// A substitute S3 key for a dashboard administrator, who has no key of their own.
-    pub(super) stand_in: Option<quorate_s3::AccessKey>,
+    pub(super) substitute_key: Option<quorate_s3::AccessKey>,
     /// The entry of the request that is under way, for the access log.
     pub(super) entry: RefCell<Option<HttpAccess>>,
     /// Counts this connection towards the user of its latest request.
@@ -95,7 +95,7 @@ impl Peer {
 
 /// Whether a login's credential is no longer valid, or its grant has been narrowed. Widening a grant does not
 /// count, so that it aborts no transfer.
-fn has_lost(users: &Users, login: &Login, grant: &str) -> bool {
+fn is_revoked(users: &Users, login: &Login, grant: &str) -> bool {
     let Some(now) = users.again(login) else {
         return true;
     };
@@ -192,7 +192,7 @@ impl Access {
     pub(super) async fn revoked(&self, peer: &Peer, grant: &str) {
         let Some(users) = &self.users else { return std::future::pending().await };
         let has_ended = |users: &Arc<Users>| {
-            peer.login.borrow().as_ref().is_some_and(|it| has_lost(users, it, grant))
+            peer.login.borrow().as_ref().is_some_and(|it| is_revoked(users, it, grant))
         };
         Box::pin(users.wait_for(has_ended)).await;
     }

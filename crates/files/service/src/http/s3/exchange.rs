@@ -48,24 +48,24 @@ fn to_s3_error(error: quorate_files::Error) -> Error {
     Error { code, message: error.to_string() }
 }
 
-fn settled(result: std::result::Result<Outcome, quorate_files::Error>) -> Result<Done> {
+fn to_s3_result(result: std::result::Result<Outcome, quorate_files::Error>) -> Result<Done> {
     Ok(result.map_err(to_s3_error)??)
 }
 
 /// A client for the namespace's queries and edits, which one task uses.
-pub(super) struct Names<'a> {
+pub(super) struct NamespaceClient<'a> {
     api: &'a Rc<Api>,
     /// The memory of the latest answer.
     answer: Cell<Option<Reserved>>,
 }
 
-impl<'a> Names<'a> {
+impl<'a> NamespaceClient<'a> {
     pub(super) fn new(api: &'a Rc<Api>) -> Self {
         Self { api, answer: Cell::new(None) }
     }
 }
 
-impl ObjectStore for Names<'_> {
+impl ObjectStore for NamespaceClient<'_> {
     fn unix_ms(&self) -> i64 {
         unix_ms().cast_signed()
     }
@@ -84,7 +84,7 @@ impl ObjectStore for Names<'_> {
 
     async fn edit(&self, edit: Edit) -> Result<Done> {
         self.api.check_outage().map_err(unavailable)?;
-        settled(self.api.apply(edit).await)
+        to_s3_result(self.api.apply(edit).await)
     }
 }
 
@@ -97,8 +97,8 @@ struct Document {
     bytes_max: usize,
 }
 
-pub(super) struct Connected<'a> {
-    names: Names<'a>,
+pub(super) struct RequestIo<'a> {
+    names: NamespaceClient<'a>,
     gateway: &'a Gateway,
     peer: &'a Peer,
     body: &'a mut RequestBody,
@@ -111,7 +111,7 @@ pub(super) struct Connected<'a> {
     hashing: Hashing,
 }
 
-impl<'a> Connected<'a> {
+impl<'a> RequestIo<'a> {
     pub(super) fn new(
         api: &'a Rc<Api>,
         gateway: &'a Gateway,
@@ -119,7 +119,7 @@ impl<'a> Connected<'a> {
         body: &'a mut RequestBody,
     ) -> Self {
         Self {
-            names: Names::new(api),
+            names: NamespaceClient::new(api),
             gateway,
             peer,
             body,
@@ -173,7 +173,7 @@ impl<'a> Connected<'a> {
         let ((), written) = tokio::join!(self.hashing.add(reserved.clone()), writing);
         self.upload = Some(upload);
         let ControlFlow::Break(ended) = written else { return Ok(()) };
-        settled(ended)?;
+        to_s3_result(ended)?;
         Err(to_s3_error(quorate_files::Error::Interrupted))
     }
 }
@@ -195,7 +195,7 @@ fn incomplete(cause: Broken) -> Error {
     Error { code, message: message.into() }
 }
 
-impl ObjectStore for Connected<'_> {
+impl ObjectStore for RequestIo<'_> {
     fn unix_ms(&self) -> i64 {
         self.names.unix_ms()
     }
@@ -213,13 +213,16 @@ impl ObjectStore for Connected<'_> {
     }
 }
 
-impl Exchange for Connected<'_> {
+impl Exchange for RequestIo<'_> {
     fn settings(&self) -> &Settings {
         &self.gateway.settings
     }
 
     fn access_key(&self, id: &str, token: Option<&str>) -> Result<AccessKey> {
-        self.peer.stand_in.clone().map_or_else(|| self.gateway.access_key(self.peer, id, token), Ok)
+        self.peer
+            .substitute_key
+            .clone()
+            .map_or_else(|| self.gateway.access_key(self.peer, id, token), Ok)
     }
 
     async fn open_session(
@@ -330,7 +333,7 @@ impl Exchange for Connected<'_> {
             Box::pin(self.edit(edit)).await
         } else {
             self.names.api.check_outage().map_err(unavailable)?;
-            settled(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
+            to_s3_result(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
         };
         self.last = (is_whole && result.is_err()).then_some(last);
         result

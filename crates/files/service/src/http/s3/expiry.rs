@@ -9,7 +9,7 @@ use quorate_namespace::{Answer, Done, Edit, Query};
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{Code, Error, ObjectStore, Result};
 
-use super::exchange::Names;
+use super::exchange::NamespaceClient;
 use crate::http::Api;
 
 /// A leader's first search begins within this time, so that restarts cannot keep postponing it.
@@ -51,7 +51,7 @@ async fn repeat(
         // Apply `Protect` here too, because a cluster that only receives uploads must also record gaps. After
         // a failure, the next search tries again.
         _ = api.protect(unix_ms().cast_signed()).await;
-        if let Err(error) = search(Expiring(Names::new(api))).await {
+        if let Err(error) = search(Expiring(NamespaceClient::new(api))).await {
             tracing::warn!(error = error.message, "{warning}");
         }
     }
@@ -59,7 +59,7 @@ async fn repeat(
 
 /// The namespace, with the time by which files expire. If the expiry is paused during a search, the
 /// search deletes nothing more.
-struct Expiring<'a>(Names<'a>);
+struct Expiring<'a>(NamespaceClient<'a>);
 
 impl ObjectStore for Expiring<'_> {
     fn unix_ms(&self) -> i64 {

@@ -24,7 +24,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
-use exchange::{Connected, Names, unavailable};
+use exchange::{NamespaceClient, RequestIo, unavailable};
 pub(crate) use expiry::expire_regularly;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -99,7 +99,7 @@ impl Gateway {
         body.require_minimum_rate();
         peer.login.take();
         self.settings.replication.set(api.settings().replication);
-        let mut exchange = Connected::new(api, self, peer, body);
+        let mut exchange = RequestIo::new(api, self, peer, body);
         let (response, served) = quorate_s3::serve(&mut exchange, head).await;
         let (received, reserved) = exchange.end();
         let (head, body) = response.into_parts();
@@ -138,7 +138,7 @@ pub(super) async fn check_move(api: &Rc<Api>, edit: &Edit) -> HandlerResult<()> 
         true => Response::unavailable(&error.message),
         false => Response::denied(&format!("Permission denied: {}", error.message)),
     };
-    let names = Names::new(api);
+    let names = NamespaceClient::new(api);
     if !api.has(Feature::SixthRelease) {
         quorate_s3::check_arrival(&names, edit).await.map_err(response)?;
     }

@@ -45,10 +45,10 @@ impl Gateway {
         let DashboardUser { name, login, address, has_tls } = user;
         let (mut head, body) = request.into_parts();
         let key = login.as_ref().map(Login::credential);
-        // The stand-in's key is known only to this request, so it needs no secret.
+        // The substitute key is known only to this request, so it needs no secret.
         let (key_id, secret) =
             key.map_or(("dashboard", ""), |it| (it.access_key.as_str(), it.secret_key.as_str()));
-        let stand_in = login.is_none().then(|| AccessKey {
+        let substitute_key = login.is_none().then(|| AccessKey {
             secret: String::new(),
             user: name,
             grants: KeyGrant::of_administrator().into(),
@@ -63,7 +63,7 @@ impl Gateway {
         let quorate_s3::Settings { region, signing_keys, .. } = &self.settings;
         quorate_s3::sign(&mut head, key_id, secret, region, unix_ms().cast_signed(), signing_keys)
             .map_err(|error| io::Error::other(error.message))?;
-        let peer = Peer { address, has_tls, stand_in, ..Peer::default() };
+        let peer = Peer { address, has_tls, substitute_key, ..Peer::default() };
         peer.begin_entry(&api.access, "s3", &head);
         let mut body = RequestBody::passed_on(body);
         let (reply, served) = tokio::select! {
@@ -74,7 +74,7 @@ impl Gateway {
         let mut entry = peer.entry.take().expect("the request has begun an entry");
         entry.line.received_bytes = body.received;
         spawn_local(body.discard());
-        let response = reply.map(|content| send_across(api.clone(), peer, content));
+        let response = reply.map(|content| to_sendable_body(api.clone(), peer, content));
         let mut response = entry.answer(response).map(Body::new);
         response.extensions_mut().insert(served);
         Ok(response)
@@ -86,7 +86,7 @@ fn revoked() -> io::Error {
 }
 
 /// Makes a body that another thread can read. It holds one piece at a time.
-fn send_across(api: Rc<Api>, peer: Peer, mut content: Content) -> Body {
+fn to_sendable_body(api: Rc<Api>, peer: Peer, mut content: Content) -> Body {
     if content.rest.is_none() {
         return content.first.into();
     }
