@@ -70,8 +70,13 @@ impl<S: ChainService> Replica<S> {
 
     /// Why this replica must restart the chain with the data that it has, if it must.
     fn takeover(&self) -> Option<Reason> {
-        let ordered = self.must_recover().then_some(Reason::Recovers);
-        self.must_take_over().then_some(Reason::TakesOver).or(ordered)
+        if self.must_take_over() {
+            Some(Reason::TakesOver)
+        } else if self.must_recover() {
+            Some(Reason::Recovers)
+        } else {
+            None
+        }
     }
 
     fn next_members(&self, now: Time) -> Option<Plan> {
@@ -198,8 +203,13 @@ impl<S: ChainService> Replica<S> {
 
     /// Why this replica's disk cannot take entries, if it cannot.
     fn disk_fault(&self) -> Option<Reason> {
-        let full = (self.room < DiskSpace::Enough).then_some(Reason::FullDisk);
-        self.disk_failed.then_some(Reason::FailedDisk).or(full)
+        if self.disk_failed {
+            Some(Reason::FailedDisk)
+        } else if self.room < DiskSpace::Enough {
+            Some(Reason::FullDisk)
+        } else {
+            None
+        }
     }
 
     /// Whether the disk is slow enough to stall the whole chain.

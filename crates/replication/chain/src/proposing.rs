@@ -79,7 +79,8 @@ impl<S: ChainService> Replica<S> {
     fn order(&self, now: Time, batch: Vec<Proposal>) -> Vec<Entry> {
         let term = self.epoch().as_term();
         let mut index = self.log.last().index;
-        let mut newest = self.log.entry(index).filter(|_| index > self.applied.index).map(proposal);
+        let mut newest =
+            if index > self.applied.index { self.log.entry(index).map(proposal) } else { None };
         let ordered = batch.into_iter().map(|proposal| {
             let before = newest.as_ref().map(Proposal::command);
             let proposal = self.service.before_append(now, proposal, before, &self.machine);

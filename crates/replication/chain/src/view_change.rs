@@ -167,7 +167,7 @@ impl<S: ChainService> Replica<S> {
         } else {
             Predecessor::default()
         };
-        let successor = self.place.successor.filter(|_| self.is_serving());
+        let successor = if self.is_serving() { self.place.successor } else { None };
         self.successor = successor.map(|(to, role)| Successor::new(now, to, role == Role::Joining));
         // A replica that remains the tail still knows the commit index. Even if it missed a view in
         // which another replica was the tail, nothing can have committed in that view.

@@ -141,7 +141,7 @@ fn is_dead(survey: Survey<'_>, voter: NodeId, delay: Duration) -> bool {
 fn common_build(Placement { roster, table }: &Placement) -> Option<&str> {
     let rows = roster.members.keys().filter_map(|id| table.nodes.get(id));
     let builds: BTreeSet<&str> = rows.map(|row| &*row.registration.build).collect();
-    builds.first().copied().filter(|_| builds.len() == 1)
+    if builds.len() == 1 { builds.first().copied() } else { None }
 }
 
 fn has_majority_after(survey: Survey<'_>, Promotion { candidate, replaces }: Promotion) -> bool {

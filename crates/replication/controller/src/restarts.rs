@@ -86,7 +86,7 @@ pub fn last(view: View<'_>) -> Option<Restart> {
 }
 
 fn current(view: View<'_>) -> Option<Restart> {
-    Operation::current(view).and_then(|_| last(view))
+    if Operation::current(view).is_some() { last(view) } else { None }
 }
 
 /// Decides on a request. Returns the restart's id, and no change if the same one is under way.

@@ -16,7 +16,10 @@ impl Silences {
     pub fn record(&mut self, now: Time, roster: &Roster, heard: &BTreeSet<NodeId>) {
         let voters = roster.voters();
         let has_majority = voters.intersection(heard).count() > voters.len() / 2;
-        let since = |id: &NodeId| self.0.get(id).copied().filter(|_| has_majority).unwrap_or(now);
+        let since = |id: &NodeId| match self.0.get(id) {
+            Some(since) if has_majority => *since,
+            _ => now,
+        };
         let silent = roster.members.keys().filter(|id| !heard.contains(id));
         self.0 = silent.map(|id| (*id, since(id))).collect();
     }

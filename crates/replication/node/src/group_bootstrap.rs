@@ -53,7 +53,10 @@ impl<G: ?Sized> Node<G> {
                 || self.group(*id).is_some_and(|group| group.is_known_by(now, &others))
         };
         let groups: Vec<GroupId> = waiting.into_iter().filter(is_known).collect();
-        let members = first.filter(|_| !groups.is_empty())?.to_bytes();
+        if groups.is_empty() {
+            return None;
+        }
+        let members = first?.to_bytes();
         Some(Change { from, edit: Edit::Bootstrap { groups, members } })
     }
 

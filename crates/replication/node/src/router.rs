@@ -50,7 +50,9 @@ impl<C> Router<C> {
     ) -> Option<&C> {
         if !self.own.contains_key(&group) && self.count(now, group, bytes) >= BUSY_BYTES {
             let may_open = self.paused_until <= now && self.own.len() < CONNECTIONS_MAX;
-            self.own.extend(may_open.then(|| (group, open())));
+            if may_open {
+                self.own.insert(group, open());
+            }
         }
         self.own.get(&group)
     }

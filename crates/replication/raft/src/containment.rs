@@ -99,7 +99,7 @@ pub(crate) struct Recovery {
 impl Recovery {
     /// The entry that the replica has given up on.
     pub(crate) fn stuck_at(&self) -> Option<EntryId> {
-        self.failed_at.filter(|_| self.is_stuck)
+        if self.is_stuck { self.failed_at } else { None }
     }
 
     /// Whether only another replica's state can end the outage.
@@ -193,8 +193,10 @@ impl<S: RaftService> Replica<S> {
 
     /// A new service, if the service and the driver support an outage.
     fn restarted_service(&mut self) -> Option<S> {
-        let is_supported = self.raft.config.contains_panics;
-        is_supported.then(|| self.service.restarted(self.raft.random.next_u64()))?
+        if !self.raft.config.contains_panics {
+            return None;
+        }
+        self.service.restarted(self.raft.random.next_u64())
     }
 
     /// Counts a failure, and returns the pause before the rebuild.

@@ -364,9 +364,10 @@ impl Raft {
         {
             index = index.min(matched.max(self.compaction_urgent));
         }
-        let Some(term) = self.log.term_at(index).filter(|_| index > self.log.base().index) else {
+        if index <= self.log.base().index {
             return;
-        };
+        }
+        let Some(term) = self.log.term_at(index) else { return };
         let base = EntryId::new(index, term);
         self.log.compact(base);
         self.memberships.compact(index);

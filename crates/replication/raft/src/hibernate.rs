@@ -360,7 +360,9 @@ mod tests {
         config.timing.hibernate_after = Some(Duration::from_secs(1));
         let mut raft = Raft::new(config, Recovered::default(), 1);
         let mut asked = 0;
-        while let Some((at, _)) = raft.deadline().filter(|_| asked < 3) {
+        while asked < 3
+            && let Some((at, _)) = raft.deadline()
+        {
             let mut out = Vec::new();
             raft.step(at, Input::Wake, &mut out);
             asked += out.iter().filter(|output| matches!(output, Output::Send { to, message, .. } if *to == leader && message.body == Body::Awake)).count();

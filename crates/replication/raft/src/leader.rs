@@ -168,7 +168,7 @@ impl Leader {
         }
         let heartbeat = Some((self.heartbeat_at, "heartbeat"));
         if let Sleep::Asleep { some_away } = self.sleep {
-            return heartbeat.filter(|_| some_away);
+            return if some_away { heartbeat } else { None };
         }
         let give_up = self.transfer.as_ref().map(|transfer| (transfer.give_up_at, "transfer"));
         let check = Some((self.quorum_check_at, "quorum check"));

@@ -136,7 +136,7 @@ impl LogAndModel {
     }
 
     fn install(&mut self, index: u64, other_term: bool) {
-        let held = self.naive.at(index).filter(|_| !other_term);
+        let held = if other_term { None } else { self.naive.at(index) };
         let id = held.unwrap_or_else(|| {
             self.term += 1;
             EntryId::new(LogIndex(index), Term(self.term))

@@ -133,8 +133,8 @@ impl Raft {
 
     /// The time at which this server becomes stranded unless it hears from a leader.
     pub(crate) fn repair_deadline(&self) -> Option<(Time, &'static str)> {
-        let at = self.log_repair.stranded_at.filter(|_| !self.is_whole())?;
-        Some((at, "log repair timeout"))
+        let at = self.log_repair.stranded_at?;
+        if self.is_whole() { None } else { Some((at, "log repair timeout")) }
     }
 
     /// Restarts the timer that marks this server as stranded. Called at startup and after hearing

@@ -177,7 +177,10 @@ impl Raft {
                 self.answers.push(Reply::ReadRefused { ids, reason: Refusal::NoLeader });
             }
         }
-        let Some(leader) = self.leader.filter(|_| !self.reads.batches.is_empty()) else { return };
+        let Some(leader) = self.leader else { return };
+        if self.reads.batches.is_empty() {
+            return;
+        }
         let anew = self.asked_another() || self.reads.ask_again_at <= now;
         let attempt = self.reads.next;
         let mut any = false;
@@ -293,8 +296,8 @@ impl Leader {
         let length = lease.length(cx.config.timing.election_min);
         let answered = self.answered_round(cx);
         self.rounds.forget_before(answered);
-        let began = self.rounds.began(answered).filter(|_| !self.lease_given_up);
-        began.is_some_and(|began| now < began + length)
+        let began = self.rounds.began(answered);
+        !self.lease_given_up && began.is_some_and(|began| now < began + length)
     }
 }
 

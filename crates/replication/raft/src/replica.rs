@@ -593,7 +593,9 @@ impl<S: RaftService> Replica<S> {
         if entry.kind != EntryKind::Command {
             return self.mark_applied(now, entry);
         }
-        if let Some(skip) = self.skips.get(&entry.id).filter(|_| self.long_entry.is_none()) {
+        if let Some(skip) = self.skips.get(&entry.id)
+            && self.long_entry.is_none()
+        {
             return self.skip(now, entry, *skip);
         }
         let proposal = Proposal::from_data(entry.data.clone())
@@ -739,9 +741,9 @@ fn in_parts(proposals: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {
     let mut bytes = 0;
     for data in proposals {
         bytes += data.len();
-        match parts.last_mut().filter(|_| bytes <= bytes_max) {
-            Some(part) => part.push(data),
-            None => {
+        match parts.last_mut() {
+            Some(part) if bytes <= bytes_max => part.push(data),
+            _ => {
                 bytes = data.len();
                 parts.push(vec![data]);
             }

@@ -51,7 +51,9 @@ impl<S: RaftService> Replica<S> {
         };
         let is_applied = |index: &LogIndex| self.loaded < *index && *index <= self.applied.index;
         let applied = self.skips.iter().filter(is_new).map(|it| it.0.index).find(is_applied);
-        if let Some(index) = applied.filter(|_| !self.raft.is_quarantined()) {
+        if let Some(index) = applied
+            && !self.raft.is_quarantined()
+        {
             self.raft.enter_quarantine(now, index);
         }
     }

@@ -201,7 +201,10 @@ impl<S: RaftService> Replica<S> {
     pub(crate) fn poll_checkpoint(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let progress = &mut self.snapshot_progress;
         let is_due = progress.deadline().is_some_and(|at| at <= now);
-        let Some(checkpoint) = self.checkpoints.pending.as_mut().filter(|_| is_due) else { return };
+        if !is_due {
+            return;
+        }
+        let Some(checkpoint) = &mut self.checkpoints.pending else { return };
         match checkpoint.poll() {
             Ok(None) => progress.stage = Stage::Syncing { poll_at: now + POLL_EVERY },
             // The replica has failed meanwhile, perhaps on a damaged page that only this checkpoint still

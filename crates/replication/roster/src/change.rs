@@ -256,7 +256,7 @@ impl SystemState {
         edit: impl FnOnce(&mut Self) -> Result<(), NotChanged>,
     ) -> Result<(), NotChanged> {
         if let Some((_, accepted)) = self.recent_edits.iter().find(|(known, _)| *known == id) {
-            return accepted.then_some(()).ok_or(NotChanged::OtherVersion);
+            return if *accepted { Ok(()) } else { Err(NotChanged::OtherVersion) };
         }
         let outcome = edit(self);
         if self.recent_edits.len() == RECENT_EDITS {

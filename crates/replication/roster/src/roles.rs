@@ -90,9 +90,10 @@ fn demote(at: LogIndex, members: &mut List, table: &mut Table, node: NodeId) {
 impl Promotion {
     /// The candidate's entry in the roster.
     fn learner(self, members: &List, table: &Table) -> Result<Member, &'static str> {
-        let row = table.nodes.get(&self.candidate);
-        let row = row.filter(|_| !members.contains_key(&self.candidate));
-        let row = row.ok_or("the cluster has no such worker")?;
+        let row = match table.nodes.get(&self.candidate) {
+            Some(row) if !members.contains_key(&self.candidate) => row,
+            _ => return Err("the cluster has no such worker"),
+        };
         Err(if table.promotion.is_some() {
             "another worker is being promoted"
         } else if row.is_draining {

@@ -398,8 +398,10 @@ impl<D: Disk> Storage<D> {
     /// reserved for another log.
     fn lack_for_snapshot(&self, group: GroupId, bytes: u64) -> Option<String> {
         let least = self.options.free_bytes_of_others;
-        let applies = least > 0 && self.snapshots.unfinished.contains_key(&group);
-        let free = applies.then(|| self.disk.free_bytes().ok())??;
+        if least == 0 || !self.snapshots.unfinished.contains_key(&group) {
+            return None;
+        }
+        let free = self.disk.free_bytes().ok()?;
         let text =
             || format!("the disk is full: {free} bytes are free, and {least} must stay free");
         (free < least.saturating_add(bytes)).then(text)
@@ -649,7 +651,7 @@ impl Content {
             return Ok(());
         }
         let whole = (&mut self.input).take(u64::from(length)).read_to_end(&mut frame)?;
-        let piece = read_piece(&frame.into()).filter(|_| whole == length as usize);
+        let piece = if whole == length as usize { read_piece(&frame.into()) } else { None };
         self.piece = piece.ok_or_else(|| io::Error::other("a piece fails its checksum"))?;
         Ok(())
     }

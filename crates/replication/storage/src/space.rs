@@ -206,8 +206,8 @@ impl<D: Disk> Storage<D> {
     /// `free_bytes_min` free. Space that the file already occupies counts as available.
     fn too_little_free(&self, name: &str, bytes: u64) -> Option<String> {
         let least = self.options.free_bytes_min.saturating_add(self.options.free_bytes_of_others);
-        let free = self.disk.free_bytes().ok().filter(|_| least > 0)?;
-        if free >= bytes.saturating_add(least) {
+        let free = self.disk.free_bytes().ok()?;
+        if least == 0 || free >= bytes.saturating_add(least) {
             return None;
         }
         let enough = free.saturating_add(self.taken_bytes(name)) >= bytes.saturating_add(least);

@@ -309,7 +309,7 @@ impl<D: Disk> Storage<D> {
         }
         // No idle mark can be written while a write is in flight or waiting for a segment.
         let idle = matches!(self.writing, Writing::Nothing) && self.queue.is_empty();
-        let mark = self.mark_at.filter(|_| idle);
+        let mark = if idle { self.mark_at } else { None };
         [self.room_deadline(), mark, self.snapshots.deadline()].into_iter().flatten().min()
     }
 

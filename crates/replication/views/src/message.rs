@@ -92,7 +92,8 @@ impl WireFormat for ViewUpdate {
         if flags > GRANTED | SHORT {
             return Err(Malformed("unknown kind of update"));
         }
-        let granted = Some(Nonce(input.u64()?)).filter(|_| flags & GRANTED != 0);
+        let nonce = Nonce(input.u64()?);
+        let granted = if flags & GRANTED != 0 { Some(nonce) } else { None };
         let as_of = LogIndex(input.u64()?);
         let is_short = flags & SHORT != 0;
         let (views, disconnected) = if is_short {

@@ -160,7 +160,9 @@ impl SharedLease {
         let since = |node| (node, self.present_since.get(&node).copied().unwrap_or(now));
         self.present_since = members.filter(|it| !update.silent.contains(it)).map(since).collect();
         let mut requests = self.removals(now);
-        requests.extend((is_new && self.is_awaited()).then(|| self.own_ask(now)));
+        if is_new && self.is_awaited() {
+            requests.push(self.own_ask(now));
+        }
         requests
     }
 

@@ -142,8 +142,11 @@ impl ViewServer {
         let id = self.next_id();
         match (&mut self.leader_state, message) {
             (None, message) => {
-                let leader = self.leader.filter(|_| from == self.node);
-                out.extend(leader.map(|to| ServiceOutput::Send { to, message }));
+                if from == self.node
+                    && let Some(to) = self.leader
+                {
+                    out.push(ServiceOutput::Send { to, message });
+                }
             }
             (Some(leader_state), Message::Ask(ask)) => {
                 leader_state.asked.insert(id, (from, ask));
@@ -201,10 +204,13 @@ impl ViewServer {
 
     /// Passes the newest lease requests to a new leader.
     fn ask_again(&mut self, out: &mut Outputs) {
-        while let Some((_, ask)) = self.leader.and_then(|_| self.last_asks.pop_first()) {
+        if self.leader.is_none() {
+            return;
+        }
+        while let Some((_, ask)) = self.last_asks.pop_first() {
             self.ask(self.node, Message::Ask(ask), out);
         }
-        while let Some((worker, ask)) = self.leader.and_then(|_| self.worker_asks.pop_first()) {
+        while let Some((worker, ask)) = self.worker_asks.pop_first() {
             self.ask_for_worker(worker, Message::Ask(ask), out);
         }
     }
@@ -242,7 +248,8 @@ impl ViewServer {
         leader_state.forget_idle_workers(now);
         let left = leader_state.take_left(now);
         let update = leader_state.take_update(now, views, &self.disconnections);
-        let confirms_at = self.disconnections.deadline(now).filter(|_| views.has_short_leases());
+        let confirms_at =
+            if views.has_short_leases() { self.disconnections.deadline(now) } else { None };
         leader_state.wake_at =
             leader_state.next_end(now, views).into_iter().chain(confirms_at).min();
         let holders: Vec<NodeId> = leader_state.leases.holders().collect();

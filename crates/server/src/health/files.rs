@@ -43,7 +43,9 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     examine_space(files, found);
     // An under-replicated chunk may have only one replica left, so no further failure counts as safe.
     let is_whole = files.missing + files.under_replicated == 0;
-    if let Some(spare) = files.spare_chunkservers.filter(|_| files.chunks > 0) {
+    if let Some(spare) = files.spare_chunkservers
+        && files.chunks > 0
+    {
         found.limit(if is_whole { spare.into() } else { 0 }, "the files");
     }
 }

@@ -111,7 +111,10 @@ impl Listening {
             // advertises that address and never binds to it.
             Some(None) => everywhere,
         };
-        let Some(setting) = setting.filter(|_| is_own) else { return Ok(Some(found)) };
+        let setting = match setting {
+            Some(setting) if is_own => setting,
+            _ => return Ok(Some(found)),
+        };
         let is_wide = |address: SocketAddr| address.ip().is_unspecified();
         if setting.port() != found.port()
             || setting != found && !is_wide(setting) && !is_wide(found)

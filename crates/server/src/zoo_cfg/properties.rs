@@ -75,7 +75,11 @@ fn unescape(text: &str) -> Result<String, String> {
             '\\' => match rest.next() {
                 Some('u') => {
                     let digits: String = rest.by_ref().take(4).collect();
-                    let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
+                    let unit = if digits.len() == 4 {
+                        u16::from_str_radix(&digits, 16).ok()
+                    } else {
+                        None
+                    };
                     units.push(unit.ok_or("`\\u` must be followed by four hexadecimal digits")?);
                     continue;
                 }

@@ -142,8 +142,8 @@ fn refuse_unchecked(
     is_used: bool,
 ) -> Result<(), ConfigError> {
     for (name, cause) in UNCHECKED {
-        if let Some(demand) =
-            settings.take_if_true(&format!("{prefix}.{name}"))?.filter(|_| is_used)
+        if let Some(demand) = settings.take_if_true(&format!("{prefix}.{name}"))?
+            && is_used
         {
             return Err(demand.refused(cause));
         }

@@ -75,7 +75,9 @@ fn weigh(
         let id = weight.key.strip_prefix("weight.").and_then(|id| id.parse().ok()).map(node_id);
         let server = servers.iter_mut().find(|server| Some(server.id) == id);
         let weighs: i64 = weight.text.parse().map_err(|_| weight.refused("expected a number"))?;
-        if let Some(server) = server.filter(|_| weighs == 0) {
+        if let Some(server) = server
+            && weighs == 0
+        {
             server.is_observer = true;
             warnings.push(format!("{}=0: this server is an observer, and has no vote", weight.key));
         }

@@ -31,8 +31,9 @@ fn healthy(id: u64) -> Value {
 
 /// Merges objects. An object changes the elements of a list, by their indexes.
 fn merge(old: &mut Value, new: &Value) {
-    let Some(fields) = new.as_object().filter(|_| old.is_object() || old.is_array()) else {
-        return old.clone_from(new);
+    let fields = match new.as_object() {
+        Some(fields) if old.is_object() || old.is_array() => fields,
+        _ => return old.clone_from(new),
     };
     for (key, part) in fields {
         match key.parse::<usize>() {

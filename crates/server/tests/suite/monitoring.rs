@@ -112,7 +112,10 @@ fn a_legend_names_every_label_of_its_metric() {
     let mut labels = 0;
     for target in panels.filter_map(|panel| panel["targets"].as_array()).flatten() {
         let [expression, legend] = ["expr", "legendFormat"].map(|it| target[it].as_str().unwrap());
-        for name in names(expression).iter().filter(|_| !expression.contains(" by (")) {
+        if expression.contains(" by (") {
+            continue;
+        }
+        for name in names(expression) {
             let row = page.lines().find(|line| line.starts_with(&format!("| `{name}` |")));
             let cell = row.and_then(|row| row.split('|').nth(3)).unwrap_or_default();
             for label in cell.split('`').skip(1).step_by(2) {

@@ -141,7 +141,7 @@ impl<D: Disk> LogStore<D> {
     /// Starts the queued read, once its first entry is on the disk.
     fn start_read(&mut self) {
         let Some((from, to, bytes_max)) = self.read else { return };
-        let writing_from = self.writing.and(self.writing_from);
+        let writing_from = if self.writing.is_some() { self.writing_from } else { None };
         let written = self.held_from.into_iter().chain(writing_from).filter_map(LogIndex::prev);
         let to = written.fold(to, LogIndex::min);
         if from <= to {
@@ -153,7 +153,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let write_at = self.write_at.filter(|_| self.writing.is_none());
+        let write_at = if self.writing.is_none() { self.write_at } else { None };
         self.storage.deadline().into_iter().chain(write_at).min()
     }
 
@@ -164,7 +164,9 @@ impl<D: Disk> LogStore<D> {
 
     /// Schedules the buffered records to be written without further delay.
     pub(super) fn write_now(&mut self) {
-        self.write_at = self.write_at.and(Some(Time::ZERO));
+        if self.write_at.is_some() {
+            self.write_at = Some(Time::ZERO);
+        }
     }
 
     /// Starts the writes that are due, and returns the storage events for the replica.

@@ -353,7 +353,9 @@ impl<E: ChainEnvironment> ChainDriver<E> {
                 self.finish_backups();
             }
             StorageEvent::DiskSpace { room, lack } => {
-                if let Some(lack) = lack.filter(|_| self.sink.repeats.admits_full_disk(self.now)) {
+                if let Some(lack) = lack
+                    && self.sink.repeats.admits_full_disk(self.now)
+                {
                     self.sink.env.notice(Notice::DiskFull(&lack));
                 }
                 self.step(Input::DiskSpace(room));
@@ -398,8 +400,10 @@ impl<E: ChainEnvironment> ChainDriver<E> {
     fn end(&self) -> Option<End> {
         let Some(Stopping { deadline, .. }) = self.stopping else {
             let is_useless = self.replica().status().ahead || self.replica().has_diverged();
-            let has_retired = self.replica().has_retired(self.now);
-            return has_retired.then_some(End::Retired).or(is_useless.then_some(End::Ahead));
+            if self.replica().has_retired(self.now) {
+                return Some(End::Retired);
+            }
+            return is_useless.then_some(End::Ahead);
         };
         let has_left = !self.can_leave() && self.replica().view().is_settled();
         let is_done = (has_left && !E::is_busy(self.replica().service())) || deadline <= self.now;

@@ -26,7 +26,9 @@ impl Repeats {
             self.reasons.clear();
         }
         let is_new = !self.reasons.contains(&reason);
-        self.reasons.extend(is_new.then_some(reason));
+        if is_new {
+            self.reasons.push(reason);
+        }
         is_new
     }
 

@@ -39,9 +39,10 @@ impl<S: ChainService> Replica<S> {
     }
 
     fn is_replaced(&self, now: Time, is_confirmed: impl Fn(NodeId) -> bool) -> bool {
-        let Some(row) = self.assignment.as_ref().filter(|_| !self.is_placed()) else {
+        let Some(row) = &self.assignment else { return false };
+        if self.is_placed() {
             return false;
-        };
+        }
         let placed = self.view().serving().map(|it| it.node).filter(|it| row.nodes.contains(it));
         let alive = placed.filter(|it| !self.leased_view.silent.contains(it) && is_confirmed(*it));
         let needed = row.nodes.len().min(row.length as usize).max(1);

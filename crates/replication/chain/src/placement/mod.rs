@@ -164,7 +164,8 @@ impl ChainKey {
     fn holders(self, placement: &Placement) -> impl Iterator<Item = NodeId> {
         let recorded = placement.table.settings.get(&self.key("holders")).into_iter();
         let recorded = recorded.flat_map(|text| text.split(',')).flat_map(str::parse).map(NodeId);
-        let stored = self.published(placement).filter_map(|(node, it)| it.stored.and(Some(node)));
+        let stored = self.published(placement).filter(|(_, it)| it.stored.is_some());
+        let stored = stored.map(|(node, _)| node);
         recorded.filter(move |node| self.can_run(placement, *node)).chain(stored)
     }
 }

@@ -15,7 +15,13 @@ impl Placer {
         let is_member = view.iter().flat_map(|view| &view.members).any(|it| it.node == node);
         let is_placed = self.assignment().is_some_and(|row| row.nodes.contains(&node));
         let is_known = is_current && (view.is_none() || self.assignment().is_some());
-        (is_member || is_placed).then_some(1).or(is_known.then_some(0))
+        if is_member || is_placed {
+            Some(1)
+        } else if is_known {
+            Some(0)
+        } else {
+            None
+        }
     }
 }
 

@@ -126,7 +126,7 @@ pub(crate) fn promotion(survey: Survey<'_>) -> Option<Promotion> {
 fn revoke(records: &Records, node: NodeId) -> Vec<RecordEdit> {
     let all = || records.list(Section::REVOKED);
     let is_full = all().count() >= REVOCATIONS_MAX;
-    let oldest = all().min_by_key(|(_, it)| it.version).filter(|_| is_full);
+    let oldest = if is_full { all().min_by_key(|(_, it)| it.version) } else { None };
     let edits = [
         records.put(Section::REVOKED, &node_name(node), ""),
         records.delete(Section::NODES, &node.0.to_string()),

@@ -43,7 +43,10 @@ impl Reading {
 
     /// The time before a jump that is not confirmed yet, if there was such a jump (rule 4).
     pub fn before_jump(&self) -> Option<Timeline> {
-        let trusted = self.trusted.filter(|_| !self.is_provisional())?;
+        if self.is_provisional() {
+            return None;
+        }
+        let trusted = self.trusted?;
         (!trusted.is_within(JUMP_MAX, self.time)).then_some(trusted)
     }
 

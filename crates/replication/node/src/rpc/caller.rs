@@ -129,8 +129,10 @@ impl Caller {
     /// Records that a message was dropped because there was no connection. The callee cannot have
     /// run the call as a result of that message.
     pub fn not_sent(&mut self, to: NodeId, call: &Call) {
-        let member = self.members.get_mut(&to).filter(|_| call.incarnation != Incarnation::UNKNOWN);
-        if let Some(waiting) = member.and_then(|member| member.waiting.get_mut(&call.sequence)) {
+        if call.incarnation != Incarnation::UNKNOWN
+            && let Some(member) = self.members.get_mut(&to)
+            && let Some(waiting) = member.waiting.get_mut(&call.sequence)
+        {
             waiting.sent = waiting.sent.saturating_sub(1);
         }
     }
@@ -172,9 +174,10 @@ impl Caller {
         out: &mut Vec<(NodeId, Message)>,
         done: &mut Vec<Done>,
     ) {
-        let Some(member) = self.members.get_mut(&from).filter(|_| answer.caller == self.id) else {
+        if answer.caller != self.id {
             return;
-        };
+        }
+        let Some(member) = self.members.get_mut(&from) else { return };
         let call = CallId { to: from, sequence: answer.sequence };
         match answer.verdict {
             // Accept the answer even if it comes from an earlier incarnation of the callee, because

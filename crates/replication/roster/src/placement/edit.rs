@@ -63,8 +63,8 @@ impl Table {
         let is_same = known.is_some_and(|known| known.incarnation == new.incarnation);
         let rows = self.nodes.iter().map(|(id, row)| (id, &row.registration.address));
         let mut addresses = rows.chain(members.iter().map(|(id, it)| (id, &it.address)));
-        let removal = self.removed.get(&node).filter(|_| !is_same);
-        Err(if removal.is_some_and(|it| it.incarnation == new.incarnation) {
+        let removal = self.removed.get(&node);
+        Err(if !is_same && removal.is_some_and(|it| it.incarnation == new.incarnation) {
             REMOVED
         } else if members.contains_key(&node) && !is_same {
             "a voter or learner has this node id; give this node another one"

@@ -188,9 +188,9 @@ impl User {
             |it: &&Grant| it.service() == service && [Mode::Full, mode].contains(&it.mode());
         let parts: Option<Vec<String>> =
             self.grants.iter().filter(counts).map(|it| it.scope.clone()).collect();
-        match parts.filter(|_| !self.is_admin()) {
-            Some(parts) => (!parts.is_empty()).then_some(Scope::Only(parts)),
-            None => Some(Scope::All),
+        match parts {
+            Some(parts) if !self.is_admin() => (!parts.is_empty()).then_some(Scope::Only(parts)),
+            _ => Some(Scope::All),
         }
     }
 

@@ -128,7 +128,9 @@ impl Writer<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if let Some(id) = self.segments.open.filter(|_| !self.buffer.is_empty()) {
+        if let Some(id) = self.segments.open
+            && !self.buffer.is_empty()
+        {
             let offset = u64::from(self.segments.by_id[&id].bytes) - self.buffer.len() as u64;
             self.pool.append(id, offset, &self.buffer)?;
             self.buffer.clear();

@@ -154,9 +154,13 @@ pub(super) fn record_view(
     // Any node can forward clients, so if the chain is down, any running node can act as its primary.
     let mut order = shard.serving.clone();
     let is_down = !shard.serving.is_empty();
-    order.extend((is_down || shard.nodes.contains(&shard.primary)).then_some(shard.primary));
+    if is_down || shard.nodes.contains(&shard.primary) {
+        order.push(shard.primary);
+    }
     order.extend(&shard.nodes);
-    order.extend(cluster.nodes().filter(|_| is_down));
+    if is_down {
+        order.extend(cluster.nodes());
+    }
     let is_up =
         |it: &NodeId| facts.reachable.contains(it) && cluster.key.can_run(facts.placement, *it);
     shard.primary = order.into_iter().find(is_up).unwrap_or(shard.primary);

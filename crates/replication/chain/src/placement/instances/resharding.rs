@@ -205,7 +205,9 @@ impl Instances {
         let Some(failed) = self.cancel_change(name) else { return };
         let Some(Instance { resharding, .. }) = self.live.get(name) else { return };
         let failures = resharding.failures + 1;
-        if let Some(id) = retry_id.filter(|_| failures < FAILURES_MAX) {
+        if let Some(id) = retry_id
+            && failures < FAILURES_MAX
+        {
             let shards = vec![Shard::default(); failed.shards.len()];
             // If the new chains do not fit, the resharding ends.
             _ = self.begin_change(name, Instance { id, shards, ..failed }, cluster);
