@@ -1,5 +1,5 @@
-//! Stops a build for another system than Linux with one sentence. All crates that need Linux are
-//! above this one, and Cargo runs this script long before it gets to them.
+//! Fails the build with a one-line error on systems other than Linux. All crates that need Linux depend on
+//! this one, and Cargo runs this script long before it compiles them.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -15,10 +15,11 @@ use quorate_runtime::threads::sync::lock;
 
 use crate::{AdminHandle, Answer, ApiError, AuditDetail, Json, Peer, Serve};
 
-/// Nodes that do not answer are waited for in batches.
+/// The timeout is long because nodes are asked in batches, and each batch waits for its unresponsive nodes.
 const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The request's entry, as its extension. The layers further in tell it who the caller is.
+/// A request extension that holds the request's access log entry. Inner middleware adds the caller's
+/// identity.
 #[derive(Clone)]
 pub(crate) struct Entry(Arc<Mutex<Option<HttpAccess>>>);
 
@@ -34,7 +35,7 @@ impl Entry {
     }
 }
 
-/// The outermost middleware.
+/// Records a request in the access log. This is the outermost middleware.
 pub(crate) async fn record(
     State(log): State<AccessLog>,
     mut request: Request,

@@ -67,7 +67,8 @@ pub(super) fn scheduled_caller(records: &Records, token: &str) -> Option<Caller>
     Some(Caller::of(&Arc::new(listed_user(&name, vec![BACKUP.into()], Credential::default()))))
 }
 
-/// Stores the current time under `key`. Afterwards, this node has all earlier records too.
+/// Stores the current time under `key`. The write also serves as a barrier: afterwards, this node has all
+/// earlier changes of the records.
 async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), ApiError> {
     let time = (unix_ms() / 1_000).to_string();
     let stored =
@@ -129,7 +130,8 @@ async fn give_service(
             admin.send_snapshot(group).await
         }
         Some((name, Backup::Chain(..))) => {
-            // Without its view, a chain would look unused.
+            // Check the views group first. During its outage the chain would look unused, and be left out of
+            // the backup.
             check_groups(&status, |it| it.id == views::GROUP)?;
             let take = async move |node: Rc<NodeHandle>| match node.services.get(name) {
                 Some(service) => service.back_up(&status).await,
@@ -143,7 +145,8 @@ async fn give_service(
 }
 
 impl AdminHandle {
-    /// The snapshot file of a state on disk is useless elsewhere, so such a state is exported.
+    /// Sends a snapshot of a group. A state that lives on disk is exported instead, because its snapshot file
+    /// is useless on another node.
     async fn send_snapshot(self, group: GroupId) -> Result<Response, ApiError> {
         let export =
             async move |node: Rc<NodeHandle>| node.reporter.client().inbox.export(group).await;

@@ -46,7 +46,7 @@ pub(crate) fn routes(config: &NodeConfig, may_back_up: bool) -> Router<AdminHand
         }))
 }
 
-/// The cause is left out, since it could quote a secret.
+/// Parses a JSON body. The parser's message is left out of the error, because it could quote a secret.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| {
         let text = error.to_string();
@@ -99,7 +99,7 @@ async fn set(State(admin): Admin, node: OwnNode, body: Bytes) -> Audited<Option<
     Ok((AuditDetail::of(request.repository), give(State(admin)).await?))
 }
 
-/// A form sends an empty text for a field that was left out.
+/// Treats empty strings as absent, because an HTML form sends them for fields that were left blank.
 fn without_blanks(mut request: ScheduleRequest) -> ScheduleRequest {
     let of_s3 = request.s3.iter_mut().flat_map(|s3| [&mut s3.region, &mut s3.ca_pem]);
     of_s3.chain([&mut request.password]).for_each(|field| _ = field.take_if(|it| it.is_empty()));

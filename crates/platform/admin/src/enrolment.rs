@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{AdminHandle, Answer, ApiError, Json, Serve};
 
-/// A join may include the removal of a member.
+/// The timeout is long because a join may have to remove a member first.
 const TIMEOUT: Duration = Duration::from_secs(35);
 const BODY_BYTES_MAX: usize = 64 << 10;
 const BY_HAND: &str = "this cluster was set up by hand, not with `quorate init`";

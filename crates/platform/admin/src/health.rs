@@ -18,11 +18,11 @@ use tokio::sync::Mutex;
 
 use super::{AdminHandle, ApiError, Serve, json_response};
 
-/// How long one assessment answers all requests, and what each worker adds to that.
+/// How long an assessment is cached. Each worker adds `FRESH_PER_WORKER`.
 const FRESH_FOR: Duration = Duration::from_millis(500);
 const FRESH_PER_WORKER: Duration = Duration::from_millis(40);
 
-/// The rules, which must know the services.
+/// The health rules. The caller supplies them, because they depend on the services.
 #[derive(Clone, Copy)]
 pub struct HealthModel {
     /// Assesses the nodes' answers. Fails if one cannot be read.
@@ -31,7 +31,7 @@ pub struct HealthModel {
     pub is_ready: fn(&NodeStatus, &str) -> Option<bool>,
 }
 
-/// The model, and its last result with the time until which that is used.
+/// The model, with its cached result and that result's expiry time.
 pub(crate) struct Assessor {
     model: HealthModel,
     last: Mutex<Option<(Arc<Health>, Instant)>>,

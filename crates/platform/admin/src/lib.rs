@@ -78,7 +78,7 @@ pub use rules::{all_routes, find_route};
 const TIMEOUT: Duration = Duration::from_secs(5);
 const NO_ROUTE: &str = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands, /roles, /drain/ID, POST /remove/ID, POST /demote/ID and POST /lead/ID";
 
-/// What a service adds to the admin port.
+/// The pages and routes that a service adds to the admin port.
 pub struct Web {
     /// The service's page on the dashboard.
     pub page: Page,

@@ -96,7 +96,8 @@ async fn confirm_time(State(admin): Admin, Path(unix_ms): Path<i64>) -> Answer<C
     }
 }
 
-/// The reply is JSON already, because a worker passes on that of a voter.
+/// Runs an operation through the manager. The reply is untyped JSON, because a worker relays a voter's reply
+/// as it is.
 async fn operate(admin: AdminHandle, operation: Operation) -> Answer<Value> {
     let timeout = Operation::TIMEOUT + Duration::from_secs(1);
     let outcome = admin

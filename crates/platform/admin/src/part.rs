@@ -1,5 +1,5 @@
-//! Sends one application's part of a service, page by page. Between two pages, the group does its
-//! other work.
+//! Streams one subtree or key prefix of a service, page by page. The group serves other requests between
+//! pages.
 
 use std::io;
 
@@ -35,7 +35,8 @@ pub(super) async fn give(
     Ok(Body::new(StreamedBody { pieces, left: None }))
 }
 
-/// If the group stops answering, the client notices that the last page is missing.
+/// Streams the pages. If the group stops answering, the stream just ends, and the client detects that the
+/// last page is missing.
 async fn send(
     admin: AdminHandle,
     group: GroupId,

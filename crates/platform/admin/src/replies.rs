@@ -60,7 +60,7 @@ impl ApiError {
         Self::new(StatusCode::FORBIDDEN, cause)
     }
 
-    /// What the request names does not exist.
+    /// The requested resource does not exist.
     pub fn not_found(cause: impl ToString) -> Self {
         Self::new(StatusCode::NOT_FOUND, cause)
     }

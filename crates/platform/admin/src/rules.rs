@@ -44,13 +44,13 @@ pub fn find_route(method: &Method, path: &str, web: &[&Web]) -> Option<&'static 
     all_routes(web).find(|route| route.method == method && matches(route.path, path))
 }
 
-/// What a request needs.
+/// The authorization that a request requires.
 pub(crate) fn need(method: &Method, path: &str, web: &[&Web]) -> Need {
     find_route(method, path, web).map_or(Need::Grant(ADMIN), |route| route.need)
 }
 
-/// What a request needs from the cluster. The status and the metrics need nothing, not even current
-/// users, so that operators can see why a node has no majority.
+/// The kind of confirmation of the users that a request needs. The status and the metrics need none, so that
+/// operators can see why a node has no majority.
 pub(crate) fn reach(method: &Method, path: &str, web: &[&Web]) -> Option<Reach> {
     if is_status(method, path, web) || matches!(path, "/dashboard/links" | "/dashboard/session") {
         return None;

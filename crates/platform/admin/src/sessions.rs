@@ -37,7 +37,7 @@ pub(crate) fn routes(users: UserWatch) -> Router<AdminHandle> {
         .route_layer(Extension(users))
 }
 
-/// The parser's message is left out, since it may quote a token.
+/// Parses a JSON body. The parser's message is left out of the error, because it could quote a token.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body)
         .map_err(|_| ApiError::invalid("the body is not JSON with the fields of this route"))
@@ -128,7 +128,8 @@ async fn put_issuer(
         .map_err(ApiError::conflict)?;
     let stored = admin.records().update(|records| {
         let old = Issuer::all(records).remove(&name);
-        // The users' trust rules name the issuer, and must not come to mean another one.
+        // Refuse to change the URL. The users' trust rules refer to the issuer by name, and would then trust
+        // a different one.
         if let Some(Issuer { url: other, .. }) = old.as_ref().filter(|it| it.url != url) {
             return Err(RecordError::Refused(format!(
                 "the issuer {name} is {other}; remove it first"
@@ -162,7 +163,8 @@ fn without_rules(records: &Records, issuer: &str) -> Vec<User> {
     changed
 }
 
-/// The record goes with the last rules, so a repeat finishes an interrupted removal.
+/// Removes an issuer and its trust rules, in batches. The issuer's record is deleted with the last batch, so
+/// a retry finishes an interrupted removal.
 async fn remove_issuer(
     State(admin): State<AdminHandle>,
     Path(name): Path<String>,

@@ -1,5 +1,5 @@
-//! Writes that bypass the page cache. Filling new pages of that cache costs more CPU time than all
-//! else that a write does.
+//! Direct I/O: writes that bypass the page cache. Filling new pages of that cache costs more CPU time than
+//! the rest of a write.
 
 use std::fs::File;
 use std::io;
@@ -19,8 +19,9 @@ pub fn is_supported(file: &File) -> bool {
     fstatfs(file).is_ok_and(|it| FILE_SYSTEMS.contains(&(it.f_type as u64)))
 }
 
-/// Makes a descriptor direct for the time of `work`, so that it can also serve unaligned reads.
-/// `InvalidInput` means that the mount forbids direct writes, or that the device needs larger blocks.
+/// Sets `O_DIRECT` on a descriptor only while `work` runs, so that the descriptor can serve unaligned reads
+/// afterwards. `InvalidInput` means that the mount forbids direct writes, or that the device needs larger
+/// blocks.
 pub fn without_cache(file: &File, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     fcntl_setfl(file, OFlags::DIRECT)?;
     let result = work();

@@ -7,7 +7,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | [`direct`] | writes that bypass the page cache |
-//! | `gate/` | holds the steps back while they delay a log |
+//! | `gate/` | throttles the steps while they delay a log |
 //! | `rename` | replaces a file of any size in one step |
 //! | `shared` | memory that a node shares with its child processes |
 //! | [`text`] | reads users' text files, and refuses a large one |
@@ -50,7 +50,8 @@ fn start_write_back(file: &File, range: Range<u64>) {
     }
 }
 
-/// Writes a range of a file to disk. It waits for the disk only while the gate is narrow.
+/// Writes a range of a file to disk. It waits for the disk only while the gate is narrow, that is, throttling
+/// bulk I/O.
 pub fn write_back(file: &File, range: Range<u64>) -> io::Result<()> {
     step(file, range.end - range.start, |is_narrow| {
         if is_narrow {
@@ -91,7 +92,7 @@ pub fn shrink(file: &File, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a file so that it stays whole until it is closed, even if it is deleted meanwhile.
+/// Opens a file so that it is not truncated while it is open, even if it is deleted meanwhile.
 pub fn open_pinned(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     if matches!(file.try_lock_shared(), Err(WouldBlock)) || is_deleted(&file) {

@@ -1,4 +1,4 @@
-//! Makes a file appear whole or not at all: it is written as a draft, synced, and then renamed.
+//! Replaces files atomically: each is written under a temporary name (the draft), synced, and then renamed.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

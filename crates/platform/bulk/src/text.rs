@@ -28,14 +28,15 @@ pub fn read_bytes(file: File, bytes_max: u64) -> io::Result<Vec<u8>> {
     without_mark(bounded(file, bytes_max)?)
 }
 
-/// Reads a key that other nodes hold too. Each of its bytes counts, also those that look like a mark.
+/// Reads a key that other nodes hold too. Its bytes are returned unchanged, even if they look like a byte
+/// order mark.
 pub fn read_key(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     bounded(File::open(path)?, BYTES_MAX)
 }
 
 /// Returns the text of a file's content.
 pub fn decode(content: Vec<u8>) -> io::Result<String> {
-    // UTF-16 without a mark is often valid UTF-8, but has zero bytes.
+    // UTF-16 without a byte order mark is often valid UTF-8, but contains NUL bytes, so reject those.
     let text = String::from_utf8(without_mark(content)?).ok().filter(|text| !text.contains('\0'));
     text.ok_or_else(not_text)
 }
@@ -65,7 +66,8 @@ fn too_large(bytes_max: u64) -> io::Error {
     io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {limit}"))
 }
 
-/// Removes the mark, and converts UTF-16 to UTF-8. A tool may have put a mark before another one.
+/// Removes the byte order mark, and converts UTF-16 to UTF-8. There may be several marks, if a tool has
+/// prepended its own.
 fn without_mark(mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     if let Some((encoding, _)) = Encoding::for_bom(&bytes)
         && encoding != UTF_8

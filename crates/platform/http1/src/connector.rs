@@ -25,7 +25,7 @@ const HELD_BYTES_MAX: usize = 32 << 10;
 
 /// Wraps each connection after its handshake.
 pub trait Layer: std::fmt::Debug + Send + Sync {
-    /// Returns the wire that the client uses instead.
+    /// Returns the wrapped connection, which the client uses in place of `wire`.
     fn wrap(&self, wire: Box<dyn Wire>) -> Box<dyn Wire>;
 }
 
@@ -36,11 +36,11 @@ pub struct Server {
     pub address: String,
     /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
-    /// How long each of the name's addresses may take to accept.
+    /// The connect timeout for each address that the name resolves to.
     pub connect_timeout: Duration,
     /// A read or write fails with `WouldBlock` if it makes no progress for this long.
     pub timeout: Duration,
-    /// What wraps each connection.
+    /// An optional wrapper for each connection.
     pub layer: Option<Box<dyn Layer>>,
 }
 
@@ -60,7 +60,8 @@ impl Server {
     }
 }
 
-/// Leaves names to [`Server::connect`]. `ureq` would look one up for each request, before it tries its pool.
+/// A resolver that leaves DNS lookups to [`Server::connect`]. `ureq` would otherwise resolve the name for
+/// each request, before it tries its connection pool.
 #[derive(Debug)]
 pub(crate) struct NoLookup;
 
@@ -81,7 +82,8 @@ impl Dialler {
         Self { server, first: Mutex::new(first) }
     }
 
-    /// Also completes the TLS handshake, so that its failure is not mistaken for an unknown outcome.
+    /// Connects to the server. This also completes the TLS handshake, so that its failure is not mistaken for
+    /// an unknown outcome.
     fn dial(&self) -> io::Result<HttpTransport> {
         let Server { address, tls, timeout, layer, .. } = &self.server;
         let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -108,8 +110,8 @@ impl Connector for Dialler {
     }
 }
 
-/// A write has failed. The server may have refused the request and closed the connection, but `ureq`
-/// reads nothing after a failed write.
+/// The bytes that the server sent before a write failed. The server may have refused the request and closed
+/// the connection, but `ureq` reads nothing after a failed write.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
 pub(crate) struct EarlyReply {
@@ -118,7 +120,7 @@ pub(crate) struct EarlyReply {
 }
 
 impl EarlyReply {
-    /// Lets `ureq` parse what has arrived, as the reply to a request that goes nowhere.
+    /// Parses the received bytes, by replaying them to `ureq` as the reply to a dummy request.
     pub(crate) fn parse(self) -> Result<Response<Body>, SendError> {
         let reply = agent(Recorded(self.received)).get("http://server/").call();
         reply.map_err(|_| SendError::Unknown(self.cause))
@@ -146,11 +148,11 @@ impl Connector for Recorded {
 /// A connection.
 #[derive(Debug)]
 pub(crate) struct HttpTransport {
-    /// The mutex only makes the link `Sync`.
+    /// The connection. The mutex is only there to make this type `Sync`.
     wire: Mutex<Box<dyn Wire>>,
     socket: Option<TcpStream>,
     buffers: LazyBuffers,
-    /// Output that waits for more, because `ureq` passes a head and its body separately.
+    /// Buffered output. `ureq` writes a head and its body separately, and this joins them into one write.
     held: Vec<u8>,
     /// The bytes of this response's heads. `ureq` limits each head, but not the number of interim ones.
     head_bytes: usize,
@@ -206,14 +208,15 @@ impl Transport for HttpTransport {
         }
         let wire = self.wire.get_mut().unwrap_or_else(PoisonError::into_inner);
         let input = self.buffers.input_append_buf();
-        // As an `Error::Io`, a reset would pass for the end of a body.
+        // Wrap the error, because `ureq` would treat a reset in an `Error::Io` as the normal end of a body.
         let count = uninterrupted(|| wire.read(input)).map_err(SendError::Unknown)?;
         self.buffers.input_appended(count);
         self.head_bytes += if is_head { count } else { 0 };
         Ok(count > 0)
     }
 
-    /// An idle connection has nothing to read, not even its end.
+    /// Whether an idle connection can be reused. That is so if a read would block: there is neither data nor
+    /// an EOF.
     fn is_open(&mut self) -> bool {
         let peek = |socket| recv(socket, &mut [0_u8; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
         self.socket.as_ref().is_some_and(|it| peek(it).is_err_and(|error| error == Errno::AGAIN))

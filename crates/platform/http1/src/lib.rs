@@ -84,7 +84,7 @@ impl From<ureq::Error> for SendError {
                 Err(error) => io::Error::other(error),
             },
             Protocol(_) | LargeResponseHeader(..) => malformed(),
-            // The errors of sockets and bodies are `Other`, so these mean the end of the input.
+            // Socket and body errors arrive as `Other`, so these two can only mean EOF.
             Io(_) | BodyStalled => {
                 io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection")
             }
@@ -160,12 +160,13 @@ fn agent(connector: impl Connector) -> Agent {
         .max_idle_connections(IDLE_CONNECTIONS_MAX)
         .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
         .max_idle_age(IDLE_TIME_MAX)
-        // The sockets have the timeouts. This one only tells the connector that a head is awaited.
+        // The real timeouts are set on the sockets. This one never fires; it only tells the connector that
+        // `ureq` is waiting for a response's head.
         .timeout_recv_response(Some(Duration::from_secs(u32::MAX.into())));
     Agent::with_parts(config.build(), connector, NoLookup)
 }
 
-/// A request's body, whose errors must not pass for those of the connection.
+/// Wraps a request's body, so that its errors are not mistaken for those of the connection.
 struct Source<'a> {
     body: &'a mut dyn Read,
     left: Option<u64>,

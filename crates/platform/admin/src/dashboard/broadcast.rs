@@ -49,7 +49,7 @@ pub(super) struct Broadcaster {
 }
 
 impl Broadcaster {
-    /// Starts the hub's task, which runs until the node stops.
+    /// Starts the broadcaster's task, which runs until the node stops.
     pub(super) fn start(admin: AdminHandle, by: NodeId) -> Arc<Self> {
         let latest = watch::Sender::default();
         let opened = Notify::new();
@@ -93,7 +93,7 @@ impl Broadcaster {
         if self.latest.receiver_count() >= PAGES_MAX {
             return None;
         }
-        // While no page was open, the last update has become stale.
+        // Polling stops while no page is open, so send the last update at once only if it is still fresh.
         let is_fresh = self.updated.load(Relaxed);
         let mut latest = self.latest.subscribe();
         if is_fresh {
@@ -126,8 +126,8 @@ impl Broadcaster {
             let step = latest.borrow_and_update().clone();
             let follows = known.is_some_and(|known| known + 1 == step.number);
             known = Some(step.number);
-            // The board is consistent with this patch, because there is no await point between
-            // their updates.
+            // The full state is consistent with this patch, because there is no await point between their
+            // updates.
             piece = if follows { step.event } else { event(&lock(&self.cluster).whole()) };
         }
     }

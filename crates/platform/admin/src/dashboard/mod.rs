@@ -190,8 +190,8 @@ impl Dashboard {
         self.admin.may_back_up && caller.role == Role::Admin
     }
 
-    /// The part of a service's data that the caller may read. A port that has roles and no users
-    /// shows its viewers whatever needs no credential.
+    /// The part of a service's data that the caller may read. On a port with `[admin_access]` roles but no
+    /// cluster users, viewers see all world-readable data.
     pub fn readable(&self, caller: &Caller, service: &str) -> Result<Scope, ApiError> {
         let scope = match &caller.user {
             Some(user) => user.reach(service, Mode::Read),

@@ -1,4 +1,5 @@
-//! What only the dashboard reads: the audit logs, the histories of figures, and the described settings.
+//! The routes that only the dashboard uses: the audit logs, the metrics' history, and the descriptions of the
+//! settings.
 
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
@@ -14,7 +15,7 @@ use std::time::Duration;
 use super::{Dashboard, api};
 use crate::{ApiError, Serve, TIMEOUT, json_response};
 
-/// Nodes that do not answer are waited for in batches.
+/// The timeout is long because nodes are asked in batches, and each batch waits for its unresponsive nodes.
 const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(20);
 const TEXT_BYTES_MAX: usize = 256;
 
@@ -27,7 +28,7 @@ pub(super) fn routes() -> Router<Dashboard> {
         .serve(api::SETTINGS, described_settings)
 }
 
-/// The whole query is the text to search for.
+/// Searches the audit logs. The whole query string is the text to search for.
 async fn audit(
     State(dashboard): State<Dashboard>,
     Path(through_ms): Path<u64>,
@@ -56,7 +57,7 @@ async fn history(
     let history = dashboard
         .admin
         .ask(ALL_NODES_TIMEOUT, async move |node| node.reporter.cluster_history(range).await);
-    // A `Value` would widen each `f32`, and write twice as many digits.
+    // Serialize directly, because a `Value` would widen each `f32` to `f64`, and write twice as many digits.
     Ok(json_response(StatusCode::OK, serde_json::to_string(&history.await?).unwrap_or_default()))
 }
 

@@ -6,17 +6,18 @@ use std::time::Duration;
 
 use quorate_contracts::Time;
 
-/// The most entries of one user, and of all users. A new one displaces the oldest.
+/// The limits on entries per user and in total. At a limit, a new entry evicts the oldest.
 const PER_USER_MAX: usize = 32;
 const ENTRIES_MAX: usize = 1024;
 
-/// The SHA-256 of a secret. Comparing digests takes a time that reveals nothing about the secrets.
+/// The SHA-256 of a secret. Digests are compared instead of secrets, so that timing reveals nothing about the
+/// secrets.
 pub(super) type Digest = [u8; 32];
 
-/// Secrets that stand for a credential, `C`, for a while.
+/// A table of expiring secrets, each of which maps to a credential `C`.
 pub(super) struct Sessions<C> {
     lifetime: Duration,
-    /// The oldest first.
+    /// The entries, oldest first.
     entries: VecDeque<Entry<C>>,
 }
 

@@ -13,8 +13,8 @@ use quorate_management::calls::{ClusterUpdates, Cursor, POINTS_MAX, Update};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// How long the findings are reused while the same nodes answer and lead. An assessment fetches every
-/// node's whole status, which costs more than the rest of a poll.
+/// How long a health assessment is reused, as long as the responding nodes and the leaders stay the same. An
+/// assessment fetches every node's whole status, which costs more than the rest of a poll.
 const ASSESS_EVERY_MS: u64 = 5_000;
 
 /// The cluster's state, and the time series for the last few minutes.
@@ -42,7 +42,7 @@ struct TimeSeries {
     points: VecDeque<Value>,
 }
 
-/// What this module reads of a node's status. The rest only passes through.
+/// The fields of a node's status that this module reads. The others are passed through unparsed.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct StatusOutline {
@@ -129,7 +129,7 @@ impl ClusterState {
             "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
             "workers": gathered.workers, "health": self.health,
         });
-        // `json!` would copy these.
+        // Move these in afterwards, because `json!` would copy them.
         state["nodes"] = Value::Array(nodes);
         if !self.state.is_null() && leaders != self.leaders {
             self.changed_ms = at_ms;
