@@ -126,7 +126,7 @@ impl AsyncWrite for Stream {
         }
     }
 
-    /// Otherwise hyper would copy each body into its buffer.
+    /// Advertise vectored writes, because hyper would otherwise copy each body into its buffer.
     fn is_write_vectored(&self) -> bool {
         true
     }

@@ -9,7 +9,7 @@ use super::error::{Error, Result};
 use super::request::Request;
 use super::transport::{Files, malformed};
 
-/// The value travels in the URL, so a longer one would not reach the server.
+/// The size limit for a value. It is sent in the URL, so a longer one would not reach the server.
 const XATTR_BYTES_MAX: usize = 16 << 10;
 
 impl Files {

@@ -6,7 +6,7 @@ use super::error::{Error, Result};
 use super::path::{resolve, split_host};
 use super::transport::Files;
 
-/// The environment variable that lists further names of the cluster, such as a former NameNode. Each is
+/// The environment variable that lists additional names of the cluster, such as a former NameNode. Each is
 /// `HOST:PORT`, or `HOST` for all its ports, and commas separate them.
 pub const ALIASES_VARIABLE: &str = "QUORATE_FILES_ALIASES";
 
@@ -33,7 +33,8 @@ pub fn is_alias(address: &str) -> bool {
     is_listed(address, &aliases())
 }
 
-/// Another port on a node's host may be the NameNode of another cluster.
+/// Whether an address is one of the servers. A given port must match too, because another port on the same
+/// host may be the NameNode of another cluster.
 fn is_server(address: &str, servers: &[String]) -> bool {
     let (host, port) = split_port(address);
     let servers = servers.iter().map(|server| split_port(server));

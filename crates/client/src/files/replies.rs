@@ -66,7 +66,7 @@ pub struct Block {
     pub chunk: u64,
 }
 
-/// What reading a replica has found.
+/// The result of verifying a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -151,9 +151,9 @@ pub struct Health {
     pub repair_bytes_per_second: u64,
     /// The estimated time until repair ends.
     pub repair_seconds_left: Option<u64>,
-    /// The figures about space, coding, rebalancing and erasure, as in a node's `/status`.
+    /// The statistics on space, coding, rebalancing and erasure, as in a node's `/status`.
     pub space: serde_json::Value,
-    /// The same as lines of text.
+    /// The same statistics as lines of text.
     #[serde(skip_serializing)]
     pub space_notes: Vec<String>,
     /// All known chunkservers.

@@ -1,4 +1,4 @@
-//! Returns the objects of a bucket with versioning to an earlier time.
+//! Rewinds the objects in a versioned bucket to their state at an earlier time.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,26 +25,28 @@ pub struct Rewound {
 /// How to rewind.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RewindOptions {
-    /// Whether to change nothing.
+    /// Whether to only report the changes, without making them.
     pub dry_run: bool,
-    /// Whether a key whose version of that time has been deleted gets an older one, or else is hidden.
+    /// Whether to rewind a key even if its version at the target time has been deleted. The key then gets an
+    /// older version, or else is hidden.
     pub accept_lost_versions: bool,
 }
 
-/// What a rewind does with a page of keys.
+/// The result of rewinding one page of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RewindPage {
-    /// The keys that it changes.
+    /// The keys that are changed.
     pub changed: Vec<Rewound>,
-    /// The keys that it leaves as they are, because their version of that time may have been deleted.
+    /// The keys that are left unchanged, because their version at the target time may have been deleted.
     pub lost: Vec<String>,
-    /// If keys of that time may have lost all their versions, how those keys start.
+    /// The common prefix of any keys that may have existed at the target time, but have since lost all their
+    /// versions.
     pub erased_prefix: Option<String>,
 }
 
 impl RewindPage {
-    /// The changes, followed by an error if they are not all that was asked for.
+    /// Returns the changes, followed by an error if some keys could not be rewound.
     fn into_results(self) -> Vec<Result<Vec<Rewound>>> {
         let erased = self.erased_prefix.map(|prefix| format!("{prefix}..."));
         let lost = Vec::from_iter(self.lost.into_iter().chain(erased));
@@ -60,7 +62,7 @@ impl RewindPage {
 #[serde(rename_all = "camelCase")]
 struct Page {
     steps: Vec<Rewound>,
-    /// Version 0.2.0 leaves this out.
+    /// Servers of version 0.2.0 omit this field.
     lost: Option<Vec<String>>,
     erased_prefix: Option<String>,
     next: Option<Position>,

@@ -150,7 +150,7 @@ impl Multiplexer {
         }
     }
 
-    /// Queues requests on the streams whose flow control has let all earlier ones pass.
+    /// Queues further request messages on each stream that has flow control capacity for them.
     fn take_requests(&mut self, context: &mut Context<'_>) {
         let http = &mut self.connection.http;
         for (&stream, Call { requests, .. }) in &mut self.open {

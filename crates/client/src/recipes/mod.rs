@@ -9,10 +9,9 @@
 //! | counter | `counter` |
 //! | group membership | `group` |
 //! | configuration under a ready znode | `ready` |
-//! | what they share | `back_off`, `lock_queue`, `witness` |
+//! | shared helpers | `back_off`, `lock_queue`, `witness` |
 //!
-//! The `turn` and `back_off` modules contain the queue ordering and backoff logic, and perform no
-//! I/O.
+//! The `lock_queue` and `back_off` modules contain the queue ordering and backoff logic, and perform no I/O.
 //!
 //! **Lost connections.** A create may have succeeded even though its reply was lost. Each contender
 //! therefore uses a unique znode name (`lock_queue::Mark`) and checks whether that znode exists before
