@@ -23,13 +23,14 @@ pub enum Fault {
     /// Neither copy of a backup's manifest can be read.
     #[error("{0}")]
     DamagedManifest(io::Error),
-    /// The namespace cannot be kept in a temporary file.
+    /// The namespace could not be stored in a temporary file.
     #[error("{0}")]
     Scratch(io::Error),
     /// The backup has stalled for so long that a prune has removed some of its data.
     #[error("the backup has stalled, and a prune has taken it for a crashed one")]
     Overtaken,
-    /// A prune has removed the backup before its command has ended, usually for a later one.
+    /// A prune removed the new backup before the backup command ended, usually because a later backup
+    /// superseded it.
     #[error("a prune has removed the backup as soon as it was listed")]
     AlreadyPruned,
     /// The repository is in a bucket of the cluster that is saved.

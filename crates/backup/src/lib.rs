@@ -3,7 +3,7 @@
 //! [`LiveCluster`], [`RestoreTarget`], [`RepositoryStore`], [`S3Transport`] and [`Shell`].
 //! `tests/simulation` checks these rules:
 //!
-//! 1. A listed backup is complete, whichever commands run beside it, stall or crash.
+//! 1. A listed backup is complete, even if other commands run concurrently, stall or crash.
 //! 2. A backup holds the bytes that each file had at its snapshot, or names the file as omitted.
 //! 3. A backup that has succeeded stays until a rule of retention removes it.
 //! 4. A backup reuses no piece that was marked as damaged before it began.
@@ -53,7 +53,7 @@ pub use store::{
 pub use system::{Directory, HttpTransport, is_url, open};
 pub use verify::{Verified, VerifyOptions, verify};
 
-/// A panic of another thread ends the command anyway.
+/// Locks a mutex and ignores poisoning, because a panic on another thread ends the command anyway.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -7,7 +7,7 @@ use crate::Fault::{Unreadable, Unwritable};
 use crate::repository::{Pieces, Repository};
 use crate::{Fault, Manifest, Retention};
 
-/// What a prune has done, or would do.
+/// The result of a prune, or of its dry run.
 #[derive(Debug)]
 pub struct Pruned {
     /// The backups that stay, from the oldest to the newest.
@@ -22,8 +22,9 @@ pub struct Pruned {
     pub is_postponed: bool,
 }
 
-/// Applies the rules to the backups that `is_covered` accepts. The others stay, and displace none.
-/// Unless this is a dry run, the repository must be open for [`crate::Access::Prune`].
+/// Applies the retention rules to the backups that `is_covered` accepts. The others are kept, and do not
+/// count towards any rule. Unless this is a dry run, the repository must be open for
+/// [`crate::Access::Prune`].
 pub fn prune(
     repository: &Repository,
     rules: Retention,

@@ -18,8 +18,9 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// The ids to keep, of backups that are sorted from the oldest to the newest. Only a backup
-    /// that `is_sound` displaces another such one.
+    /// Returns the ids of the backups to keep. `backups` must be sorted from oldest to newest. The rules are
+    /// also applied separately to the backups that `is_sound` accepts, so a damaged backup never pushes out a
+    /// sound one.
     pub(crate) fn keep(
         &self,
         backups: &[Manifest],
@@ -42,7 +43,7 @@ impl Retention {
         for (count, period_ms) in [(self.last, 1), (self.daily, DAY_MS), (self.weekly, 7 * DAY_MS)]
         {
             let mut latest = newest_first.to_vec();
-            // Unix time starts on a Thursday.
+            // Unix time starts on a Thursday, so add three days to make weeks start on Monday.
             latest.dedup_by_key(|it| (it.begun_ms + 3 * DAY_MS) / period_ms);
             kept.extend(latest.iter().take(count.into()).map(|it| it.id));
         }

@@ -1,4 +1,4 @@
-//! What the library needs from the host on which a command runs.
+//! The interface through which the library uses the host: time, randomness, threads and messages.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -11,7 +11,8 @@ use crate::Fault;
 /// Handles the item with this index.
 pub type Work<'a> = &'a (dyn Fn(usize) -> Result<(), Fault> + Sync);
 
-/// Like [`Work`], and tells the given function of each number of bytes that it has moved.
+/// Like [`Work`], but also reports progress by calling the given function with each number of bytes
+/// transferred.
 pub type Transfer<'a> = &'a (dyn Fn(usize, &dyn Fn(usize)) -> Result<(), Fault> + Sync);
 
 /// Time, randomness, threads and messages.
@@ -25,14 +26,14 @@ pub trait Shell: Send + Sync {
     /// Waits.
     fn sleep(&self, time: Duration);
 
-    /// Fills a buffer with random bytes that are fit for keys.
+    /// Fills a buffer with cryptographically secure random bytes.
     fn fill_random(&self, bytes: &mut [u8]) -> io::Result<()>;
 
     /// Shows a message to the operator.
     fn print_message(&self, text: &str);
 
-    /// Works on items of these sizes, in any order and maybe at once. An error stops the rest.
-    /// `noun` is what a progress bar calls them.
+    /// Processes items of these sizes, in any order and possibly in parallel. The first error stops the rest.
+    /// `noun` labels the items in a progress bar.
     fn for_each(&self, noun: &str, sizes: &[u64], work: Transfer<'_>) -> Result<(), Fault>;
 
     /// Like [`Self::for_each`], for pieces. Each counts when it is done.

@@ -1,4 +1,4 @@
-//! Where a repository's objects are: in a directory, or in a bucket. A key is a relative path.
+//! The storage backend of a repository: a directory or a bucket. A key is a relative path.
 
 use std::io;
 
@@ -26,31 +26,33 @@ pub trait RepositoryStore: Send + Sync {
     /// Writes an object, which appears whole or not at all.
     fn put(&self, key: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// Succeeds also if there is no such object.
+    /// Deletes an object. It is no error if the object does not exist.
     fn delete(&self, key: &str) -> io::Result<()>;
 
-    /// Everything below a folder. It may lack what is written meanwhile.
+    /// Lists all objects below a folder, recursively. Objects that are written during the listing may be
+    /// missing.
     fn list(&self, folder: &str) -> io::Result<Vec<ObjectInfo>>;
 
     /// Any name at the top level, unless the store is empty.
     fn any_name(&self) -> io::Result<Option<String>>;
 
-    /// What else the store can do.
+    /// The kind of store, with the operations that only that kind has.
     fn kind(&self) -> StoreKind<'_>;
 }
 
 /// The two kinds of store differ in how commands share them.
 #[derive(Clone, Copy)]
 pub enum StoreKind<'a> {
-    /// A prune excludes all other commands.
+    /// A directory, in which a prune locks out all other commands.
     Directory(&'a dyn LockedDirectory),
-    /// Nothing excludes anything.
+    /// A bucket, which has no locks, so any commands may run concurrently.
     Bucket(&'a dyn SharedBucket),
 }
 
-/// A store with locks, and with folders that appear and vanish at once.
+/// A store that has locks, and can create and remove whole folders atomically.
 pub trait LockedDirectory {
-    /// Waits for a lock that lasts as long as the store, and prepares for writes if there are any.
+    /// Acquires a lock that is held until the store is dropped. Also prepares the store for writes, if
+    /// `access` needs them.
     fn lock(&self, access: Access) -> io::Result<()>;
 
     /// Durably creates a folder that holds the bytes under each name of [`crate::COPIES`].
@@ -59,7 +61,7 @@ pub trait LockedDirectory {
     /// Makes the names of all pieces durable, also of those that an interrupted backup has left.
     fn sync_pieces(&self) -> io::Result<()>;
 
-    /// Durably removes folders of backups, and what interrupted commands have left.
+    /// Durably removes the folders of backups, and any leftovers of interrupted commands.
     fn remove_backups(&self, folders: &[String]) -> io::Result<()>;
 }
 
@@ -76,11 +78,11 @@ pub trait SharedBucket {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{cause}")]
 pub struct StoreError {
-    /// What has happened.
+    /// The cause of the failure.
     pub cause: String,
     /// What to do next.
     pub help: String,
-    /// Whether it may pass by itself.
+    /// Whether the failure may be temporary.
     pub is_transient: bool,
 }
 
@@ -97,7 +99,8 @@ impl From<StoreError> for io::Error {
     }
 }
 
-/// Separates an error of the whole store, which is the outer one, from that of one object.
+/// Splits a result in two. The outer error means that the whole store failed, and the inner one that only
+/// this object did.
 pub(crate) fn reached<T>(result: io::Result<T>) -> io::Result<io::Result<T>> {
     match result {
         Err(error) if StoreError::of(&error).is_some() => Err(error),

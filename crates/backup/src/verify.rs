@@ -12,13 +12,13 @@ use crate::{FILES, Fault, Manifest, Part, PieceId, Repository, files_lacking, lo
 /// A series of partial verifications reads each old piece once in this time.
 const CYCLE_MS: u64 = 30 * 86_400_000;
 
-/// The default reads everything, and writes only marks.
+/// The options of a verification. By default, it reads everything, and writes only damage marks.
 #[derive(Clone, Copy, Default)]
 pub struct VerifyOptions {
-    /// A backup that was followed by a verification. The pieces of that time are read only if their
-    /// turn has come since. If the backup is gone, all are read.
+    /// The id of an earlier backup after which a verification ran. Pieces that existed then are read again
+    /// only if their time in the 30-day cycle has come since. If that backup is gone, all pieces are read.
     pub since: Option<u64>,
-    /// Whether to replace a bad copy of the configuration or of a manifest with its twin.
+    /// Whether to replace a bad copy of the configuration or of a manifest with the other copy.
     pub repair: bool,
 }
 
@@ -27,13 +27,13 @@ pub struct VerifyOptions {
 pub struct Verified {
     /// The size of the pieces that were read.
     pub bytes: u64,
-    /// What is wrong with each bad copy of the configuration or of a manifest.
+    /// A description of each bad copy of the configuration or of a manifest.
     pub bad_copies: Vec<String>,
-    /// What is wrong with each bad piece.
+    /// A description of each bad piece.
     pub bad_pieces: Vec<String>,
     /// Those of `bad_pieces` that had no mark.
     pub newly_bad_pieces: Vec<String>,
-    /// Why the bad pieces could not be marked, as with a key that may only read.
+    /// Why the bad pieces could not be marked, for example because the S3 key is read-only.
     pub marking_error: Option<io::Error>,
     /// The keys of the bad copies that were replaced.
     pub repaired: Vec<String>,
@@ -43,7 +43,7 @@ pub struct Verified {
 
 type BadPieces = BTreeMap<PieceId, io::Error>;
 
-/// What a prune removes meanwhile is not taken for damage.
+/// Verifies a repository. Objects that a concurrent prune removes are not reported as damage.
 pub fn verify(repository: &Repository, options: VerifyOptions) -> Result<Verified, Fault> {
     let ids = repository.backup_ids().map_err(Unreadable)?;
     let present = repository.pieces().map_err(Unreadable)?;
@@ -82,9 +82,9 @@ pub fn verify(repository: &Repository, options: VerifyOptions) -> Result<Verifie
 /// The times of the backup in [`VerifyOptions::since`].
 #[derive(Clone, Copy)]
 struct Baseline {
-    /// By the cluster's clock.
+    /// When the backup began, by the cluster's clock.
     begun_ms: u64,
-    /// By the store's clock.
+    /// When its manifest was stored, by the store's clock.
     stored_ms: u64,
 }
 
@@ -94,8 +94,8 @@ fn baseline(repository: &Repository, since: Option<u64>) -> io::Result<Option<Ba
     Ok(repository.stored_ms(id)?.map(|stored_ms| Baseline { begun_ms, stored_ms }))
 }
 
-/// A piece that no backup needs is read too, because the next one may use it. A piece counts as old
-/// only if both clocks say so.
+/// Chooses the pieces to read. Those that no backup needs are included, because the next backup may reuse
+/// them. A piece counts as already verified only if it predates the baseline by both clocks.
 fn choose_pieces(
     repository: &Repository,
     ids: &[u64],
@@ -122,7 +122,8 @@ fn choose_pieces(
     Ok(pieces.into_iter().collect())
 }
 
-/// A piece's hash gives it one moment in each cycle. `until_ms` is exclusive.
+/// Whether a piece is due for verification between `from_ms` and `until_ms` (exclusive). Its hash assigns it
+/// one point in time in each cycle.
 fn has_turn(id: &PieceId, from_ms: u64, until_ms: u64) -> bool {
     let moment_ms = u64::from_be_bytes(std::array::from_fn(|at| id[at])) % CYCLE_MS;
     let wait_ms = (moment_ms + CYCLE_MS - from_ms % CYCLE_MS) % CYCLE_MS;

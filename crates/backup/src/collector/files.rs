@@ -24,7 +24,7 @@ pub(super) struct FileSaver<'a> {
     pub(super) backup: &'a NewBackup<'a>,
 }
 
-/// The ranges of one round that are stored, and how many of them need no journal.
+/// The ranges that one round has stored so far, and how many of them are already in a journal.
 struct Saved {
     all: Vec<Stored>,
     journaled: usize,
@@ -42,7 +42,7 @@ impl FileSaver<'_> {
             return Ok(());
         }
         let below = AtomicU64::new(u64::MAX);
-        // Without the lease, a read can fail, but it cannot return other bytes.
+        // Ignore a failed renewal. Without the lease, a read can fail, but it cannot return wrong bytes.
         let renew = || _ = self.cluster.lease(id, ChunkId(below.load(Relaxed)));
         let saved = self.shell().with_timer(RENEW_EVERY, &renew, &mut || {
             let names = self.save_namespace(manifest)?;
@@ -79,7 +79,8 @@ impl FileSaver<'_> {
         repository.index_of(&manifest(id)?.unwrap_or_default(), &|piece| self.backup.has(piece))
     }
 
-    /// What the latest backup of this namespace has stored, and the interrupted ones after it.
+    /// Indexes the ranges that can be reused: those of the latest backup of this namespace, and those in the
+    /// journals of later, interrupted backups.
     fn stored_before(&self, names: &Namespace) -> io::Result<Index> {
         let mut index = self.latest_ranges(names)?;
         self.backup.repository.for_each_journal(|Journal { backup, chunks }| {
@@ -117,7 +118,8 @@ impl FileSaver<'_> {
         Ok(())
     }
 
-    /// Lists the ranges that the repository has, until it can return enough others for a round.
+    /// Adds the ranges that the repository already has to the new backup's list. Stops once it has found
+    /// enough missing ranges for one round, and returns those.
     fn reuse_ranges(
         &self,
         parts: &mut impl Iterator<Item = Result<Stored, Extent>>,
@@ -170,7 +172,8 @@ impl FileSaver<'_> {
         Ok(())
     }
 
-    /// Leaves out the chunks that are lost, so that one of them does not prevent every backup.
+    /// Reads ranges and stores them as one piece. Lost chunks are left out, so that a single one does not
+    /// make every backup fail.
     fn save_piece(&self, ranges: &[Extent]) -> Result<Vec<Stored>, Fault> {
         let Some(bytes) = self.read(ranges)? else {
             let chunks =

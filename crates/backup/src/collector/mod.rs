@@ -18,7 +18,7 @@ pub const FILES: &str = "files";
 /// The part `redis/NAME` describes an instance, and `redis/NAME/SHARD` is a shard's snapshot.
 pub const INSTANCE_PREFIX: &str = "redis/";
 
-/// The cluster that is backed up. It repeats requests by itself, for as long as that makes sense.
+/// The cluster that is backed up. Implementations retry failed requests themselves.
 pub trait LiveCluster: Sync {
     /// Passes a service's snapshot or an item to `receive`, unless it was never used. If `receive`
     /// fails with [`Fault::Unavailable`], it may be called again from the start.
@@ -34,8 +34,8 @@ pub trait LiveCluster: Sync {
     /// The named Redis instances.
     fn redis_instances(&self) -> Result<Vec<Instance>, Fault>;
 
-    /// Keeps the freed chunks below an id on disk for some minutes. Id 0 ends the lease. Returns
-    /// false if the cluster has never had files.
+    /// Takes or renews a lease that keeps freed chunks with ids below `below` on disk for some minutes. Id 0
+    /// ends the lease. Returns false if the cluster has never had files.
     fn lease(&self, backup: u64, below: ChunkId) -> Result<bool, Fault>;
 
     /// Records in the namespace that a backup has taken its snapshot.
@@ -49,23 +49,24 @@ pub trait LiveCluster: Sync {
 pub struct Instance {
     /// Its name.
     pub name: String,
-    /// What a restore needs to create it again.
+    /// The description from which a restore recreates the instance.
     pub description: Vec<u8>,
     /// The number of its snapshots.
     pub shards: u64,
-    /// The query that asks for the snapshots of exactly these shards. It is empty until they have been replaced.
+    /// The URL query that requests the snapshots of exactly these shards. It is empty as long as the instance
+    /// has its original shards.
     pub query: String,
     /// Whether its import or restore is unfinished.
     pub is_loading: bool,
 }
 
-/// Where the parts go.
+/// The destination of a backup's parts.
 pub trait PartWriter {
     /// Stores a part. If its body cannot be read, fails with [`Fault::of_reply`] and drops the part.
     fn write_part(&self, name: &str, body: &mut dyn Read) -> Result<Part, Fault>;
 }
 
-/// Something to save.
+/// One step of a backup.
 #[derive(Clone, Copy)]
 pub enum Step<'a> {
     /// A part with this name, whose bytes the caller has.
@@ -78,10 +79,10 @@ pub enum Step<'a> {
     Instances,
 }
 
-/// What has failed, and why.
+/// A failed step, and the cause.
 #[derive(Debug)]
 pub struct StepFailure {
-    /// Such as "back up etcd".
+    /// The action that failed, such as "back up etcd".
     pub what: String,
     /// The cause.
     pub fault: Fault,
@@ -94,7 +95,7 @@ fn failed(subject: &str) -> impl FnOnce(Fault) -> StepFailure {
 /// The result of the steps.
 #[derive(Default)]
 pub struct Collected {
-    /// What was written.
+    /// The parts that were written.
     pub parts: Vec<Part>,
     /// The items and instances that the cluster could not provide, each with the cause.
     pub omitted: Vec<String>,
@@ -160,7 +161,8 @@ impl Collector<'_> {
             }
             match self.instance(&name, &instance) {
                 Ok(mut parts) => {
-                    // `default` has left its first chain since the snapshot of that was taken.
+                    // If `default` is listed as an instance, it has moved off its original chain since the
+                    // part `redis` was saved. That part is then obsolete.
                     all.parts.retain(|part| instance.name != "default" || part.name != "redis");
                     all.parts.append(&mut parts)
                 }
@@ -200,8 +202,8 @@ impl Collector<'_> {
 }
 
 impl NewBackup<'_> {
-    /// Carries out the steps, saves the files, and lists the backup. Files come last, because the
-    /// other services' data may refer to them.
+    /// Carries out the steps, saves the files, and commits the backup. Files come last, because the other
+    /// services' data may refer to them.
     pub fn take(
         &self,
         cluster: &dyn LiveCluster,

@@ -25,7 +25,7 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(60);
 /// A backup that is being added.
 pub struct NewBackup<'a> {
     pub(crate) repository: &'a Repository,
-    /// The most ranges in the manifest and in memory.
+    /// The maximum number of ranges in the manifest, and in memory at once.
     pub ranges_per_list: usize,
     /// Whether the backup goes on if the repository is in a bucket of the cluster that is saved.
     pub may_be_inside_cluster: bool,
@@ -37,7 +37,7 @@ pub struct NewBackup<'a> {
     is_inside_cluster: AtomicBool,
     announced_at: Mutex<Duration>,
     rate: Option<u64>,
-    /// When the rate limit allows the bytes that were read so far.
+    /// The time at which the rate limit has caught up with the bytes read so far.
     allowed_at: Mutex<Duration>,
     read: AtomicU64,
     added: AtomicU64,
@@ -80,7 +80,7 @@ impl Repository {
     }
 }
 
-/// The pieces with an object that is not among these keys.
+/// The pieces that have at least one copy whose key is not in `keys`.
 fn outside(pieces: &Pieces, keys: &BTreeSet<String>) -> BTreeSet<PieceId> {
     pieces.objects().filter(|it| !keys.contains(&it.key())).map(|it| it.id).collect()
 }
@@ -96,7 +96,9 @@ impl NewBackup<'_> {
         self.is_inside_cluster.load(Relaxed)
     }
 
-    /// Looks for this backup's announcement among the cluster's files, which works through any proxy.
+    /// Detects whether the repository is inside the cluster that is being backed up. It looks for this
+    /// backup's announcement among the cluster's files, which works even if a proxy hides the S3 server's
+    /// address.
     pub(crate) fn look_for_itself(&self, names: &Namespace) -> Result<(), Fault> {
         if let Some(place) = self.repository.address().strip_prefix("s3://") {
             let path = format!("/{place}/{}", key_of(RUNNING, self.id));
@@ -121,7 +123,7 @@ impl NewBackup<'_> {
         Ok(id)
     }
 
-    /// Stores a piece unless it is there.
+    /// Stores a piece, unless the repository already has it.
     pub(super) fn store_piece(&self, bytes: Vec<u8>) -> Result<PieceId, Fault> {
         let id = self.repository.keys.hash(&bytes);
         self.keep_announced().map_err(Unwritable)?;
@@ -158,7 +160,8 @@ impl NewBackup<'_> {
         self.repository.shell.sleep(*allowed_at - now);
     }
 
-    /// Each journal costs later commands a request, which is slow in a bucket.
+    /// The interval between journal writes. It is longer in a bucket, where each journal costs later commands
+    /// a slow request.
     pub(crate) fn journal_period(&self) -> Duration {
         Duration::from_secs(if self.repository.format == Format::Bucket { 5 } else { 1 })
     }
@@ -168,8 +171,9 @@ impl NewBackup<'_> {
         self.repository.store.put(&key, &self.repository.seal(journal.encoded())?)
     }
 
-    /// A backup that cannot read its namespace again has lost pieces to a prune, or has reused damaged
-    /// ones. Those get marks, or else every later attempt would fail too.
+    /// Diagnoses a backup that cannot read back its own namespace. Either a prune has removed its pieces, or
+    /// it has reused damaged ones. Damaged pieces are marked, because every later attempt would otherwise
+    /// reuse them and fail too.
     pub(crate) fn explain(&self, fault: Fault, manifest: &Manifest) -> Fault {
         let is_missing = matches!(fault, Unreadable(_)) && self.repository.format == Format::Bucket;
         let usable = || self.repository.usable_pieces(&self.repository.condemned().ok()?).ok();
@@ -184,7 +188,7 @@ impl NewBackup<'_> {
         fault
     }
 
-    /// Lists the backup.
+    /// Writes the manifest, and makes the backup appear in the repository's list.
     pub fn commit(&self, manifest: &mut Manifest) -> Result<(), Fault> {
         manifest.added = self.added.load(Relaxed);
         let file = self.repository.seal(manifest.encoded()).map_err(Unwritable)?;
@@ -218,7 +222,8 @@ impl NewBackup<'_> {
         Err(if is_listed { Fault::Overtaken } else { Fault::AlreadyPruned })
     }
 
-    /// Checks that no prune that has missed the manifest has removed anything of it, or still may.
+    /// Checks that the backup is intact. A concurrent prune that did not see the manifest must not have
+    /// deleted any of its objects, and must not have announced their deletion.
     fn check_whole(&self, manifest: &Manifest) -> Result<(), Fault> {
         let condemned = self.repository.condemned().map_err(Unreadable)?;
         let usable = self.repository.usable_pieces(&condemned)?;
@@ -229,7 +234,7 @@ impl NewBackup<'_> {
         if is_whole { Ok(()) } else { Err(Fault::Overtaken) }
     }
 
-    /// Journals only save time, so it does no harm to remove another backup's.
+    /// Removes all journals. They only save time, so removing those of another backup does no harm.
     fn remove_journals(&self) -> io::Result<()> {
         let store = &self.repository.store;
         store.list(JOURNALS)?.iter().try_for_each(|it| store.delete(&it.key))

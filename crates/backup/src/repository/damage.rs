@@ -46,12 +46,12 @@ impl Repository {
         Ok(())
     }
 
-    /// Replaces each bad copy of the configuration, and of these listed backups' manifests, with its
-    /// twin. Returns the keys that it has written.
+    /// Replaces each bad copy of the configuration, and of these listed backups' manifests, with the other
+    /// copy. Returns the keys that it has written.
     pub(crate) fn repair_copies(&self, backups: &[u64]) -> io::Result<Vec<String>> {
         self.check_writable()?;
         let mut repaired = Vec::from_iter(self.repair_pair(copies_in(CONFIG), &check_config)?);
-        // A manifest that a prune is deleting must not come back, since its pieces go next.
+        // Do not recreate a manifest that a prune is deleting, because its pieces are deleted next.
         let condemned = self.condemned()?;
         for &id in backups {
             let keys = manifest_keys(id);

@@ -33,12 +33,12 @@ impl Stored {
 }
 
 impl Index {
-    /// Takes an empty store with one table.
+    /// Creates an index in an empty store that has one table.
     pub(crate) fn new(table: Store) -> Self {
         Self(table)
     }
 
-    /// Where ranges overlap, they hold the same bytes, and the one that was added first counts.
+    /// Adds a range. Overlapping ranges hold the same bytes, so the one that was added first is kept.
     pub(crate) fn add(&mut self, stored: &Stored) {
         for gap in Vec::from_iter(self.find(stored.range).filter_map(Result::err)) {
             self.0.put(0, &key(gap.chunk, gap.end()), &stored.narrowed(gap).encoded());

@@ -27,7 +27,7 @@ pub struct Survey<T> {
     pub damaged: Vec<io::Error>,
 }
 
-/// What a backup's folder holds.
+/// The objects in a backup's folder.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Folder {
     pub(super) copies: usize,
@@ -77,7 +77,7 @@ impl Repository {
         Ok(self.store.list(&key_of(BACKUPS, id))?.iter().map(|it| it.modified_ms).min())
     }
 
-    /// What is wrong with each copy of a manifest that cannot be read.
+    /// Describes each copy of a manifest that cannot be read.
     pub(crate) fn damaged_manifests(&self, id: u64) -> io::Result<Vec<String>> {
         self.damaged_copies(&key_of(BACKUPS, id), &|file| self.parse(id, file))
     }
@@ -92,7 +92,7 @@ impl Repository {
                 Err(error) if error.kind() != ErrorKind::NotFound => survey.damaged.push(error),
                 Err(error) => match self.folders()?.get(&id).filter(|it| it.is_listed) {
                     Some(Folder { copies: 0, .. }) => survey.empty.push(id),
-                    // The store lists a copy that it does not deliver.
+                    // The store lists a copy of the manifest, but reading it fails with "not found".
                     Some(_) => survey.damaged.push(error),
                     None => {} // a prune has just removed it
                 },
@@ -109,7 +109,7 @@ impl Repository {
         self.shell.load_namespace(&mut self.reader(&part.pieces))
     }
 
-    /// Takes the pieces of these backups out of a set. A manifest that is gone needs none.
+    /// Removes the pieces that these backups need from a set. A backup whose manifest is gone is skipped.
     pub(crate) fn spare_pieces_of(&self, backups: &[u64], pieces: &mut Pieces) -> io::Result<()> {
         for id in backups {
             match self.manifest(*id) {
@@ -120,8 +120,10 @@ impl Repository {
         Ok(())
     }
 
-    /// The listed backups that stay until a rule of retention removes them. The order matters: a
-    /// notice that is gone has had its effect, and the author of a later one finds the backup listed.
+    /// The listed backups that no running prune is about to delete, and that therefore stay until a retention
+    /// rule removes them. The notices must be read before the folders. If a notice is already gone, its
+    /// deletions are visible in the folders. A prune that writes a notice later finds the backup listed, and
+    /// spares it.
     pub(crate) fn settled_backups(&self) -> io::Result<BTreeSet<u64>> {
         let condemned = self.condemned()?;
         let is_safe = |id: u64| manifest_keys(id).iter().all(|key| !condemned.contains(key));

@@ -8,11 +8,11 @@ use super::{PieceId, Stored};
 pub(super) const RANGES: &str = "ranges";
 /// The part that names the pieces of those ranges, so that a prune need not read the lists.
 pub(super) const CONTENTS: &str = "contents";
-/// The empty part that marks a backup of a schedule. As a part, it lets builds below level 15 list,
-/// verify and prune that backup.
+/// The empty part that marks a scheduled backup. It is a part rather than a new field, which lets builds
+/// below level 15 list, verify and prune that backup.
 pub const SCHEDULED: &str = "scheduled";
 
-/// What a backup consists of.
+/// The description of one backup.
 #[derive(Default, PartialEq, Debug)]
 pub struct Manifest {
     /// A random number.
@@ -25,7 +25,7 @@ pub struct Manifest {
     pub voters: Vec<NodeId>,
     /// The bytes that the backup has added to the repository.
     pub added: u64,
-    /// What the cluster could not provide.
+    /// The data that the cluster could not provide.
     pub omitted: Vec<String>,
     /// The services' data, and the [beginning](Part::is_of_ranges) of a long list of ranges.
     pub parts: Vec<Part>,

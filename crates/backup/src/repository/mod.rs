@@ -14,7 +14,7 @@
 //! | `listing` | which backups there are |
 //! | `adding` | adds a backup |
 //! | `damage` | marks damaged pieces, and replaces damaged copies |
-//! | `sharing` | removes pieces beside other commands |
+//! | `sharing` | removes pieces while other commands run |
 
 mod adding;
 mod damage;
@@ -49,12 +49,13 @@ pub const CONFIG: &str = "config";
 pub const BACKUPS: &str = "backups";
 /// The folder of the pieces.
 pub const PIECES: &str = "pieces";
-/// The folder of the lists of what unfinished backups have stored.
+/// The folder of the journals, which list the pieces that unfinished backups have stored.
 pub const JOURNALS: &str = "journals";
-/// Nothing refers to the configuration or to a manifest, so only a second copy reveals its loss.
+/// The configuration and each manifest are stored twice. No other object refers to them, so only a second
+/// copy reveals that one is lost.
 pub const COPIES: [&str; 2] = ["copy-1", "copy-2"];
 
-/// What a command does with a repository.
+/// The kind of access that a command needs to a repository.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
     /// Adds and removes no backup.
@@ -71,14 +72,15 @@ pub struct Repository {
     shell: Box<dyn Shell>,
     format: Format,
     keys: Keys,
-    /// The pieces in the folders that were listed so far. They may be gone.
+    /// A cache of the pieces in the folders listed so far. Some may have been deleted since.
     seen: Mutex<Pieces>,
 }
 
 type Parse<'a, T> = &'a dyn Fn(Vec<u8>) -> io::Result<T>;
 
 impl Repository {
-    /// A new repository is encrypted if there is a password.
+    /// Opens a repository, and creates it if necessary for [`Access::Add`]. A new repository is encrypted if
+    /// there is a password.
     pub fn open(
         store: Box<dyn RepositoryStore>,
         shell: Box<dyn Shell>,
@@ -112,7 +114,7 @@ impl Repository {
         &*self.shell
     }
 
-    /// What is wrong with each copy of the configuration that cannot be read.
+    /// Describes each copy of the configuration that cannot be read.
     pub(crate) fn damaged_config(&self) -> io::Result<Vec<String>> {
         self.damaged_copies(CONFIG, &sealing::check_config)
     }
@@ -129,7 +131,7 @@ impl Repository {
         self.keys.seal(bytes, self.shell())
     }
 
-    /// A key in a folder that no other command chooses.
+    /// Generates a unique key in a folder.
     fn new_key(&self, folder: &str) -> io::Result<String> {
         Ok(key_of(folder, random_u64(self.shell())?))
     }
@@ -152,11 +154,12 @@ fn create(
         (None, StoreKind::Directory(directory)) => directory.put_twice(CONFIG, &config),
         (None, StoreKind::Bucket(bucket)) => bucket.put_new(&copies_in(CONFIG)[0], &config),
     };
-    // Another backup may have created it first.
+    // Ignore a failure if another backup has created the repository first.
     if exists(store)? { Ok(()) } else { created }
 }
 
-/// Of several backups that create a repository at once, the one that writes the first copy wins.
+/// Creates the configuration's second copy from the first, if it is missing. If several backups create a
+/// repository at once, the one that writes the first copy wins.
 fn copy_config(store: &dyn RepositoryStore, bucket: &dyn SharedBucket) -> io::Result<()> {
     let [first, second] = copies_in(CONFIG);
     if store.list(CONFIG)?.iter().any(|it| it.key == second) {

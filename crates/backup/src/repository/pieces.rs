@@ -134,7 +134,8 @@ impl Repository {
 
     fn read_seen_copy(&self, id: &PieceId) -> io::Result<Vec<u8>> {
         let mut copies = lock(&self.seen).copies.get(id).cloned().unwrap_or_default();
-        // A later copy may stand in for one that takes long to fail.
+        // Try the newest copy first. It may be the replacement for a damaged copy, which can take long to
+        // fail.
         copies.sort_by_key(|it| Reverse(it.modified_ms));
         let mut error = named(&*self.store, &piece_key(id, None), ErrorKind::NotFound.into());
         for copy in copies {

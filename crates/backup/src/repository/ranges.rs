@@ -1,5 +1,5 @@
-//! A backup's list of ranges, which may not fit in memory. The manifest holds only its end. Each
-//! earlier part of the list is a piece of its own.
+//! A backup's list of ranges, which may not fit in memory. The manifest holds only the last part of the list.
+//! Each earlier part of the list is a piece of its own.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -30,7 +30,8 @@ impl Format {
         }
     }
 
-    /// Each format is safe to change only in its own kind of store.
+    /// Checks that the repository is in the kind of store that its format was designed for. Changing it in
+    /// the other kind would be unsafe.
     pub(super) fn check(self, store: StoreKind<'_>, access: Access) -> io::Result<()> {
         let origin = match self {
             _ if access == Access::Read || self == Self::of(store) => return Ok(()),
@@ -150,7 +151,8 @@ impl Keys {
         ))))
     }
 
-    /// With a key, the hash does not reveal whether the repository holds some known bytes.
+    /// Hashes a piece. In an encrypted repository the hash is keyed, so that it does not reveal whether the
+    /// repository holds some known content.
     pub(super) fn hash(&self, bytes: &[u8]) -> [u8; 32] {
         match &self.0 {
             Some((_, key)) => blake3::keyed_hash(key, bytes).into(),

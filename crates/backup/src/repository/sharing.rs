@@ -7,13 +7,14 @@
 //! - A backup writes its manifest. It then reads the notices, and after them the list of pieces. It
 //!   lists itself only if each of its pieces has an object that no notice names.
 //!
-//! So the prune sees the manifest, or the backup sees the notice or its effect. A piece's key has
-//! the id of the backup that wrote it, so a late deletion cannot hit a later copy. The manifest of a
-//! crashed backup is removed in the same way, with the object that lists it as the other's intent.
+//! So the prune sees the manifest, or the backup sees the notice or its effect. A piece's key has the id of
+//! the backup that wrote it, so a late deletion cannot hit a later copy. The manifest of a crashed backup is
+//! removed by the same protocol. There, the backup's intent is the object that lists it.
 //!
-//! Running backups also announce themselves, and avoid the keys in all notices. A notice counts for
-//! the rules above only once it is *final*, which it becomes if no backup is announced after it was
-//! written. That only keeps backups from failing, so a wrong guess that one has crashed damages nothing.
+//! Running backups also announce themselves, and avoid the keys in all notices. A notice counts for the rules
+//! above only once it is *final*, which it becomes if no backup is announced after it was written.
+//! Announcements only keep backups from failing. Safety does not depend on them, so wrongly assuming that a
+//! backup has crashed damages nothing.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -30,9 +31,11 @@ pub(super) const RUNNING: &str = "running";
 const NOTICES: &str = "notices";
 /// The suffix of the empty object that makes a notice final.
 const FINAL: &str = ".final";
-/// A backup may wait 10 minutes for a snapshot, and does not announce itself meanwhile.
+/// A backup's announcement expires after this time. It is long because a backup may wait 10 minutes for a
+/// snapshot, and does not renew its announcement meanwhile.
 const RUNNING_FOR_MS: u64 = 30 * 60_000;
-/// Only a write that was stalled for as long could bring back a key that such a notice names.
+/// How long the notice of a crashed prune is kept at least. Only a write that stalled for this long could
+/// still recreate a key that the notice names.
 const NOTICE_KEPT_FOR_MS: u64 = 7 * 86_400_000;
 
 impl Repository {
@@ -100,7 +103,7 @@ impl Repository {
             return Ok(None);
         }
         let notice = self.give_notice(&unlisted, &unused).map_err(Unwritable)?;
-        // A backup that has announced itself since may have missed the notice.
+        // Check again, because a backup that started after the first check may have missed the notice.
         let is_running = self.is_backup_running().map_err(Unreadable)?;
         let freed =
             (!is_running).then(|| self.carry_out(&notice, &unlisted, unused)).transpose()?;
@@ -153,7 +156,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Whether all that a notice names is gone, so that its author can do no harm if it wakes up.
+    /// Whether all objects that a notice names are gone. The prune that wrote it can then do no harm if it
+    /// resumes.
     fn is_carried_out(&self, notice: &str) -> io::Result<bool> {
         let keys = BTreeSet::from_iter(self.notice(notice)?);
         let pieces = self.pieces()?;

@@ -78,7 +78,8 @@ impl Restorer<'_> {
         let entries = || {
             saved.subtree(&format!("{from}/")).map_err(|_| RestoreError::NotInBackup(from.into()))
         };
-        // What is staged is only as closed as its destination needs.
+        // The staging directory's name includes the destination, because staged files get the permissions
+        // that suit that destination, and must not be reused for another.
         let paths = if from == to { from.into() } else { format!("{from}:{to}") };
         let staging = format!(
             "/.restoring-{}-{:08x}",
@@ -116,7 +117,7 @@ impl Restorer<'_> {
                         report.left_out.push(format!("{from}{rest}: {error}"));
                         continue;
                     }
-                    // The cluster refuses a malformed directory.
+                    // A malformed directory is sent anyway, and the cluster then refuses it.
                     _ => count += 1,
                 }
                 let path = format!("{top}{rest}");
@@ -147,8 +148,8 @@ impl Restorer<'_> {
         Ok(report)
     }
 
-    /// Pauses the rules of the running cluster that could delete what is restored to a path. They are
-    /// announced at once, because the restore may still fail.
+    /// Pauses the running cluster's lifecycle rules that could delete the objects restored to a path. The
+    /// operator is told at once, because the restore may still fail.
     fn pause_rules_around(
         &self,
         live: &Namespace,

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | here | what a restore needs and reports; the choice of a backup; guests |
 //! | `files` | decides what to write, for a new cluster or for one path |
-//! | `privacy` | keeps a restored path as closed as its source |
+//! | `privacy` | keeps a restored path as private as its source |
 //! | `sending` | divides the writes among requests, and reads their pieces |
 
 mod files;
@@ -20,7 +20,7 @@ pub use sending::WriteRequest;
 
 use crate::{Fault, INSTANCE_PREFIX, Manifest, Part, Repository, Survey};
 
-/// The cluster that a backup is restored into. Each call may repeat its request.
+/// The cluster that a backup is restored into. Each call may retry its request.
 pub trait RestoreTarget: Sync {
     /// A copy of the current namespace.
     fn namespace(&self) -> Result<Namespace, Fault>;
@@ -35,14 +35,15 @@ pub trait RestoreTarget: Sync {
     fn has_item(&self, name: &str) -> bool;
 }
 
-/// What the operator is told while a restore runs.
+/// An event that is reported to the operator during a restore.
 #[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum RestoreEvent<'a> {
     /// These lifecycle rules were disabled.
     Paused(&'a [Paused]),
-    /// So many objects were given a private ACL.
+    /// This many objects were given a private ACL.
     MadePrivate(u64),
-    /// The copy has narrower permissions, because a parent of its source is closed.
+    /// The copy has stricter permissions than its source, because a parent directory restricted access to the
+    /// source.
     Narrowed { from: &'a str, to: &'a str, permission: u16 },
     /// A bucket with a policy has a new name.
     RenamedWithPolicy,
@@ -50,17 +51,17 @@ pub enum RestoreEvent<'a> {
     SnapshotsLeftOut,
 }
 
-/// Why a restore has ended.
+/// Why a restore failed.
 #[derive(Debug)]
 #[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum RestoreError {
-    /// This action has met a fault.
+    /// The named action failed.
     Failed(String, Fault),
     /// An action is not possible or not safe in this cluster.
     Refused { what: String, cause: String, help: &'static str },
     /// The backup lacks this path or name.
     NotInBackup(String),
-    /// In the repository at this address, no backup fits, or several do.
+    /// The repository at this address has no matching backup, or more than one.
     NoSingleBackup { address: String, cause: &'static str },
     /// A backup that cannot be read may be the latest.
     LatestUnknown(String),
@@ -76,12 +77,12 @@ fn unreadable(error: io::Error) -> RestoreError {
     failed("read the repository")(Fault::Unreadable(error))
 }
 
-/// What a restore has done.
+/// The result of a restore.
 #[derive(Default, Debug)]
 pub struct Restored {
     /// The number of bytes, paths or guests.
     pub count: u64,
-    /// What was not restored, each with its reason.
+    /// The items that were not restored, each with its reason.
     pub left_out: Vec<String>,
     /// The lifecycle rules that were disabled.
     pub paused: Vec<Paused>,
@@ -89,13 +90,13 @@ pub struct Restored {
 
 /// Restores from one backup.
 pub struct Restorer<'a> {
-    /// Where the backup is.
+    /// The repository that holds the backup.
     pub repository: &'a Repository,
     /// The backup.
     pub manifest: &'a Manifest,
-    /// Where it goes.
+    /// The destination cluster.
     pub cluster: &'a dyn RestoreTarget,
-    /// Tells the operator.
+    /// Reports an event to the operator.
     pub announce: fn(RestoreEvent<'_>),
 }
 

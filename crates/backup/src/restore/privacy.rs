@@ -1,4 +1,4 @@
-//! Keeps a restored path from being more public than its source. What has closed the source may lie
+//! Keeps a restored path from being more public than its source. The rule that protects the source may lie
 //! outside the restored subtree: a bucket's policy, its block on public access, or a parent's permissions.
 
 use quorate_namespace::{Inode, Namespace};
@@ -20,12 +20,12 @@ pub(super) struct Privacy<'a> {
     live_source: PublicAccess,
     target: PublicAccess,
     made_private: u64,
-    /// The permission bits of the subtree's top, if they were narrowed.
+    /// The permission bits of the subtree's root, if they had to be restricted.
     narrowed: Option<u16>,
 }
 
 impl<'a> Privacy<'a> {
-    /// Refuses a destination whose policy would open a closed file, which no ACL can prevent.
+    /// Refuses a destination whose bucket policy would make a private file public, which no ACL can prevent.
     pub(super) fn check(
         saved: &'a Namespace,
         live: &Namespace,
@@ -76,7 +76,8 @@ impl<'a> Privacy<'a> {
         Exposure { by_lost_rule: saved.by_lost_rule || live.by_lost_rule, ..saved }
     }
 
-    /// Closes an entry as far as its source is closed. Fails if its attributes are malformed.
+    /// Restricts an entry's permissions so that it is as private as its source. Fails if its attributes are
+    /// malformed.
     pub(super) fn protect(
         &mut self,
         rest: &str,
@@ -99,7 +100,8 @@ impl<'a> Privacy<'a> {
         Ok(())
     }
 
-    /// The permission bits of those who cannot enter a parent that the copy leaves behind.
+    /// The permission bits to clear on the copy's root. They are those of the classes (group, others) that
+    /// cannot enter some parent of the source that is not also a parent of the destination.
     fn closed_by_parents(&self, top: &Inode) -> u16 {
         let parents = self.from.match_indices('/').map(|(at, _)| &self.from[..=at]);
         let left = parents.filter(|parent| !self.to.starts_with(parent));

@@ -16,7 +16,8 @@ use crate::{Fault, PieceId, Repository, StoreError, Stored, lock};
 pub(super) const EXTENTS_PER_EDIT: usize = 4_096;
 const EDITS_PER_REQUEST: usize = 128;
 const BYTES_PER_REQUEST: u64 = 16 << 20;
-/// Tiny files take the masters far longer than their bytes suggest, and a request must not time out.
+/// Limits a request by its extents as well as by its bytes. Tiny files take the masters far longer than their
+/// size suggests, and a request must not time out.
 const MOVES_PER_REQUEST: usize = 4 * EXTENTS_PER_EDIT;
 /// The memory for writes that wait to be sent.
 const BATCH_BYTES: usize = 48 << 20;
@@ -56,7 +57,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds a write, and gives up all of them once they take too much memory.
+    /// Adds a write. Once the batch is over its memory limit, returns all of its writes for sending, and
+    /// starts afresh.
     pub(super) fn add(&mut self, round: usize, write: Write) -> Option<Self> {
         self.bytes += size_of::<(Write, Inode)>() + write.head().len();
         self.bytes += write.content.capacity() * size_of::<Stored>();
@@ -142,7 +144,8 @@ impl WriteRequest<'_> {
         self.writes.iter().map(|write| write.head().len() as u64 + write.length()).sum()
     }
 
-    /// Whether the body has broken off for want of a piece. No reply or repetition is needed then.
+    /// Whether the body was cut short because a piece could not be read. The request then needs neither a
+    /// reply nor a retry.
     pub fn is_abandoned(&self) -> bool {
         self.unread.get().is_some()
     }
@@ -173,7 +176,8 @@ struct Body<'a> {
     writes: slice::Iter<'a, Write>,
     head: Cursor<Vec<u8>>,
     content: slice::Iter<'a, Stored>,
-    /// The latest pieces, oldest first. The records of a file alternate between a few chunks.
+    /// A cache of the most recently read pieces, oldest first. It holds several because the records of a file
+    /// alternate between a few chunks.
     recent: [(Option<PieceId>, Vec<u8>); 4],
     /// A range of the newest piece.
     unsent: Range<usize>,

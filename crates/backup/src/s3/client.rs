@@ -1,5 +1,5 @@
-//! Sends requests to one S3 server, and repeats them while it is away. Every request of a
-//! repository is safe to repeat.
+//! Sends requests to one S3 server, and retries them while it is unavailable. Every request of a repository
+//! is safe to retry.
 
 use std::io;
 use std::sync::OnceLock;
@@ -15,17 +15,17 @@ use crate::shell::random_u64;
 use crate::store::reached;
 use crate::{Shell, StoreError};
 
-/// How long a request is repeated after its first failure.
+/// How long a request is retried after its first failure.
 const RETRY_FOR: Duration = Duration::from_secs(120);
-/// The same for a server that has not answered yet, whose address may well be wrong.
+/// The shorter limit for a server that has never answered, because its address may be wrong.
 const RETRY_FIRST_FOR: Duration = Duration::from_secs(15);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// How often in a row an object must fail while others can be read, to count as unreadable. With the
-/// pauses, that takes about 5 s.
+/// An object counts as unreadable after this many consecutive failures during which other objects can be
+/// read. With the backoff, that takes about 5 s.
 const LONE_FAILURES: u32 = 8;
-/// The same if the server says that it is busy: about a minute.
+/// The higher threshold for a server that reports that it is busy. Reaching it takes about a minute.
 const LONE_FAILURES_IF_BUSY: u32 = 22;
 
 /// Carries requests to an S3 server.
@@ -49,10 +49,10 @@ pub(super) struct Client {
     transport: Box<dyn S3Transport>,
     shell: Box<dyn Shell>,
     has_answered: AtomicBool,
-    /// Whether the operator was told that the server is away.
+    /// Whether the operator has been told that the server is unavailable.
     is_away: AtomicBool,
     server_time_ms: AtomicU64,
-    /// Once one request has given up, the others do not wait as long again.
+    /// The error of the first request that ran out of retries. All other requests then fail with it at once.
     given_up: OnceLock<StoreError>,
 }
 
@@ -78,7 +78,7 @@ impl Client {
         self.server_time_ms.load(Relaxed)
     }
 
-    /// The body of a reply that is no refusal.
+    /// Returns the body of a successful reply, or converts the reply to an error.
     pub(super) fn successful(&self, reply: Reply) -> io::Result<Vec<u8>> {
         match reply.status {
             200..300 => Ok(reply.body),
@@ -86,13 +86,14 @@ impl Client {
         }
     }
 
-    /// Each attempt is signed anew, so a command that was suspended can go on.
+    /// Makes one attempt. Each attempt is signed again, so that a command that was suspended does not send an
+    /// expired signature.
     pub(super) fn attempt(&self, request: &Request<'_>) -> io::Result<Reply> {
         self.transport.exchange(&self.bucket.sign(request, self.shell.unix_ms())?, request.body)
     }
 
-    /// Returns the first reply that another attempt would not change. An error is a [`StoreError`],
-    /// unless the request keeps failing while `others_work`.
+    /// Sends a request with retries, and returns the first reply that is not a transient failure. An error is
+    /// a [`StoreError`], unless only this request keeps failing while `others_work` returns true.
     pub(super) fn send(
         &self,
         request: &Request<'_>,
@@ -111,7 +112,8 @@ impl Client {
             let since = *first_failure.get_or_insert(self.shell.now());
             lone_failures = if others_work() { lone_failures + 1 } else { 0 };
             let failing_for = self.shell.now() - since;
-            // Attempts that end with a timeout are too slow to reach the full number.
+            // If each attempt ends in a timeout, the normal threshold would take too long to reach, so lower
+            // it.
             let enough = if failing_for < RETRY_FOR { enough } else { 3 };
             if lone_failures >= enough {
                 return Err(errors::undelivered(&cause));

@@ -22,7 +22,7 @@ pub(super) fn away(server: &str, cause: &str, tried_for: Duration) -> StoreError
     }
 }
 
-/// The failure of one object, on a server that works.
+/// The error for one object that cannot be read, although the server works.
 pub(super) fn undelivered(cause: &str) -> io::Error {
     io::Error::other(format!("the server delivers other objects, but not this one: {cause}"))
 }
@@ -50,7 +50,8 @@ impl Reply {
         self.status == 404 && self.field("Code") == Some("NoSuchKey")
     }
 
-    /// MinIO answers `SlowDownRead` for an object of which it has too few good parts.
+    /// Whether the server is throttling requests. MinIO's `SlowDownRead` does not count, because it means
+    /// that too few intact parts of the object are left.
     pub(super) fn is_busy(&self) -> bool {
         matches!(self.status, 429 | 503) && self.field("Code") != Some("SlowDownRead")
     }
@@ -74,7 +75,7 @@ impl Reply {
         }
     }
 
-    /// By how much this host's clock is off, if that is enough to spoil a signature.
+    /// The skew of this host's clock, if it is large enough to invalidate a signature.
     fn skew_minutes(&self, local_ms: u64) -> Option<u64> {
         let minutes = self.unix_ms?.abs_diff(local_ms) / 60_000;
         (minutes + 1 >= SKEW_MINUTES_MAX).then_some(minutes)

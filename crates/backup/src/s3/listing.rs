@@ -11,7 +11,7 @@ const START: &str = "<ListBucketResult";
 const END: &str = "</ListBucketResult>";
 
 pub(super) struct Page {
-    /// Their keys lack the repository's prefix.
+    /// The objects. Their keys do not include the repository's prefix.
     pub(super) objects: Vec<ObjectInfo>,
     /// The token for the next page, if there is one.
     pub(super) next: Option<String>,
@@ -43,7 +43,8 @@ fn root_of(text: &str) -> Result<Element, StoreError> {
     Element::parse(&text.as_bytes()[start..], "ListBucketResult").map_err(invalid)
 }
 
-/// Some servers send a token with the last page too.
+/// Returns the continuation token if the listing is truncated. Some servers send a token with the last page
+/// too.
 fn next_token(root: &Element) -> Result<Option<String>, StoreError> {
     let token = root.text("NextContinuationToken").filter(|it| !it.is_empty());
     match (root.text("IsTruncated").map(str::trim), token) {
@@ -62,12 +63,12 @@ fn object(row: &Element, is_encoded: bool, prefix: &str) -> Result<ObjectInfo, S
     Ok(ObjectInfo {
         key: key.into(),
         bytes: row.number("Size").map_err(invalid)?.unwrap_or(0),
-        // What has no date never counts as old.
+        // Treat an object without a date as new, so that it never counts as expired.
         modified_ms: modified_ms.map_or(u64::MAX, i64::cast_unsigned),
     })
 }
 
-/// Amazon and MinIO write a space as `+`.
+/// Decodes a URL-encoded key. Amazon and MinIO encode a space as `+`.
 fn decode(key: &str) -> String {
     percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into()
 }

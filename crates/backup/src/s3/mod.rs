@@ -6,7 +6,7 @@
 //! | `bucket` | the URL, the server and key from the environment, and signed requests |
 //! | `listing` | reads a listing |
 //! | `client` | retries |
-//! | `errors` | what the operator is told |
+//! | `errors` | error messages for the operator |
 
 mod bucket;
 mod client;
@@ -34,12 +34,12 @@ use crate::{
 /// A store in a bucket.
 pub struct S3Store {
     client: Client,
-    /// The keys that the server does not deliver, with the cause. Finding that out takes seconds.
+    /// A cache of the keys that cannot be read, each with the cause, because detecting that takes seconds.
     unreadable: Mutex<BTreeMap<String, String>>,
 }
 
 impl S3Store {
-    /// Sends no request yet.
+    /// Creates the store without sending any request.
     pub fn new(bucket: Bucket, transport: Box<dyn S3Transport>, shell: Box<dyn Shell>) -> Self {
         Self { client: Client::new(bucket, transport, shell), unreadable: Mutex::default() }
     }
@@ -59,7 +59,8 @@ impl S3Store {
             .is_ok_and(|reply| reply.status == 200)
     }
 
-    /// A failure is the object's own if the server delivers the repository's configuration meanwhile.
+    /// Reads an object. A failure is blamed on the object, rather than on the server, if the repository's
+    /// configuration can still be read.
     fn download(&self, key: &str) -> io::Result<Vec<u8>> {
         let others_work = || {
             let copies = COPIES.map(|copy| format!("{CONFIG}/{copy}"));
@@ -74,7 +75,7 @@ impl S3Store {
         }
     }
 
-    /// The signature does not cover the body, but it covers the body's checksum.
+    /// Writes an object. The signature does not cover the body, but it covers the body's checksum.
     fn upload(&self, key: &str, bytes: &[u8], is_conditional: bool) -> io::Result<Reply> {
         let checksum = STANDARD.encode(Md5::digest(bytes));
         let mut headers = vec![("content-md5", checksum.as_str())];
@@ -130,7 +131,7 @@ impl RepositoryStore for S3Store {
 
     fn any_name(&self) -> io::Result<Option<String>> {
         let page = self.page("", Some(("max-keys", "2")))?;
-        // Consoles create an empty object with the name of a new folder.
+        // Skip the empty object that S3 consoles create to represent a new folder.
         let first = page.objects.into_iter().find(|it| !it.key.is_empty());
         Ok(first.and_then(|it| it.key.split('/').next().map(str::to_owned)))
     }
@@ -144,7 +145,7 @@ impl SharedBucket for S3Store {
     fn put_new(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
         match self.upload(key, bytes, true)? {
             Reply { status: 412, .. } => Ok(()),
-            // The server has no conditional writes.
+            // The server does not support conditional writes, so fall back to a plain one.
             Reply { status: 501, .. } => self.put(key, bytes),
             reply => self.client.successful(reply).map(drop),
         }

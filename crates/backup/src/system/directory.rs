@@ -56,7 +56,8 @@ impl Directory {
         write_then_rename(&self.temporary()?, path, 0o600, |file| file.write_all(bytes))
     }
 
-    /// A copy that is only read may lie where the file cannot be created.
+    /// Opens the lock file. A reader may go without it, because the repository may be a copy on read-only
+    /// storage.
     fn open_lock(&self, access: Access) -> io::Result<Option<File>> {
         let path = self.root.join(LOCK);
         match File::options().read(true).append(true).create(true).open(&path) {
@@ -120,7 +121,7 @@ impl RepositoryStore for Directory {
 }
 
 impl LockedDirectory for Directory {
-    /// The kernel releases the lock when its process ends, so it is never stale.
+    /// Locks the repository. The kernel releases the lock when its process ends, so it is never stale.
     fn lock(&self, access: Access) -> io::Result<()> {
         let Some(file) = self.open_lock(access)? else { return Ok(()) };
         let is_exclusive = access == Access::Prune;
@@ -158,7 +159,8 @@ impl LockedDirectory for Directory {
         names.try_for_each(|name| File::open(folder.join(name))?.sync_all())
     }
 
-    /// The sync also covers an interrupted earlier call.
+    /// Moves the folders out of `backups`, syncs that folder, and then deletes them. The sync also covers the
+    /// moves of an interrupted earlier call.
     fn remove_backups(&self, folders: &[String]) -> io::Result<()> {
         folders.iter().try_for_each(|it| fs::rename(self.root.join(it), self.temporary()?))?;
         File::open(self.root.join(BACKUPS))?.sync_all()?;

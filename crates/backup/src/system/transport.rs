@@ -1,4 +1,4 @@
-//! Keeps connections to one S3 server, and tells which of their failures may pass.
+//! Keeps connections to one S3 server, and classifies their failures as transient or permanent.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, UNIX_EPOCH};

@@ -36,8 +36,8 @@ pub(super) fn trust(bundle: Option<String>) -> Result<Arc<ClientConfig>, StoreEr
     Ok(Arc::new(builder.dangerous().with_custom_certificate_verifier(bundle).with_no_client_auth()))
 }
 
-/// Accepts what the bundle's certificates have signed, and those certificates themselves.
-/// `openssl req -x509` marks a self-signed one as a CA, which WebPKI refuses as a server's own.
+/// Accepts the certificates in the bundle, and any that they have signed. `openssl req -x509` marks a
+/// self-signed one as a CA, which WebPKI refuses as a server's own.
 #[derive(Debug)]
 struct Bundle {
     certificates: Vec<CertificateDer<'static>>,
@@ -65,7 +65,8 @@ impl ServerCertVerifier for Bundle {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.chains.verify_server_cert(own, intermediates, name, ocsp_response, now) {
-            // WebPKI has checked the dates by then, but not the name.
+            // WebPKI returns this error after checking the validity period, but before checking the host
+            // name.
             Err(Error::InvalidCertificate(CertificateError::Other(why)))
                 if why.to_string() == "CaUsedAsEndEntity" =>
             {

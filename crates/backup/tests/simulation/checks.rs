@@ -1,4 +1,5 @@
-//! What must hold for the bucket after each change. Each message starts with the property's name.
+//! The invariants that are checked on the bucket after each change. Each message starts with the property's
+//! name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use crate::world::{Objects, State, World};
 pub(crate) struct Checks {
     /// The backups whose command has succeeded.
     pub(crate) acknowledged: BTreeSet<u64>,
-    /// The hashes of the pieces of each backup that was ever listed, and was restored then.
+    /// The piece hashes of every backup that was ever listed. Each backup is test-restored when it first
+    /// appears.
     needs: BTreeMap<u64, Vec<String>>,
 }
 

@@ -31,12 +31,12 @@ pub(crate) struct Cluster {
     disks: Disks,
     /// An earlier state, to which the disks may be rolled back.
     image: Option<Disks>,
-    /// The running backups. A cluster that is rolled back is down for too long for them.
+    /// The number of running backups. A rollback takes the cluster down for longer than they would survive.
     pub(crate) readers: u32,
     leases: BTreeMap<u64, u64>,
     /// The backups whose lease has expired at some time.
     pub(crate) lapsed: BTreeSet<u64>,
-    /// What each backup was given.
+    /// The contents that each backup received from the cluster.
     pub(crate) given: BTreeMap<u64, Contents>,
 }
 
@@ -117,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// The cluster then gives old chunk ids to new bytes.
+    /// Rolls the disks back to the saved image. The cluster then reuses old chunk ids for new data.
     fn roll_back(&mut self) -> &'static str {
         let Some(image) = self.image.take() else {
             self.image = Some(self.disks.clone());
@@ -147,7 +147,8 @@ impl Reader<'_> {
         self.process.request().map_err(Fault::of_reply)
     }
 
-    /// A service has few different states, so later backups need the pieces of pruned ones.
+    /// Returns a service's snapshot. There are only three different states, so that later backups need the
+    /// same pieces as pruned ones.
     fn snapshot(&self, service: &str) -> Result<Vec<u8>, Fault> {
         let mut state = self.request()?;
         let bytes = format!("{service} {}", state.random.below(3)).into_bytes();

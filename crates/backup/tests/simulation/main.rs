@@ -124,7 +124,7 @@ fn recover(world: &Arc<World>) {
     world.state().check_nothing_is_left();
 }
 
-/// Returns how often each thing of interest has happened.
+/// Runs one seed. Returns how often each event of interest occurred, for coverage checks.
 fn simulate(seed: u64) -> BTreeMap<&'static str, u64> {
     let world = &World::new(seed);
     Process::observer(world).open(Access::Add).unwrap();

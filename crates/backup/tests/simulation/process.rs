@@ -23,7 +23,8 @@ pub(crate) fn bucket_at(url: &str) -> Bucket {
 pub(crate) struct Process {
     pub(crate) world: Arc<World>,
     has_crashed: Arc<AtomicBool>,
-    /// An observer meets no faults, lets no other thread run, and is not checked.
+    /// Whether this is the checker's own process. It gets no faults, never yields to other threads, and is
+    /// not checked.
     pub(crate) is_observer: bool,
 }
 

@@ -49,7 +49,7 @@ impl Target {
         error.map_or(Ok(()), |error| Err(Fault::Refused(409, error.message)))
     }
 
-    /// Repeats a command until it gets through.
+    /// Retries a command until it succeeds.
     fn run(
         &self,
         repository: &Repository,
@@ -87,7 +87,8 @@ impl RestoreTarget for Target {
         assert!(request.is_abandoned() || body.len() as u64 == request.length());
         let mut rest = &body[..];
         while let Some((edit, bytes)) = next_write(&mut rest) {
-            // The edits with an id publish a path. After them, a repeated command is refused.
+            // Inject no fault into the edits that have an id. They publish a path, after which a retried
+            // command is refused.
             if edit.id.is_none() && self.has_fault() {
                 return Err(Fault::Unavailable("the request broke off".into()));
             }

@@ -25,7 +25,7 @@ impl Server {
         Self { process, requests: 0.into() }
     }
 
-    /// The failures are too far apart for a command to give up.
+    /// Injects a failure into some requests. The failures are too far apart to make a command give up.
     fn failure(&self) -> Option<io::Result<Reply>> {
         let mut state = self.process.world.state();
         let failure = match self.requests.fetch_add(1, Relaxed) % 23 {

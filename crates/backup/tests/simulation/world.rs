@@ -1,5 +1,5 @@
-//! Each command has a thread, but only one thread runs. At each request the seed decides which one
-//! goes on, so the library's blocking code runs as it is.
+//! A deterministic scheduler. Each command has a thread, but only one thread runs at a time. At each request
+//! the seed decides which one continues, so the library's blocking code runs unmodified.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ pub(crate) struct Faults {
     pub(crate) stall_ppm: u32,
     pub(crate) crash_ppm: u32,
     pub(crate) jump_ppm: u32,
-    /// A deletion that has timed out and was repeated arrives after all.
+    /// The chance that a deletion which timed out, and was retried, still takes effect later.
     pub(crate) late_ppm: u32,
     /// Whether the S3 server fails now and then.
     pub(crate) is_flaky: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Faults {
 pub(crate) type Objects = BTreeMap<String, (Vec<u8>, u64)>;
 
 struct Thread {
-    /// The step before which it does not go on.
+    /// The thread is stalled until this step.
     stalled_until: u64,
     wake: Arc<Condvar>,
 }
@@ -58,7 +58,8 @@ impl State {
         self.violation.get_or_insert(violation);
     }
 
-    /// Lets time pass, and the cluster and the network do what they do.
+    /// Advances the simulation by one step: moves the clock, may change the cluster's data, and may apply a
+    /// delayed deletion.
     fn advance(&mut self) {
         self.step += 1;
         self.now_ms += STEP_MS;
@@ -92,7 +93,7 @@ impl State {
 
 pub(crate) struct World(Mutex<State>);
 
-/// Lets the others go on when a thread ends, also by a panic.
+/// A drop guard that schedules the next thread when this one ends, even by a panic.
 struct Exit<'a>(&'a World, u64);
 
 impl Drop for Exit<'_> {
