@@ -36,7 +36,7 @@ fn with_cluster_defaults(mut config: ServeConfig, facts: &Facts) -> ServeConfig 
 }
 
 /// Removes the values that `init --voters 1` and `join` have written into a file as defaults.
-fn as_meant(file: &ServeConfig, facts: &Facts) -> ServeConfig {
+fn without_generated_defaults(file: &ServeConfig, facts: &Facts) -> ServeConfig {
     let mut file = file.clone();
     if file.has_generated_minimums && facts.began_alone {
         file.services.redis.min_replicas.take_if(|count| *count == 1);
@@ -69,12 +69,8 @@ struct InUse {
 impl InUse {
     /// Adopts the cluster's values for the keys that `is_due` selects. If they conflict with the file, all of
     /// them are ignored. The node must still start, or it could never receive corrected values.
-    fn take_up(
-        &mut self,
-        facts: &Facts,
-        is_due: fn(&Key) -> bool,
-    ) -> (ServeConfig, SettingsStatus) {
-        let file = as_meant(&self.file, facts);
+    fn adopt(&mut self, facts: &Facts, is_due: fn(&Key) -> bool) -> (ServeConfig, SettingsStatus) {
+        let file = without_generated_defaults(&self.file, facts);
         let value = |key: &Key| {
             let values = if is_due(key) { &facts.values } else { &self.values };
             Some((key.name.clone(), values.get(&key.name)?.clone()))
@@ -122,12 +118,12 @@ pub(crate) fn apply_stored(file: &ServeConfig) -> std::io::Result<(ServeConfig, 
         std::io::Error::other(format!("{cause}, which holds settings; run the build that wrote it"))
     })?;
     let mut in_use = InUse { file: file.clone(), values: Values::new() };
-    let (config, _) = in_use.take_up(&facts, |_| true);
+    let (config, _) = in_use.adopt(&facts, |_| true);
     let file = file.clone();
     let in_use = Mutex::new(in_use);
     let check = Arc::new(move |before: &Values, after: &Values| check_change(&file, before, after));
     let update = Arc::new(move |facts: &Facts| {
-        let (config, status) = lock(&in_use).take_up(facts, Key::applies_at_once);
+        let (config, status) = lock(&in_use).adopt(facts, Key::applies_at_once);
         Update { status, tables: config.with_one_rack().services.into_tables() }
     });
     let parse = |key: &str, text: &str| cluster_key(key)?.parse(text);
@@ -185,7 +181,7 @@ mod tests {
     fn the_clusters_values_override_the_file_and_unknown_keys_are_skipped() {
         let stored = r#"{"files.replication":2,"of.a_newer_build":1,"redis.durability":"memory"}"#;
         let (config, status) =
-            node("heartbeat_ms = 50\nfiles.replication = 5").take_up(&facts(stored), |_| true);
+            node("heartbeat_ms = 50\nfiles.replication = 5").adopt(&facts(stored), |_| true);
         assert_eq!((config.services.files.replication, config.heartbeat_ms), (2, 50));
         assert_eq!(
             status.from_cluster,
@@ -197,7 +193,7 @@ mod tests {
     #[test]
     fn a_node_whose_file_contradicts_the_values_starts_without_them() {
         let stored = facts(r#"{"election_timeout_min_ms":300}"#);
-        let (config, status) = node("heartbeat_ms = 400").take_up(&stored, |_| true);
+        let (config, status) = node("heartbeat_ms = 400").adopt(&stored, |_| true);
         assert_eq!(config.election_timeout_min_ms, 1_000);
         assert!(status.from_cluster.is_empty() && status.refused.is_some());
     }
@@ -205,14 +201,14 @@ mod tests {
     #[test]
     fn a_running_node_takes_up_only_what_applies_at_once_and_fits_its_file() {
         let mut node = node("redis.replicas = 2");
-        node.take_up(&facts(r#"{"heartbeat_ms":50,"files.trash_ms":0}"#), |_| true);
+        node.adopt(&facts(r#"{"heartbeat_ms":50,"files.trash_ms":0}"#), |_| true);
         let in_use = r#"{"heartbeat_ms":50,"files.replication":2}"#;
         for (stored, is_refused) in [
             (r#"{"heartbeat_ms":70,"files.replication":2}"#, false),
             (r#"{"files.replication":1,"redis.min_replicas":3}"#, true),
             (r#"{"files.replication":2}"#, false),
         ] {
-            let (config, status) = node.take_up(&facts(stored), Key::applies_at_once);
+            let (config, status) = node.adopt(&facts(stored), Key::applies_at_once);
             assert_eq!(
                 (status.from_cluster, status.refused.is_some()),
                 (values(in_use), is_refused)
@@ -244,7 +240,7 @@ mod tests {
         ] {
             let facts =
                 Facts { values: values(stored), began_alone, has_one_voter, began_empty: false };
-            let services = node(&format!("{managed}{more}")).take_up(&facts, |_| true).0.services;
+            let services = node(&format!("{managed}{more}")).adopt(&facts, |_| true).0.services;
             let found = (services.redis.min_replicas, services.files.min_replicas.unwrap());
             assert_eq!(found, expected, "{case}");
         }

@@ -12,14 +12,14 @@ use quorate_views::{
 use crate::{ChainReply, ChainRequest, LeasedView, Message, Reason, Replica, Transfer};
 
 /// The retry interval for a proposal to create the chain.
-const FOUND_AGAIN: Duration = Duration::from_millis(300);
+const CREATE_RETRY: Duration = Duration::from_millis(300);
 
 /// A replica and its lease.
 pub(crate) struct LeasedReplica<S: ChainService> {
     name: String,
     replica: Replica<S>,
     holder: Holder,
-    found_at: Time,
+    create_at: Time,
     out: Vec<Output<Replica<S>>>,
 }
 
@@ -57,7 +57,7 @@ impl<S: ChainService> LeasedReplica<S> {
         first: Nonce,
     ) -> Self {
         let holder = Holder::new(terms, first);
-        Self { name: name.into(), replica, holder, found_at: Time::ZERO, out: Vec::new() }
+        Self { name: name.into(), replica, holder, create_at: Time::ZERO, out: Vec::new() }
     }
 
     /// The replica.
@@ -86,8 +86,8 @@ impl<S: ChainService> LeasedReplica<S> {
             }
             // The chain has been deleted. The replica's lease runs out.
             None if self.replica.view().epoch > Epoch(0) => {}
-            None if now >= self.found_at && now < self.holder.present_until() => {
-                self.found_at = now + FOUND_AGAIN;
+            None if now >= self.create_at && now < self.holder.present_until() => {
+                self.create_at = now + CREATE_RETRY;
                 let first = self.replica.founder();
                 out.extend(first.map(|it| self.change(Epoch(0), vec![it], Reason::Creates)));
             }

@@ -15,7 +15,7 @@ use crate::{Body, Replica};
 
 /// How long to wait before requesting missing entries, in case they were merely reordered in
 /// transit.
-const OVERTAKEN: Duration = Duration::from_millis(5);
+const REORDER_WAIT: Duration = Duration::from_millis(5);
 
 /// The maximum number of buffered out-of-order entries.
 const EARLY_MAX: usize = 10_000;
@@ -86,7 +86,7 @@ impl<S: ChainService> Replica<S> {
         if self.log.last().index >= self.predecessor.seen {
             self.predecessor.ask_at = None;
         } else {
-            self.predecessor.ask_at.get_or_insert(now + OVERTAKEN);
+            self.predecessor.ask_at.get_or_insert(now + REORDER_WAIT);
         }
         if self.replica_state.is_following() {
             self.commit = self.commit.max(commit.min(self.log.last().index));

@@ -64,7 +64,7 @@ pub fn may_lose(survey: Survey<'_>, node: NodeId, loss: Loss) -> Result<(), Obst
     let mut others = survey.view.placement.roster.voters();
     others.remove(&node);
     match loss {
-        Loss::Vote => keeps_majority(survey, &others, well_nodes(survey)),
+        Loss::Vote => keeps_majority(survey, &others, healthy_nodes(survey)),
         Loss::Process { allow_downtime } => {
             check_voters(survey, node, allow_downtime)?;
             is_whole(survey, Some(node))?;
@@ -92,7 +92,7 @@ pub fn may_change(survey: Survey<'_>, change: MemberChange<'_>) -> Result<(), Ob
         }
         _ => {}
     }
-    let mut well = &well_nodes(survey) | change.applicants;
+    let mut well = &healthy_nodes(survey) | change.applicants;
     // A new address may be wrong. While all voters are healthy, that is the operator's risk. Otherwise a
     // voter whose address changes does not count towards the majority.
     let mut moving = &(&old & &new) & &well;
@@ -127,7 +127,7 @@ pub(crate) fn check_voters(
     if stops_cluster && !allow_downtime { Err(Obstacle::TooFewVoters) } else { Ok(()) }
 }
 
-fn well_nodes(survey: Survey<'_>) -> BTreeSet<NodeId> {
+fn healthy_nodes(survey: Survey<'_>) -> BTreeSet<NodeId> {
     survey.reports.iter().filter(|(_, it)| it.impairment.is_none()).map(|(id, _)| *id).collect()
 }
 

@@ -21,7 +21,7 @@ impl Node {
         let mut run = None;
         loop {
             let changed = self.records_change();
-            let known = self.knowledge();
+            let known = self.local_state();
             let view = known.view();
             let schedule = Schedule::read(view.records);
             let is_due = schedule.as_ref().is_some_and(|it| it.is_due(view));

@@ -192,8 +192,8 @@ impl<S: RaftService, F, P> Group<S, F, P> {
         P: Probe<S, E>,
     {
         self.probe.stepping();
-        let (replica, mut ways) = self.ways(environment);
-        replica.step(now, input, &mut ways);
+        let (replica, mut router) = self.with_router(environment);
+        replica.step(now, input, &mut router);
         self.finish_step(now, environment);
     }
 
@@ -204,12 +204,12 @@ impl<S: RaftService, F, P> Group<S, F, P> {
     {
         self.probe.durable(mark, environment);
         self.probe.stepping();
-        let (replica, mut ways) = self.ways(environment);
-        replica.persisted(now, mark, &mut ways);
+        let (replica, mut router) = self.with_router(environment);
+        replica.persisted(now, mark, &mut router);
         self.finish_step(now, environment);
     }
 
-    fn ways<'a, E>(
+    fn with_router<'a, E>(
         &'a mut self,
         environment: &'a mut E,
     ) -> (&'a mut GatedProcess<Replica<S>>, OutputRouter<'a, F, P, E>) {
@@ -269,7 +269,7 @@ impl<S: RaftService, F, P> Group<S, F, P> {
     }
 }
 
-/// Routes a replica's outputs to the front, probe and environment.
+/// Routes a replica's outputs to the client adapter, probe and environment.
 struct OutputRouter<'a, F, P, E> {
     id: GroupId,
     front: &'a mut F,

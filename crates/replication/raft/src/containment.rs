@@ -26,9 +26,9 @@ use crate::loading::Loading;
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Failures count as consecutive, for the backoff, until the replica has served for this long.
-const ROW_ENDS_AFTER: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 /// After this many failed rebuilds, the replica suspects its own files, and asks the leader for its state.
-const ATTEMPTS_ALONE: u32 = 3;
+const LOCAL_REBUILDS_MAX: u32 = 3;
 
 /// Why a replica serves no clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,7 +78,7 @@ pub struct Failures {
     pub count: u64,
     /// The message of the last one.
     pub cause: String,
-    in_a_row: u32,
+    consecutive: u32,
     resumed_at: Time,
 }
 
@@ -104,7 +104,7 @@ impl Recovery {
 
     /// Whether only another replica's state can end the outage.
     pub(crate) fn needs_help(&self) -> bool {
-        self.is_stuck || self.attempts > ATTEMPTS_ALONE
+        self.is_stuck || self.attempts > LOCAL_REBUILDS_MAX
     }
 
     /// Whether the replay may apply the entry at `index`.
@@ -202,12 +202,12 @@ impl<S: RaftService> Replica<S> {
     /// Counts a failure, and returns the pause before the rebuild.
     fn count_failure(&mut self, now: Time, is_recovering: bool, cause: &str) -> Duration {
         let failures = &mut self.failures;
-        if !is_recovering && now >= failures.resumed_at + ROW_ENDS_AFTER {
-            failures.in_a_row = 0;
+        if !is_recovering && now >= failures.resumed_at + BACKOFF_RESET_AFTER {
+            failures.consecutive = 0;
         }
-        let doublings = failures.in_a_row.checked_sub(1);
+        let doublings = failures.consecutive.checked_sub(1);
         failures.count += 1;
-        failures.in_a_row += 1;
+        failures.consecutive += 1;
         cause.clone_into(&mut failures.cause);
         doublings.map_or(Duration::ZERO, |count| PAUSE_MAX.min(PAUSE * (1 << count.min(16))))
     }
@@ -260,7 +260,7 @@ impl<S: RaftService> Replica<S> {
 
     /// Ends the pauses between rebuilds, because an operator has acted.
     pub(crate) fn expedite_recovery(&mut self, now: Time) {
-        self.failures.in_a_row = 0;
+        self.failures.consecutive = 0;
         self.recovery.iter_mut().for_each(|it| it.begins_at = it.begins_at.min(Some(now)));
     }
 

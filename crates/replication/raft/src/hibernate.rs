@@ -67,7 +67,7 @@ pub(crate) enum Sleep {
         idle_since: Time,
     },
     /// The followers have been asked to hibernate.
-    AckedRound {
+    Requested {
         /// The heartbeat round in which the request was sent.
         round: u64,
     },
@@ -138,7 +138,7 @@ impl Leader {
                 self.ask_to_sleep(cx, now, out);
                 Vec::new()
             }
-            (Sleep::AckedRound { .. }, _) => {
+            (Sleep::Requested { .. }, _) => {
                 // At least one follower did not confirm that it is hibernating. Stay awake and try
                 // again later.
                 self.sleep = Sleep::Awake { idle_since: now };
@@ -164,7 +164,7 @@ impl Leader {
     fn ask_to_sleep(&mut self, cx: &Context<'_>, now: Time, out: &mut Outputs) {
         let last = cx.log.last();
         let round = self.rounds.begin(now);
-        self.sleep = Sleep::AckedRound { round };
+        self.sleep = Sleep::Requested { round };
         for to in self.others() {
             cx.send(out, to, Body::Hibernate { last, round });
         }
@@ -180,7 +180,7 @@ impl Leader {
         round: u64,
         out: &mut Outputs,
     ) {
-        if self.sleep == (Sleep::AckedRound { round })
+        if self.sleep == (Sleep::Requested { round })
             && let Some(progress) = self.progress.get_mut(&from)
         {
             progress.asleep = true;
@@ -192,7 +192,7 @@ impl Leader {
     fn sleep_if_all_do(&mut self, cx: &Context<'_>, now: Time) {
         let timing = cx.config.timing;
         let awake = |p: &Progress| !p.asleep && !p.is_away(now, timing.election_max);
-        let Sleep::AckedRound { .. } = self.sleep else { return };
+        let Sleep::Requested { .. } = self.sleep else { return };
         if !self.was_active && !self.progress.values().any(awake) {
             let some_away = self.progress.values().any(|progress| !progress.asleep);
             self.sleep = Sleep::Asleep { some_away };

@@ -18,7 +18,7 @@ pub(crate) enum Loading<M> {
     /// A snapshot must be requested from the disk.
     Wanted,
     /// The snapshot has been requested, but the disk has not opened it yet.
-    AckedRound,
+    Requested,
     /// The snapshot is open and being read.
     Reading(Box<Reading<M>>),
 }
@@ -48,7 +48,7 @@ impl<S: RaftService> Replica<S> {
     pub(crate) fn load(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         match self.loading {
             Loading::Wanted => {
-                self.loading = Loading::AckedRound;
+                self.loading = Loading::Requested;
                 out.push(Output::Snapshot(SnapshotOutput::Load));
             }
             Loading::Reading(_) if self.resume_work_at <= now => self.read_slice(now),
@@ -95,8 +95,7 @@ impl<S: RaftService> Replica<S> {
         reader: Box<dyn Read + Send>,
     ) {
         // Ignore a superseded snapshot. Its replacement has been requested separately.
-        if matches!(self.loading, Loading::AckedRound) && meta.last.index >= self.raft.base().index
-        {
+        if matches!(self.loading, Loading::Requested) && meta.last.index >= self.raft.base().index {
             if !self.has_room_for_both_states() {
                 self.make_room(now);
             }

@@ -95,10 +95,10 @@ impl<S: RaftService> Replica<S> {
             node == self.raft.node()
                 || failed.get(&node).is_some_and(|(it, _)| *it == Condition::Stuck(entry))
         };
-        self.raft.membership().is_quorum(is_stuck) && self.well_leader().is_none()
+        self.raft.membership().is_quorum(is_stuck) && self.healthy_leader().is_none()
     }
 
-    fn well_leader(&self) -> Option<NodeId> {
+    fn healthy_leader(&self) -> Option<NodeId> {
         self.raft.leader().filter(|it| *it != self.raft.node() && !self.parking.has_failed(*it))
     }
 
@@ -161,7 +161,7 @@ impl<S: RaftService> Replica<S> {
         let is_promised =
             |it: &Recovery| it.stuck_at().is_some_and(|it| self.skips.contains_key(&it));
         let recovery = self.recovery.as_ref().filter(|it| it.needs_help() && !is_promised(it));
-        let (Some(recovery), Some(to)) = (recovery, self.well_leader()) else { return };
+        let (Some(recovery), Some(to)) = (recovery, self.healthy_leader()) else { return };
         // The new snapshot must also cover this replica's own, because the log may begin there even if that
         // snapshot could never be loaded.
         let at_least = recovery.resumes_after.max(self.raft.snapshot_index().unwrap_or_default());

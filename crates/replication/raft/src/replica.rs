@@ -464,7 +464,7 @@ impl<S: RaftService> Replica<S> {
                 }
                 Output::ReadLog { from, to, bytes_max } => Output::ReadLog { from, to, bytes_max },
                 Output::Snapshot(SnapshotOutput::Load) => {
-                    self.loading = Loading::AckedRound;
+                    self.loading = Loading::Requested;
                     Output::Snapshot(SnapshotOutput::Load)
                 }
                 Output::Snapshot(SnapshotOutput::Read { offset, to, .. })

@@ -52,8 +52,8 @@ pub fn convergence(now: &GroupMembers, wanted: &Roster) -> Convergence {
     let voters = wanted.voters();
     let observers = wanted.observers();
     let late: BTreeSet<NodeId> = voters.difference(&now.voters).copied().collect();
-    let parts_are_theirs = now.voters.is_subset(&voters) && now.learners == &observers | &late;
-    if !parts_are_theirs {
+    let roles_match = now.voters.is_subset(&voters) && now.learners == &observers | &late;
+    if !roles_match {
         Convergence::Unsettled
     } else if late.is_empty() {
         Convergence::Complete

@@ -205,11 +205,11 @@ impl GroupIndex {
     /// Discards all entries and restarts the log after `base`.
     pub(crate) fn restart_after(&mut self, base: EntryId) {
         self.base = base;
-        self.go_on_after(base);
+        self.reset_to_anchor(base);
     }
 
     /// Removes all entries from the index and treats `anchor` as the log's last entry.
-    pub(crate) fn go_on_after(&mut self, anchor: EntryId) {
+    pub(crate) fn reset_to_anchor(&mut self, anchor: EntryId) {
         self.runs.clear();
         self.term_starts.clear();
         self.memberships.clear();
@@ -221,7 +221,7 @@ impl GroupIndex {
     /// Removes the entries after `last`.
     fn cut_after(&mut self, last: EntryId) {
         if last.index > self.last.index || last.index <= self.anchor.index {
-            return self.go_on_after(last);
+            return self.reset_to_anchor(last);
         }
         let next = last.index.next();
         self.runs.split_off(&next);

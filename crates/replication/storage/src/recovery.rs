@@ -231,7 +231,7 @@ impl Scan {
         for file in damaged {
             self.damage.push(file.damage());
             let index = self.groups.entry(file.group).or_default();
-            if do_without(index, &file, &snapshots) {
+            if recover_without_snapshot(index, &file, &snapshots) {
                 unneeded.push(file.file);
             } else {
                 snapshots.keep_damaged(file.group, file.file);
@@ -355,7 +355,11 @@ fn lose_state(index: &mut GroupIndex, covered: EntryId) {
 
 /// Tries to recover a group without using its damaged snapshot. Returns whether an older snapshot
 /// and the log are enough to rebuild the state.
-fn do_without(index: &mut GroupIndex, damaged: &DamagedFile, snapshots: &Snapshots) -> bool {
+fn recover_without_snapshot(
+    index: &mut GroupIndex,
+    damaged: &DamagedFile,
+    snapshots: &Snapshots,
+) -> bool {
     let older = snapshots.newest(damaged.group).map_or(EntryId::ZERO, |(meta, _)| meta.last);
     let last = index.last.index;
     let leads_up = index.base.index <= older.index;

@@ -117,7 +117,7 @@ impl<D: Disk> Storage<D> {
     pub(crate) fn request_releases(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
-                let urgent_below = self.state_worth_keeping_for(*group, index);
+                let urgent_below = self.catch_up_state_bytes_min(*group, index);
                 out.push(StorageEvent::CompactionRequest { group: *group, through, urgent_below });
             }
         }
@@ -130,30 +130,30 @@ impl<D: Disk> Storage<D> {
         let within = |bytes_max| {
             self.held.oldest_within(self.segment, bytes_max, segment_bytes / SEGMENT_PART)
         };
-        let worth = self.worth(group);
-        if index.oldest_segment()? >= within(worth) {
+        let pinned_bytes_max = self.pinned_bytes_max(group);
+        if index.oldest_segment()? >= within(pinned_bytes_max) {
             return None;
         }
-        index.last_before(within(worth / 2))
+        index.last_before(within(pinned_bytes_max / 2))
     }
 
     /// How much of the log a group may pin without being asked to release entries.
-    fn worth(&self, group: GroupId) -> u64 {
+    fn pinned_bytes_max(&self, group: GroupId) -> u64 {
         let snapshot_bytes = self.snapshots.newest(group).map_or(0, |(_, bytes)| bytes);
         (HELD_SEGMENTS * self.options.segment_bytes).max(snapshot_bytes)
     }
 
     /// The minimum size of a group's state that justifies keeping its pinned segments while a follower
     /// catches up. The disk must retain room for the group's next snapshot and two segments.
-    fn state_worth_keeping_for(&self, group: GroupId, index: &GroupIndex) -> u64 {
+    fn catch_up_state_bytes_min(&self, group: GroupId, index: &GroupIndex) -> u64 {
         let options = &self.options;
         let pinned = index.oldest_segment().map_or(0, |oldest| self.held.bytes_from(oldest));
-        let worth = self.worth(group);
-        let needed = worth + 2 * options.segment_bytes + options.free_bytes_min;
+        let pinned_bytes_max = self.pinned_bytes_max(group);
+        let needed = pinned_bytes_max + 2 * options.segment_bytes + options.free_bytes_min;
         let has_room = self.disk.free_bytes().is_ok_and(|free| free >= needed);
         match pinned.div_ceil(CATCH_UP_FACTOR) {
             _ if pinned > options.catch_up_bytes_max || !has_room => u64::MAX,
-            state_bytes if state_bytes <= worth => 0,
+            state_bytes if state_bytes <= pinned_bytes_max => 0,
             state_bytes => state_bytes,
         }
     }

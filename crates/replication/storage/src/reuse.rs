@@ -31,7 +31,7 @@ pub(crate) fn is_slack(written: u64, bytes: u64) -> bool {
 
 impl<D: Disk> Storage<D> {
     /// Keeps an obsolete segment as a spare, or deletes it.
-    pub(crate) fn put_away(&mut self, spare: Spare) {
+    pub(crate) fn recycle_or_delete(&mut self, spare: Spare) {
         let usual = self.options.segment_bytes;
         let alike = spare.bytes <= usual && !is_slack(spare.bytes, usual);
         if alike && self.spares.len() < SPARES_MAX && !self.is_short_of_space() {
@@ -48,7 +48,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Deletes the spare segments to free disk space.
-    pub(crate) fn give_back_spares(&mut self) {
+    pub(crate) fn delete_spares(&mut self) {
         for Spare { number, .. } in std::mem::take(&mut self.spares) {
             self.submit(Operation::Remove { name: segment::name(number) });
         }

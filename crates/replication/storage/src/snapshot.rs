@@ -367,7 +367,7 @@ impl<D: Disk> Storage<D> {
         out: &mut Vec<StorageEvent>,
     ) {
         if let Some(reason) = self.lack_for_snapshot(group, bytes.len() as u64) {
-            self.give_back_spares();
+            self.delete_spares();
             self.discard_unfinished(group);
             return out.push(StorageEvent::Snapshot {
                 group,
@@ -586,7 +586,7 @@ impl<D: Disk> Storage<D> {
         if !is_full(error) {
             return false;
         }
-        self.give_back_spares();
+        self.delete_spares();
         if self.snapshots.is_current(group, &file) {
             self.discard_unfinished(group);
         } else {

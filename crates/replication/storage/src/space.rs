@@ -271,7 +271,7 @@ impl<D: Disk> Storage<D> {
 
     /// Whether an idle log could free at least one old segment by using the reserve as its next
     /// segment.
-    pub(crate) fn frees_by_moving_on(&self) -> bool {
+    pub(crate) fn rotation_frees_segments(&self) -> bool {
         matches!(self.next_segment, NextSegment::Missing)
             && self.space.may_use_reserve(self.segment_bytes_needed(0), &self.options)
             && self.options.reserve_bytes < self.options.segment_bytes

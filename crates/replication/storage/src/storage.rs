@@ -280,7 +280,7 @@ impl<D: Disk> Storage<D> {
         // Do this before collecting the spares, so that an already preallocated segment is used
         // first.
         storage.retry_allocations();
-        extent.unneeded.into_iter().for_each(|spare| storage.put_away(spare));
+        extent.unneeded.into_iter().for_each(|spare| storage.recycle_or_delete(spare));
         storage
     }
 
@@ -395,7 +395,7 @@ impl<D: Disk> Storage<D> {
                     marks.into_iter().map(|(group, mark)| StorageEvent::Persisted { group, mark }),
                 );
                 if begins_segment {
-                    self.let_old_segments_go();
+                    self.release_old_segments();
                     self.trim_segments();
                     self.request_releases(out);
                 }
@@ -440,7 +440,7 @@ impl<D: Disk> Storage<D> {
             // A new segment would hide the discarded write from the next startup.
             let must_stay =
                 self.options.alone && self.counters.batches == 0 && self.has_discarded_write();
-            return if !must_stay && self.frees_by_moving_on() {
+            return if !must_stay && self.rotation_frees_segments() {
                 self.begin_segment(0)
             } else {
                 self.write_idle_mark()
@@ -663,7 +663,7 @@ impl<D: Disk> Storage<D> {
     /// Releases the segments that are obsolete according to the current segment's header, which is
     /// durable by now. If a crash leaves their files behind, the header tells recovery to ignore
     /// them.
-    fn let_old_segments_go(&mut self) {
+    fn release_old_segments(&mut self) {
         let oldest = self.oldest_segment_needed;
         assert!(
             self.groups.values().filter_map(GroupIndex::oldest_segment).all(|it| it >= oldest),
@@ -671,7 +671,7 @@ impl<D: Disk> Storage<D> {
         );
         let unneeded = self.held.remove_before(oldest);
         if !unneeded.is_empty() {
-            unneeded.into_iter().for_each(|spare| self.put_away(spare));
+            unneeded.into_iter().for_each(|spare| self.recycle_or_delete(spare));
             self.space.try_again_soon(self.now);
         }
         self.oldest_segment = self.oldest_segment_needed;

@@ -191,7 +191,7 @@ impl SharedLease {
         let view = self.views.get(name)?;
         let mut members = view.members.clone();
         members.retain(|member| member.node != self.node);
-        let remaining = members.iter().filter(|member| self.can_carry_on(now, member)).count();
+        let remaining = members.iter().filter(|member| self.can_take_over(now, member)).count();
         let needed = if now < replica.present_until { 2 } else { 1 };
         let is_due = members.len() < view.members.len() && remaining >= needed;
         is_due.then(|| Change { name: name.into(), from: view.epoch, members })
@@ -199,7 +199,7 @@ impl SharedLease {
 
     /// Whether a member is serving, and its node has held a lease for long enough to remove that
     /// member if it had stalled, ended or lost its data.
-    fn can_carry_on(&self, now: Time, member: &Member) -> bool {
+    fn can_take_over(&self, now: Time, member: &Member) -> bool {
         let since = self.present_since.get(&member.node);
         member.role == Role::Serving && since.is_some_and(|at| *at + 2 * self.terms.wait() <= now)
     }

@@ -178,7 +178,7 @@ impl ViewServer {
                 self.worker_asks.remove(&node);
                 self.disconnections.closed(now, node);
                 self.report_disconnection(node, out);
-                self.go_on(now, views, out);
+                self.settle_and_announce(now, views, out);
             }
             ViewServerInput::Connected(node) => self.disconnections.connected(node),
             ViewServerInput::ShortenLeases => {
@@ -237,12 +237,12 @@ impl ViewServer {
         }
         leader_state.check_grant(to, update.as_of);
         self.send_update(to, update, out);
-        self.go_on(now, views, out);
+        self.settle_and_announce(now, views, out);
     }
 
     /// Proposes to settle each view once its departing nodes have stopped serving, and announces
     /// any changes to the lease holders.
-    fn go_on(&mut self, now: Time, views: &Views, out: &mut Outputs) {
+    fn settle_and_announce(&mut self, now: Time, views: &Views, out: &mut Outputs) {
         let Some(leader_state) = &mut self.leader_state else { return };
         leader_state.watch(views, self.short_since);
         leader_state.forget_idle_workers(now);
@@ -388,7 +388,7 @@ impl Service for ViewServer {
             ServiceInput::Requested(input) => self.request(now, input, views, out),
             ServiceInput::Received { from, message: Message::Disconnected(node) } => {
                 self.disconnections.reported(now, node, from);
-                self.go_on(now, views, out);
+                self.settle_and_announce(now, views, out);
             }
             ServiceInput::Received { message: Message::Update(update), .. } => {
                 out.push(ServiceOutput::Reply((self.node, update)));
@@ -406,7 +406,7 @@ impl Service for ViewServer {
             }
             ServiceInput::Members { voters, .. } => self.disconnections.voters = voters,
             ServiceInput::Wake | ServiceInput::Applied { .. } | ServiceInput::Restored => {
-                self.go_on(now, views, out);
+                self.settle_and_announce(now, views, out);
             }
             // Drop the lease request. The node that sent it will retry.
             ServiceInput::ReadRefused { id, .. } => {

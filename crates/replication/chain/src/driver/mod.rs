@@ -29,7 +29,7 @@ pub use durability::Durability;
 use durability::LogStore;
 use early::EarlyMessages;
 pub use environment::{ChainEnvironment, LogDirectory, Notice};
-use repeats::Repeats;
+use repeats::NoticeLimiter;
 
 /// How often the driver passes the wall-clock time to the replica and publishes its status.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
@@ -100,7 +100,7 @@ struct Stopping {
 struct Sink<E: ChainEnvironment> {
     log: LogStore<E::Disk>,
     env: E,
-    repeats: Repeats,
+    repeats: NoticeLimiter,
 }
 
 impl<E: ChainEnvironment> ChainDriver<E> {
@@ -120,7 +120,7 @@ impl<E: ChainEnvironment> ChainDriver<E> {
         Ok(Self {
             config,
             process: GatedProcess::new(leased, durable),
-            sink: Sink { log, env, repeats: Repeats::default() },
+            sink: Sink { log, env, repeats: NoticeLimiter::default() },
             now: Time::ZERO,
             report_at: Time::ZERO,
             alarm: Alarm::Off,

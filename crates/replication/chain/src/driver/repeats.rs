@@ -12,7 +12,7 @@ const REMIND_EVERY: Duration = Duration::from_secs(600);
 
 /// The notices that have been given recently.
 #[derive(Default)]
-pub(super) struct Repeats {
+pub(super) struct NoticeLimiter {
     /// The reasons that were given for changing the view of `epoch`.
     reasons: Vec<Reason>,
     epoch: Epoch,
@@ -20,7 +20,7 @@ pub(super) struct Repeats {
     full_disk_at: Time,
 }
 
-impl Repeats {
+impl NoticeLimiter {
     pub(super) fn admits_proposal(&mut self, from: Epoch, reason: Reason) -> bool {
         if std::mem::replace(&mut self.epoch, from) != from {
             self.reasons.clear();

@@ -18,10 +18,10 @@ const RENEW_AFTER: Duration = Duration::from_secs(4);
 /// How long a claim stays valid without a renewal.
 pub const CLAIM_EXPIRES: Duration = Duration::from_secs(20);
 /// Voters wait this long per rank before they claim a due run, so that they do not all race for it.
-const TURN: Duration = Duration::from_secs(2);
+const RANK_DELAY: Duration = Duration::from_secs(2);
 /// The extra wait of an impaired or draining voter, so that a healthy one claims the run first. The wait is
 /// finite, because a backup matters most when all voters are impaired.
-const UNFIT_WAITS: Duration = Duration::from_secs(30);
+const UNFIT_DELAY: Duration = Duration::from_secs(30);
 /// The backoff after the first failure. It doubles with each further failure.
 const RETRY_S: u64 = 5;
 const RETRY_S_MAX: u64 = 3_600;
@@ -152,7 +152,7 @@ impl Schedule {
         }
         let rank = voters.iter().position(|it| *it == view.node)?;
         let is_unfit = is_impaired || view.placement.is_draining(view.node);
-        Some(TURN * rank as u32 + if is_unfit { UNFIT_WAITS } else { Duration::ZERO })
+        Some(RANK_DELAY * rank as u32 + if is_unfit { UNFIT_DELAY } else { Duration::ZERO })
     }
 
     fn claimed(self, view: View<'_>, token: &str) -> Self {

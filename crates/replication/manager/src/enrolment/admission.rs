@@ -43,10 +43,10 @@ impl Node {
         let application =
             Application { token: self.lookups.token_key(&secret), applicant, replaces };
         // A refusal is final for the joining host, so rule out a stale view first.
-        if admit(self.knowledge().view(), &application).is_err() {
+        if admit(self.local_state().view(), &application).is_err() {
             self.catch_up().await?;
         }
-        let known = self.knowledge();
+        let known = self.local_state();
         let Admitted { node, edits, replaced } = admit(known.view(), &application)?;
         let applicant = application.applicant;
         self.lookups.check_names(known.view(), &applicant).map_err(Refused)?;
@@ -117,7 +117,7 @@ impl Node {
         }
         let Some((claim, _)) = claim else { return Ok(known.applicant) };
         let applicant = claim.applied_to(&known.applicant);
-        self.lookups.check_names(self.knowledge().view(), &applicant).map_err(Refused)?;
+        self.lookups.check_names(self.local_state().view(), &applicant).map_err(Refused)?;
         Ok(applicant)
     }
 

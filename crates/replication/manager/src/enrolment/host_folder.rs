@@ -43,7 +43,7 @@ impl Node {
         self.authority()?;
         let held = self.ask(|done| Effect::Query(Query::HostCredential(done))).await;
         let (records, issuers) = self.authority()?;
-        let known = self.knowledge();
+        let known = self.local_state();
         let view = known.view();
         if !needs_credential(view, held.as_deref(), &issuers.clients) {
             return Ok(());

@@ -55,7 +55,7 @@ impl Node {
     }
 
     async fn lead(&self, controller: &mut Controller) -> Option<()> {
-        let known = self.knowledge();
+        let known = self.local_state();
         let delay = self.lookups.replacement_delay(known.view());
         let silent_ms = self.silences.borrow().durations_ms(self.now()).into_values().max();
         let silent_for = Duration::from_millis(silent_ms.unwrap_or(0));
@@ -102,7 +102,7 @@ impl Node {
         let Some(cause) = refusal.map(|cause| format!("{node} refuses to restart: {cause}")) else {
             return;
         };
-        if let Some(change) = restarts::stop(self.knowledge().view(), &cause)
+        if let Some(change) = restarts::stop(self.local_state().view(), &cause)
             && self.propose(change).await.is_ok()
         {
             tracing::warn!("stopped the rolling restart: {cause}");
@@ -134,7 +134,7 @@ impl Node {
         if !self.holds_level.get() || !self.group_progress().await?.has_converged {
             return None;
         }
-        let known = self.knowledge();
+        let known = self.local_state();
         // An unchanged record is written too, because this node's copy may be out of date.
         let held @ Level { level, .. } = levels::hold(known.view());
         self.propose(held.store(known.view())).await.ok()?;

@@ -189,14 +189,14 @@ impl Node {
             Operation::Restart(ref wish) => self.begin_restart(wish).await,
             Operation::RestartProgress => Ok(json!(self.restart_progress().await)),
             Operation::CancelRestart => {
-                let change = restarts::stop(self.knowledge().view(), "it was cancelled");
+                let change = restarts::stop(self.local_state().view(), "it was cancelled");
                 let change = change.ok_or_else(|| Refused("no restart is under way".into()))?;
                 self.propose(change).await?;
                 Ok(json!(Completed { done: "no further node is restarted".into() }))
             }
             Operation::Skip(ref wish) => Ok(json!(self.skip(wish).await?)),
             Operation::HoldLevel => {
-                let known = self.knowledge();
+                let known = self.local_state();
                 self.store_level(known.view(), levels::hold(known.view())).await
             }
             Operation::FinishUpgrade => {
@@ -212,7 +212,7 @@ impl Node {
 
     async fn remove(&self, node: NodeId, force: bool) -> Result<Value, Attempt> {
         self.wait_for_connections().await;
-        let dismissal = dismissal(self.knowledge().view(), node);
+        let dismissal = dismissal(self.local_state().view(), node);
         if let Some(change) = dismissal {
             self.propose(change).await?;
             return Ok(json!(Completed { done: format!("node {} is removed", node.0) }));
@@ -258,7 +258,7 @@ impl Node {
     async fn begin_restart(&self, wish: &str) -> Result<Value, Attempt> {
         let wish = serde_json::from_str(wish);
         let wish = wish.map_err(|error| Refused(format!("the request is malformed: {error}")))?;
-        let (id, change) = restarts::begin(self.knowledge().survey(), wish)?;
+        let (id, change) = restarts::begin(self.local_state().survey(), wish)?;
         if let Some(change) = change {
             self.propose(change).await?;
         }
@@ -279,7 +279,7 @@ impl Node {
 
     /// The cluster's level, as this node knows it.
     pub fn level(&self) -> Level {
-        let known = Level::of(self.knowledge().view());
+        let known = Level::of(self.local_state().view());
         Level { is_held: known.is_held || self.holds_level.get(), ..known }
     }
 }

@@ -44,7 +44,7 @@ impl LocalState {
 
 impl Node {
     /// Returns this node's view, without any reports.
-    pub(crate) fn knowledge(&self) -> LocalState {
+    pub(crate) fn local_state(&self) -> LocalState {
         LocalState {
             node: self.id,
             cluster: self.config.cluster,
@@ -83,7 +83,7 @@ impl Node {
             reports.extend(Report::from_full_bytes(&body).ok().map(|it| (node, it)));
         }
         // Read the view last, so that it is at least as new as this node's own report.
-        LocalState { reports, ..self.knowledge() }
+        LocalState { reports, ..self.local_state() }
     }
 
     pub(super) fn record_silences(&self) {

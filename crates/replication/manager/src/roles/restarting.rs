@@ -21,7 +21,7 @@ impl Node {
     /// again.
     pub(crate) async fn restart_in_turn(&self, run: RunId) -> Option<String> {
         let is_due =
-            || run == self.config.run && restarts::is_granted(self.knowledge().view(), run);
+            || run == self.config.run && restarts::is_granted(self.local_state().view(), run);
         if self.is_stopping() || !is_due() {
             return None;
         }

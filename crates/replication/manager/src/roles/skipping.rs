@@ -52,7 +52,7 @@ impl Node {
         loop {
             let changed = self.records_change();
             let stuck_at = self.observed().stuck_at;
-            let known = self.knowledge();
+            let known = self.local_state();
             let mut next = self.skips.borrow().clone();
             // While a record is malformed, the stored skips stay in force.
             let mut version = self.delivered_skips.get();
@@ -132,7 +132,7 @@ impl Node {
 
     /// The skip of an index in the records.
     fn recorded(&self, group: GroupId, index: LogIndex) -> Option<(EntryId, Skip)> {
-        let skips = skips::all(self.knowledge().view()).ok()?.remove(&group)?;
+        let skips = skips::all(self.local_state().view()).ok()?.remove(&group)?;
         skips.into_iter().find(|(entry, _)| entry.index == index)
     }
 }

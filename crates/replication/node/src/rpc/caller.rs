@@ -86,7 +86,7 @@ struct Waiting {
     /// incarnation was known.
     sent: u32,
     /// Whether an earlier incarnation of the callee may have run the call.
-    outlived: bool,
+    may_have_run: bool,
 }
 
 impl Caller {
@@ -119,8 +119,8 @@ impl Caller {
         let give_up_at = now + timeout;
         let send_again_at = now;
         let sent = 0;
-        let outlived = false;
-        let waiting = Waiting { body, repeat, give_up_at, send_again_at, sent, outlived };
+        let may_have_run = false;
+        let waiting = Waiting { body, repeat, give_up_at, send_again_at, sent, may_have_run };
         member.waiting.insert(sequence, waiting);
         member.send_due(self.id, now, to, out);
         Ok(CallId { to, sequence })
@@ -189,8 +189,9 @@ impl Caller {
             }
             Verdict::Refused => {
                 if let Some(waiting) = member.waiting.remove(&answer.sequence) {
-                    let outlived = waiting.outlived;
-                    let failure = if outlived { Failure::Restarted } else { Failure::RefusedThere };
+                    let may_have_run = waiting.may_have_run;
+                    let failure =
+                        if may_have_run { Failure::Restarted } else { Failure::RefusedThere };
                     done.push((call, Err(failure)));
                 }
             }
@@ -241,7 +242,7 @@ impl Member {
         );
         for waiting in self.waiting.values_mut() {
             waiting.send_again_at = now;
-            waiting.outlived = waiting.sent > 0;
+            waiting.may_have_run = waiting.sent > 0;
         }
     }
 
