@@ -38,9 +38,10 @@ pub fn check_hosts(address: &str, hosts: &[String]) -> Result<(), String> {
         return Err(format!("{host:?} is not a host name or an address that others can dial"));
     }
     let is_named = hosts.iter().any(|it| it == host_of(address));
-    (is_named && hosts.len() <= HOSTS_MAX)
-        .then_some(())
-        .ok_or_else(|| format!("a node has at most {HOSTS_MAX} names, including its address"))
+    if !is_named || hosts.len() > HOSTS_MAX {
+        return Err(format!("a node has at most {HOSTS_MAX} names, including its address"));
+    }
+    Ok(())
 }
 
 fn is_host(name: &str) -> bool {
@@ -66,7 +67,10 @@ pub struct AddressFiles {
 impl AddressFiles {
     /// Locates the node's files, or returns `None` if the node was configured by hand.
     pub fn of(config: &NodeConfig) -> Option<Self> {
-        let member = config.member_tls.as_ref().filter(|_| config.managed)?;
+        if !config.managed {
+            return None;
+        }
+        let member = config.member_tls.as_ref()?;
         let tls = member.certificate.parent()?.to_owned();
         Some(Self {
             address: config.own_address()?.member.clone(),

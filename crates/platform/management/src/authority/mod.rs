@@ -96,7 +96,8 @@ impl Authority {
 
     /// Fails if one of its records is malformed.
     pub(crate) fn check_stored(records: &Records) -> Result<(), MalformedRecord> {
-        check_record(records, Section::TRUST, KEY).and(check_record(records, Section::KEYS, KEY))
+        check_record(records, Section::TRUST, KEY)?;
+        check_record(records, Section::KEYS, KEY)
     }
 
     /// The edits that store it.

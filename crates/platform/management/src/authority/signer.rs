@@ -134,20 +134,22 @@ impl Signer {
         let now = ASN1Time::from_timestamp((unix_ms() / 1_000).cast_signed());
         let now = now.map_err(io::Error::other)?;
         let issuer = parse(&probe, |_, it| it.issuer().as_raw().to_vec())?;
-        let fault = parse(&signer.certificate, |_, it| match () {
-            () if !it.is_ca() => Some("the certificate is not a CA's"),
-            () if !it.validity().is_valid_at(now) => {
+        let fault = parse(&signer.certificate, |_, it| {
+            if !it.is_ca() {
+                Some("the certificate is not a CA's")
+            } else if !it.validity().is_valid_at(now) {
                 Some("the certificate is not valid at this time")
-            }
-            () if *it.public_key().subject_public_key.data != *pair.public_key_raw() => {
+            } else if *it.public_key().subject_public_key.data != *pair.public_key_raw() {
                 Some("the key does not belong to the certificate")
-            }
-            () if it.subject().as_raw() != issuer => {
+            } else if it.subject().as_raw() != issuer {
                 Some("the CA's name repeats an attribute, which is not supported")
+            } else {
+                None
             }
-            () => None,
         })?;
-        fault.map_or(Ok(()), |fault| Err(io::Error::other(fault)))?;
+        if let Some(fault) = fault {
+            return Err(io::Error::other(fault));
+        }
         signer.try_out().map(|()| signer)
     }
 

@@ -215,11 +215,13 @@ fn unhealed_damage(found: &Verified, backup: &str) -> Option<String> {
 /// Parses a command's JSON output. Exit code 1 with valid JSON is no error here: the command has finished,
 /// and the JSON describes the problem.
 fn result_of<T: DeserializeOwned>(Output { status, stdout, stderr }: &Output) -> Result<T, String> {
-    let json = serde_json::from_slice(stdout).ok().filter(|_| matches!(status.code(), Some(0 | 1)));
-    json.ok_or_else(|| {
-        failure_in(&String::from_utf8_lossy(stderr))
-            .unwrap_or_else(|| format!("the backup's process has ended with {status}"))
-    })
+    if matches!(status.code(), Some(0 | 1))
+        && let Ok(json) = serde_json::from_slice(stdout)
+    {
+        return Ok(json);
+    }
+    let failure = failure_in(&String::from_utf8_lossy(stderr));
+    Err(failure.unwrap_or_else(|| format!("the backup's process has ended with {status}")))
 }
 
 /// Extracts what failed, and why, from a command's error output. The advice is omitted, because it refers to

@@ -59,8 +59,10 @@ impl MemberClient {
         let mut users = self.users.access().meters().read();
         // These services meter only the cluster's users. In a cluster without users, report each service's
         // own totals instead.
-        for (service, clients) in status.clients().filter(|_| !self.users.is_enforced()) {
-            users.push(UserUsage::of_all(service, clients));
+        if !self.users.is_enforced() {
+            for (service, clients) in status.clients() {
+                users.push(UserUsage::of_all(service, clients));
+            }
         }
         Some(NodeUsage { clock_ms: since_boot().as_millis() as u64, users })
     }

@@ -351,7 +351,7 @@ mod tests {
                 for check in 1.. {
                     waker.notified().await;
                     let Some(Incoming::Status(answer)) = inbox.take().pop_front() else { break };
-                    let leader = n2.filter(|_| check >= named_from);
+                    let leader = if check >= named_from { n2 } else { None };
                     let groups = vec![GroupStatus { id: group, leader, ..Default::default() }];
                     _ = answer.send(NodeStatus { groups, ..Default::default() });
                 }

@@ -99,8 +99,10 @@ fn of_credentials(user: &User, now_s: u64) -> impl Iterator<Item = Expiry> {
 /// The earliest expiry among a user's certificates. The users of hosts are skipped, because each voter renews
 /// its own.
 fn of_user(user: &User) -> Option<Expiry> {
-    let credentials = user.credentials.iter().filter(|_| user.host().is_none());
-    let first = credentials.min_by_key(|it| it.expires_unix_s)?;
+    if user.host().is_some() {
+        return None;
+    }
+    let first = user.credentials.iter().min_by_key(|it| it.expires_unix_s)?;
     let name = user.name.clone();
     let remedy = match user.remedy(first) {
         Remedy::Renew => format!("run `quorate user renew {name}`"),

@@ -362,7 +362,7 @@ impl Calls {
         let voters = client.members.roster().voters();
         let mut connected = self.link.peers().into_iter().chain(shared.known.heard());
         let relay = connected.find(|peer| voters.contains(peer));
-        client.relay.set(relay.filter(|_| !voters.contains(&client.own)));
+        client.relay.set(if voters.contains(&client.own) { None } else { relay });
     }
 
     fn reconcile(&mut self, shared: &Shared) {

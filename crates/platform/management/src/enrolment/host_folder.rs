@@ -38,7 +38,7 @@ pub(crate) fn refresh(directory: &Path, admins: &[String], ca: &str) -> Option<S
     }
     let is_whole =
         [USER, "user.pem", "user.key", "token"].iter().all(|it| folder.join(it).exists());
-    fs::read_to_string(folder.join(CREDENTIAL)).ok().filter(|_| is_whole)
+    if is_whole { fs::read_to_string(folder.join(CREDENTIAL)).ok() } else { None }
 }
 
 /// The files of a new credential.

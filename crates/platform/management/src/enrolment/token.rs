@@ -82,7 +82,9 @@ impl FromStr for Token {
         let parse = || {
             let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
             let (bytes, checksum) = bytes.split_last_chunk()?;
-            (crc32c::crc32c(bytes).to_be_bytes() == *checksum).then_some(())?;
+            if crc32c::crc32c(bytes).to_be_bytes() != *checksum {
+                return None;
+            }
             let (secret, rest) = bytes.split_at_checked(SECRET_BYTES)?;
             let (fingerprint, rest) = rest.split_at_checked(FINGERPRINT_BYTES)?;
             let addresses = str::from_utf8(rest).ok()?.split(',');

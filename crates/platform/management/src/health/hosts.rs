@@ -20,15 +20,20 @@ const SHOWN_FOR_MS: u64 = 24 * 3_600_000;
 pub fn impairment<S: ServiceStatuses>(status: &NodeStatus<S>) -> Option<Impairment> {
     let is_damaged = status.groups.iter().any(|group| group.missing.is_some())
         || status.digests().any(|(_, digests)| digests.contradicted);
-    match () {
-        () if status.log_busy_ms >= HANGS_AFTER_MS => Some(Impairment::DiskHangs),
-        () if status.room != DiskState::Enough => Some(Impairment::DiskFull),
-        () if is_damaged => Some(Impairment::Damaged),
+    if status.log_busy_ms >= HANGS_AFTER_MS {
+        Some(Impairment::DiskHangs)
+    } else if status.room != DiskState::Enough {
+        Some(Impairment::DiskFull)
+    } else if is_damaged {
+        Some(Impairment::Damaged)
+    } else if status.groups.iter().any(GroupStatus::is_impaired) {
         // A parked group does not count. It is no reason to block the restart of other nodes, and a restart
         // may even fix it.
-        () if status.groups.iter().any(GroupStatus::is_impaired) => Some(Impairment::ReplicaFailed),
-        () if !status.is_ready() => Some(Impairment::NotServing),
-        () => None,
+        Some(Impairment::ReplicaFailed)
+    } else if !status.is_ready() {
+        Some(Impairment::NotServing)
+    } else {
+        None
     }
 }
 
@@ -76,7 +81,8 @@ fn examine_silent<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
             ref ids => (format!("{} do not answer", names(ids)), "them; if a"),
         };
         let next = format!("start {start} host is lost, {if_lost}");
-        let services = cluster.replicated_services().filter(|_| !is_worker);
+        let services =
+            if is_worker { Vec::new() } else { Vec::from_iter(cluster.replicated_services()) };
         found.about(services, |found| found.add(Name::NodeDown, cause, next));
     }
     if silent().any(|node| node.id.is_none()) {

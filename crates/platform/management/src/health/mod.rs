@@ -95,7 +95,7 @@ pub fn assess<S: ServiceStatuses>(
     time::examine(cluster, &mut found);
     services(&mut found);
     let (findings, tolerance) = found.finish();
-    let tolerance = tolerance.filter(|_| quorum::covers_members(cluster));
+    let tolerance = if quorum::covers_members(cluster) { tolerance } else { None };
     Health { is_available, tolerance, findings }
 }
 

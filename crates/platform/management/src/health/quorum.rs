@@ -68,9 +68,12 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     // Look for a voter that is being removed. Its removal stays pending while the remaining voters lack a
     // majority.
     let is_unlisted = |id: &&NodeId| judged.iter().all(|node| node.id != Some(**id));
-    let unlisted = voters.iter().find(is_unlisted).filter(|_| !is_available);
+    let unlisted = voters.iter().find(is_unlisted);
     let commits = cluster.answers().any(|it| !it.is_worker() && works(it) && hears_majority(it));
-    if let Some(id) = unlisted.filter(|_| commits) {
+    if !is_available
+        && commits
+        && let Some(id) = unlisted
+    {
         let cause = format!("too few of the listed voters serve, so writes depend on {id}");
         let next = "keep it running, and start or remove the voters that are down";
         found.add(Name::NoMajority, cause, next);

@@ -104,9 +104,11 @@ impl Issuer {
 
     /// The warning that the keys will expire, once refreshing them has failed for an hour.
     pub(crate) fn expiry(&self, name: &str, now_s: u64) -> Option<Expiry> {
+        if self.age_s(now_s) < 2 * REFRESH_S {
+            return None;
+        }
         Some(Expiry {
-            until_unix_s: self.fetched_unix_s.filter(|_| self.age_s(now_s) >= 2 * REFRESH_S)?
-                + KEEP_S,
+            until_unix_s: self.fetched_unix_s? + KEEP_S,
             kind: Holder::Issuer,
             name: name.into(),
             remedy: format!(

@@ -31,8 +31,10 @@ pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
 
 pub(crate) fn decode(bytes: &[u8]) -> Option<Records> {
     let (content, checksum) = bytes.split_last_chunk()?;
-    let is_intact = crc32c::crc32c(content) == u32::from_be_bytes(*checksum);
-    let records = content.strip_prefix(&[VERSION]).filter(|_| is_intact)?;
+    if crc32c::crc32c(content) != u32::from_be_bytes(*checksum) {
+        return None;
+    }
+    let records = content.strip_prefix(&[VERSION])?;
     Records::from_bytes(&Bytes::copy_from_slice(records)).ok()
 }
 

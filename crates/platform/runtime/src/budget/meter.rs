@@ -212,7 +212,7 @@ impl Account {
             (balance.used + more).saturating_sub(balance.own)
         });
         let fits = borrowed.sum::<u64>() <= self.pool.common;
-        if let Some(balance) = services.get_mut(&self.service).filter(|_| fits) {
+        if fits && let Some(balance) = services.get_mut(&self.service) {
             balance.used += amount;
         }
         fits

@@ -202,7 +202,8 @@ impl Budgets {
             known.set_limit(limit);
             return known.clone();
         }
-        let own = self.0.plan.own_descriptors(service).filter(|_| unit == Unit::Descriptors);
+        let own =
+            if unit == Unit::Descriptors { self.0.plan.own_descriptors(service) } else { None };
         let account = own.map(|own| self.0.pool.account(service, own));
         let meter = Meter::with_account(service, name, unit, limit, account);
         meters.push(meter.clone());

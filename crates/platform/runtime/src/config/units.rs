@@ -75,7 +75,7 @@ impl Unit {
         let lower = suffix.to_ascii_lowercase();
         let rate = lower.strip_suffix("/s").and_then(size_factor);
         // `M` could mean months or mega.
-        let time = time_factor(&lower).filter(|_| suffix != "M");
+        let time = if suffix == "M" { None } else { time_factor(&lower) };
         match (self, size_factor(&lower), rate, time) {
             _ if suffix.is_empty() => Ok((1, 1)),
             (Self::Bytes | Self::BytesPerSecond, Some(bytes), ..)

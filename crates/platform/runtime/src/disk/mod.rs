@@ -273,7 +273,9 @@ struct Worker {
 impl Worker {
     fn run(&mut self, operations: &Receiver<Submitted>, completed: &impl Fn(Completion)) {
         while let Ok((ticket, operation)) = operations.recv() {
-            if let Some(background) = self.background.as_ref().filter(|_| operation.frees_space()) {
+            if let Some(background) = &self.background
+                && operation.frees_space()
+            {
                 // A deleted file's space is freed when its last handle is closed. Close our handle
                 // first, so that the background thread does that work.
                 self.open.remove(operation.file());

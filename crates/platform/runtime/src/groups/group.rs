@@ -210,10 +210,14 @@ impl GroupMonitor {
         if was_leader && !raft.is_leader() {
             tracing::info!(%group, term, "stepped down as leader");
         }
-        match raft.leader().filter(|_| self.leaders.count > known) {
-            Some(_) if raft.is_leader() => tracing::info!(%group, term, "became leader"),
-            Some(leader) => tracing::info!(%group, term, %leader, "following a new leader"),
-            None => {}
+        if self.leaders.count > known
+            && let Some(leader) = raft.leader()
+        {
+            if raft.is_leader() {
+                tracing::info!(%group, term, "became leader");
+            } else {
+                tracing::info!(%group, term, %leader, "following a new leader");
+            }
         }
     }
 
@@ -222,12 +226,12 @@ impl GroupMonitor {
     fn log_stranded<S: RaftService>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
         let group = self.id;
-        let missing = replica.raft().missing();
-        match missing.filter(|_| self.stranded) {
-            Some(missing) => tracing::error!(%group, %missing, "{STRANDED}"),
-            None => {
-                tracing::info!(%group, "a leader is sending the data that is missing here")
-            }
+        if self.stranded
+            && let Some(missing) = replica.raft().missing()
+        {
+            tracing::error!(%group, %missing, "{STRANDED}");
+        } else {
+            tracing::info!(%group, "a leader is sending the data that is missing here");
         }
     }
 }

@@ -130,7 +130,9 @@ impl Peers {
 
     fn save(&mut self, roster: &Roster) {
         let saved = self.data_dir.remember_roster(roster);
-        if let Some(error) = saved.as_ref().err().filter(|_| !self.is_unsaved) {
+        if !self.is_unsaved
+            && let Err(error) = &saved
+        {
             tracing::warn!(%error, "cannot write members.json; until that succeeds, a restart uses an older list of members");
         }
         self.is_unsaved = saved.is_err();

@@ -210,10 +210,12 @@ pub(super) async fn receive_hello(
         Err(Refused::NewIncarnation(..)) => Rejection::OtherDirectory,
         Err(Refused::Revoked(_)) => Rejection::Revoked,
         Ok((_, Lane::LINK | Lane::GROUP)) => {
-            return channel.write_all(&[0]).await.map_err(Refused::Silent).and(checked);
+            channel.write_all(&[0]).await.map_err(Refused::Silent)?;
+            return checked;
         }
         Ok((member, Lane::CONTROL)) if data_dir.is_migrated() && flags & MIGRATED == 0 => {
-            return require_greeting(channel, member).await.and(checked);
+            require_greeting(channel, member).await?;
+            return checked;
         }
         _ => return checked,
     };

@@ -137,8 +137,11 @@ impl KnownMembers {
 
     pub(super) fn introduce(&self, node: NodeId, introduction: Introduction) {
         let address = introduction.address_after(&self.placement.borrow().roster);
-        let address = address.filter(|_| !self.contains(node));
-        self.newcomers.borrow_mut().extend(address.map(|it| (node, it)));
+        if let Some(address) = address
+            && !self.contains(node)
+        {
+            self.newcomers.borrow_mut().insert(node, address);
+        }
     }
 
     /// The nodes that have introduced themselves since the last call, and their addresses.

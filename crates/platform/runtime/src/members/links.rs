@@ -186,7 +186,9 @@ impl Links {
 
     fn deliver(&self, connection: &Rc<Connection>, group: GroupId, body: Bytes) {
         let handler = self.0.handlers.borrow().get(&group).cloned();
-        if let Some(handler) = handler.filter(|_| self.is_admitted(connection)) {
+        if let Some(handler) = handler
+            && self.is_admitted(connection)
+        {
             handler(LinkEvent::Message(connection.peer, body));
         }
     }

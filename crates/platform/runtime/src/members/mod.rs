@@ -635,7 +635,7 @@ async fn use_until_closed(channel: Rc<Channel>, outbound: &Outbound) -> Option<R
     let mut byte = [0];
     let rejection = tokio::select! {
         biased;
-        read = channel.read_exact(&mut byte) => read.ok().and(Rejection::decode(byte[0])),
+        read = channel.read_exact(&mut byte) => if read.is_ok() { Rejection::decode(byte[0]) } else { None },
         () = outbox.ended() => None,
     };
     outbox.abort();

@@ -307,8 +307,8 @@ impl<S: ServiceStatuses> NodeStatus<S> {
 
     /// Returns the name and client statistics of each enabled service that needs a local replica.
     pub fn clients(&self) -> impl Iterator<Item = (&'static str, &ClientsStatus)> {
-        let services = self.services.all().into_iter().filter(|_| !self.is_worker());
-        services.filter_map(ServiceStatus::clients)
+        let services = if self.is_worker() { Vec::new() } else { self.services.all() };
+        services.into_iter().filter_map(ServiceStatus::clients)
     }
 
     /// Like [`Self::clients`], with the services that need no local replica.

@@ -52,10 +52,12 @@ fn in_java(name: &X509Name<'_>) -> Option<String> {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let number = attribute.attr_type().to_id_string();
     let value = attribute.attr_value();
-    match short_name(&number).filter(|_| is_text(value.tag())) {
+    match short_name(&number) {
         // Java decodes every string type as UTF-8.
-        Some(name) => Some(format!("{name}={}", escape(&String::from_utf8_lossy(value.data)))),
-        None => {
+        Some(name) if is_text(value.tag()) => {
+            Some(format!("{name}={}", escape(&String::from_utf8_lossy(value.data))))
+        }
+        _ => {
             let hex = quorate_contracts::hex(&value.to_der_vec().ok()?);
             Some(format!("{}=#{hex}", short_name(&number).unwrap_or(&number)))
         }

@@ -76,8 +76,13 @@ impl Files {
         let bytes = lines.len() as u64;
         let has_room = |(_, it): &(File, Segment)| self.has_room(it, bytes) && it.path.exists();
         let is_usable = self.newest.as_ref().is_some_and(has_room);
-        let kept = self.newest.take().filter(|_| is_usable);
-        let (mut file, mut segment) = kept.map_or_else(|| self.open(bytes), Ok)?;
+        if !is_usable {
+            self.newest = None;
+        }
+        let (mut file, mut segment) = match self.newest.take() {
+            Some(newest) => newest,
+            None => self.open(bytes)?,
+        };
         let disk = statvfs(&self.directory)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < self.reserve_bytes.saturating_add(bytes) {
             return Err(io::Error::other("the disk is nearly full"));

@@ -72,7 +72,7 @@ impl UserWatch {
     /// Like [`Self::by_access_key`], for a session's access key.
     pub fn by_session_key(&self, id: &str, token: &str) -> Result<Login, BadLogin> {
         self.by_session(token, |it| {
-            (it.claims.id == id).then_some(()).ok_or("the token is another session's")
+            if it.claims.id == id { Ok(()) } else { Err("the token is another session's") }
         })
     }
 

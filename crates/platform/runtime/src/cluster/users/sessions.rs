@@ -117,13 +117,13 @@ pub fn split_password(password: &str) -> Option<(&str, &str)> {
 
 /// Checks that the secret belongs to the session, and that the session may log in with a password.
 pub(super) fn check_secret(claims: &SessionClaims, secret: &str) -> Result<(), &'static str> {
-    match () {
-        () if digest(secret.as_bytes()) != claims.secret_sha256 => {
-            Err("the session's secret is wrong")
-        }
-        () if claims.policy.is_some() => Err("a session with a policy works only for S3"),
-        () => Ok(()),
+    if digest(secret.as_bytes()) != claims.secret_sha256 {
+        return Err("the session's secret is wrong");
     }
+    if claims.policy.is_some() {
+        return Err("a session with a policy works only for S3");
+    }
+    Ok(())
 }
 
 /// Verifies a session's password in a process that has only the public key. The caller must still check the
@@ -138,13 +138,13 @@ pub fn session_of(
 
 /// Checks that a session with this expiry is valid now.
 pub fn check_session_time(expires_unix_s: u64) -> Result<(), &'static str> {
-    match () {
-        () if cluster_time().is_some_and(|it| it.is_provisional()) => {
-            Err("this node does not know the cluster's time yet")
-        }
-        () if unix_ms() / 1_000 >= expires_unix_s => Err(EXPIRED),
-        () => Ok(()),
+    if cluster_time().is_some_and(|it| it.is_provisional()) {
+        return Err("this node does not know the cluster's time yet");
     }
+    if unix_ms() / 1_000 >= expires_unix_s {
+        return Err(EXPIRED);
+    }
+    Ok(())
 }
 
 /// The proof of identity that a client presents to get a session.
