@@ -227,9 +227,6 @@ fn check_destination(live: &Namespace, to: &str) -> Result<(), RestoreError> {
             "restore the parent, or choose another path with --as",
         ),
     };
-    Err(RestoreError::Refused {
-        what: format!("restore to {}", to.max("/")),
-        cause: cause.into(),
-        help,
-    })
+    let to = if to.is_empty() { "/" } else { to };
+    Err(RestoreError::Refused { what: format!("restore to {to}"), cause: cause.into(), help })
 }

@@ -17,8 +17,8 @@ use crate::{Tls, is_distrust};
 
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node says this if the file system is down on all nodes until an operator acts. The request may
-/// be the cause, so it is not repeated.
+/// The error text with which a node reports that the file system is down on all nodes until an operator acts.
+/// The request may have caused that, so it is not retried.
 const PARKED: &str = "the service is parked";
 /// How long to wait before retrying once every server has failed.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -87,7 +87,7 @@ struct Pool {
 /// the inner `Result` makes the client try another server.
 pub(super) type Attempt<T> = Result<Result<T, SendError>>;
 
-/// What a request has brought.
+/// The result of sending a request.
 pub(super) type Sent = Result<Response, SendError>;
 
 impl Files {
@@ -204,9 +204,12 @@ impl Files {
 
     pub(super) fn head(&self, request: &Request) -> Head {
         let Request { method, target, .. } = request;
-        // A token names its user. WebHDFS still checks this parameter, in which it allows no `@`.
-        let short = self.user().split_once('@').filter(|_| self.options().token.is_some());
-        let user = percent_encoded(short.map_or(self.user(), |(name, _)| name));
+        // With a token, the token identifies the user. WebHDFS still validates this parameter and allows no
+        // `@` in it, so send only the part before the `@`.
+        let user = match self.user().split_once('@') {
+            Some((name, _)) if self.options().token.is_some() => percent_encoded(name),
+            _ => percent_encoded(self.user()),
+        };
         head(method, &format!("{target}&user.name={user}"), self.options().token.as_deref())
     }
 
@@ -223,7 +226,7 @@ impl Files {
             Err(SendError::Local(error)) => return Err(error.into()),
             Err(error) => return Ok(Err(error)),
         };
-        // If a body ends with the connection, its truncation cannot be detected.
+        // If a body is delimited only by the end of the connection, its truncation cannot be detected.
         if response.length().is_none() && !response.is_chunked() && response.status != 204 {
             return failed(malformed());
         }

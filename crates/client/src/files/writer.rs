@@ -199,11 +199,15 @@ impl Writer {
                 return Ok(Err(error));
             }
             let upload = Upload::start(files, server, &self.request)?;
-            // The thread takes its first piece once it has a connection.
+            // Send an empty piece to wait for the connection. The thread accepts its first piece only once it
+            // is connected.
             if upload.pieces.send(Some(Vec::new())).is_ok() {
                 return Ok(Ok(upload));
             }
-            Ok(upload.reply(files)?.and(Err(SendError::Unknown(malformed()))))
+            match upload.reply(files)? {
+                Ok(_) => Ok(Err(SendError::Unknown(malformed()))),
+                Err(error) => Ok(Err(error)),
+            }
         })
     }
 }
@@ -212,7 +216,7 @@ impl Writer {
 #[derive(Debug)]
 struct Upload {
     server: usize,
-    /// `None` ends the body. Sending fails once the request has ended.
+    /// The pieces of the body. `None` ends the body. Sending fails once the request has ended.
     pieces: SyncSender<Option<Vec<u8>>>,
     thread: JoinHandle<Sent>,
 }

@@ -54,9 +54,10 @@ const WRITE: &str = "write-";
 
 /// Returns the next step for the contender named `own`. Znodes that are not contenders are ignored.
 pub(super) fn turn(names: &[String], own: &str) -> Turn {
-    let Some(number) = sequence(own).filter(|_| names.iter().any(|name| name == own)) else {
+    let Some(number) = sequence(own) else { return Turn::Gone };
+    if !names.iter().any(|name| name == own) {
         return Turn::Gone;
-    };
+    }
     let before = names.iter().filter(|name| is_contender(name) && is_before(name, number));
     let blocking = before.filter(|name| own.starts_with(WRITE) || name.starts_with(WRITE));
     match blocking.max_by_key(|name| sequence(name)) {

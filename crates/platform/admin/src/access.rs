@@ -96,16 +96,19 @@ impl Access {
             |names: &[String]| subject.is_some_and(|own| names.iter().any(|name| name == own));
         let certified =
             |role| Caller { name: subject.unwrap_or_default().into(), ..anonymous(role) };
-        match () {
-            () if named(&rules.admins) => Some(certified(Role::Admin)),
-            () if named(&rules.viewers) => Some(certified(Role::Viewer)),
-            () if rules.anyone_may_look => Some(anonymous(Role::Viewer)),
-            () => None,
+        if named(&rules.admins) {
+            Some(certified(Role::Admin))
+        } else if named(&rules.viewers) {
+            Some(certified(Role::Viewer))
+        } else if rules.anyone_may_look {
+            Some(anonymous(Role::Viewer))
+        } else {
+            None
         }
     }
 
-    /// The caller on a port without authentication. The search for its Unix user is skipped for the
-    /// requests that are frequent and the same for everyone.
+    /// Identifies the caller on a port without authentication. The lookup of its Unix user is skipped for the
+    /// frequent requests whose response is the same for everyone.
     async fn local_caller(&self, origin: Option<Arc<Origin>>, path: &str) -> Caller {
         let matters = !matches!(path, "/status" | "/cluster" | "/metrics");
         let is_admin = match origin {
@@ -161,7 +164,8 @@ pub(crate) async fn authorize(
     let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
     let mut login = access.login(request.headers(), origin.as_deref());
-    // A known user does not wait for a starting node, and so can look at a node that reaches no majority.
+    // Wait for a starting node to catch up only if the credential is unknown. A known user can then inspect a
+    // node that reaches no majority.
     if let (Some(users), None) = (users, &login) {
         users.caught_up().await;
         login = access.login(request.headers(), origin.as_deref());
@@ -218,21 +222,23 @@ pub(crate) async fn authorize(
         return refuse(&text, access.is_guarded() && caller.name == ANONYMOUS);
     }
     let name = caller.name.clone();
-    // What other users do in the dashboard is only in the access log, so that they cannot push the
-    // operators' actions out of the audit log.
+    // The dashboard requests of users without the grant `status` go only to the access log, so that such
+    // users cannot push the operators' actions out of the audit log.
     let is_audited = caller.has(STATUS) || !path.starts_with("/dashboard/");
     request.extensions_mut().insert(caller);
     if let Some(login) = login.clone() {
         request.extensions_mut().insert(login);
     }
-    let response = audit::run(users.filter(|_| is_audited), &name, need, request, next).await;
+    let audited_users = if is_audited { users } else { None };
+    let response = audit::run(audited_users, &name, need, request, next).await;
     let grant = match need {
         Need::Grant(grant) => Some(grant),
         _ => response.extensions().get().map(|ReadWithGrant(grant)| *grant),
     };
     match (users, login, grant) {
         (Some(users), Some(login), Some(grant)) if is_read(&method) => {
-            // A read such as a backup may have waited for the node to catch up.
+            // Confirm the users again, because a read such as a backup may have waited a long time for the
+            // node to catch up.
             if let Err(cause) = confirm().await {
                 return ApiError::unavailable(cause).into_response();
             }

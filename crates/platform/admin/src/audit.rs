@@ -1,5 +1,5 @@
-//! Follows an authorized request to its end: records it in the audit log, and cuts its response
-//! off if its user loses the grant.
+//! Records authorized requests in the audit log, and aborts a response in progress if its user loses the
+//! grant.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,13 +15,13 @@ use quorate_runtime::cluster::users::{Audit, AuditEntry, BACKUP, Login, UserWatc
 use crate::rules::is_read;
 use crate::{ApiError, Json, Peer};
 
-/// What a handler adds to its request's entry, as an extension of its response. A read that has one
-/// is recorded too.
+/// A response extension with which a handler adds a detail to the audit entry. A read is audited only if it
+/// has one, or takes a backup.
 #[derive(Clone)]
 pub struct AuditDetail(pub String);
 
-/// Names the grant that a handler has checked by itself, as an extension of its response. The
-/// response is cut off when that grant changes.
+/// A response extension that names the grant that a handler has checked itself. The response is aborted when
+/// that grant changes.
 #[derive(Clone)]
 pub struct ReadWithGrant(pub &'static str);
 
@@ -44,7 +44,8 @@ fn is_recorded(need: Need, request: &Request) -> bool {
     }
 }
 
-/// An import has thousands of steps. Its handler adds a detail to those that are worth an entry.
+/// Whether a request is a step of an import. There are thousands, so only those to which the handler adds a
+/// detail are audited.
 fn is_step(request: &Request) -> bool {
     request.uri().path().starts_with("/load/")
 }
@@ -60,7 +61,9 @@ fn entry(user: &str, request: &Request) -> AuditEntry {
 
 /// Logs a request whose user lacks the grant.
 pub(crate) fn refuse(users: Option<&UserWatch>, user: &str, need: Need, request: &Request) {
-    if let Some(users) = users.filter(|_| is_recorded(need, request)) {
+    if let Some(users) = users
+        && is_recorded(need, request)
+    {
         users.audit().refuse(&AuditEntry { outcome: "403".into(), ..entry(user, request) });
     }
 }
@@ -85,7 +88,7 @@ pub(crate) async fn run(
     let Some(users) = users else { return next.run(request).await };
     let mut entry = entry(user, &request);
     let is_recorded = is_recorded(need, &request) && !is_step(&request);
-    // Everybody can send requests that need no grant, so only those count that had an effect.
+    // Anyone can send a request that needs no grant, so such a request is audited only if it had an effect.
     let needs_grant = matches!(need, Need::Grant(_));
     let mut unfinished =
         Unfinished(users.audit(), (is_recorded && needs_grant).then(|| entry.clone()));
@@ -116,7 +119,7 @@ pub(crate) fn until_revoked(
 
 struct Revocable {
     body: Body,
-    /// `None` once it has completed.
+    /// Completes when the grant is revoked. It is `None` afterwards.
     revoked: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 

@@ -35,7 +35,7 @@ pub struct Peer {
     pub subject: Option<Arc<str>>,
 }
 
-/// What else is known about a connection.
+/// The details of a connection that authentication needs in addition to [`Peer`].
 pub(crate) struct Origin {
     client: SocketAddr,
     server: SocketAddr,
@@ -54,7 +54,7 @@ impl Origin {
 /// Serves connections until the future is dropped. Handlers can extract `ConnectInfo<Peer>`.
 pub async fn serve_router(mut port: Port, router: Router) {
     port.options.user_timeout = Some(UNREAD_MAX);
-    // The router judges each request, and shows the status to every user.
+    // Accept all Unix users, because the router authorizes each request, and anyone may read the status.
     port.options.admits_other_users = true;
     port.accept(|accepted| {
         let activity = accepted.activity();
@@ -99,7 +99,7 @@ async fn answer(accepted: Accepted, router: Router) {
         transfer_began.notified().await;
         let transfer = TRANSFERS.register(progress);
         TRANSFERS.stopping().await;
-        transfer.filter(|_| is_transferring.load(Relaxed))
+        if is_transferring.load(Relaxed) { transfer } else { None }
     };
     let served = tokio::select! {
         served = connection.as_mut() => served,

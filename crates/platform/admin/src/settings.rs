@@ -28,9 +28,11 @@ async fn change(
 ) -> Result<impl IntoResponse, ApiError> {
     let mut changes: Values = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
     let settings = admin.ask(TIMEOUT, async |node| node.settings.clone()).await?;
-    for (key, value) in changes.iter_mut().filter(|_| query.as_deref() == Some("text")) {
-        if let Some(text) = value.as_str() {
-            *value = (settings.parse)(key, text).map_err(ApiError::invalid)?;
+    if query.as_deref() == Some("text") {
+        for (key, value) in &mut changes {
+            if let Some(text) = value.as_str() {
+                *value = (settings.parse)(key, text).map_err(ApiError::invalid)?;
+            }
         }
     }
     let stored = admin.configure(&changes).await;

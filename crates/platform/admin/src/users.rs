@@ -129,7 +129,7 @@ impl FromRequest<AdminHandle> for Call {
 }
 
 impl Call {
-    /// Replaces the user's record by what `edit` makes of it, and returns that.
+    /// Replaces the user's record with the result of `edit`, and returns that result.
     async fn store(
         &self,
         edit: impl Fn(Option<User>, &Users) -> Result<Option<User>, String>,
@@ -236,7 +236,8 @@ impl Call {
         }
     }
 
-    /// A node that lags may have accepted a credential that has been withdrawn.
+    /// Checks that the caller's credential is still in the user's record. A node that lags may have accepted
+    /// a revoked one.
     fn check_login(&self, user: &User) -> Result<(), String> {
         let is_valid = |it: &Login| user.credentials.iter().any(|own| own.id == it.credential().id);
         if self.login.iter().all(is_valid) { Ok(()) } else { Err(WITHDRAWN.into()) }
@@ -264,9 +265,12 @@ impl Call {
             Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()))?;
         let previous = self.admin.users.with_expired().by_name(&self.name).and_then(|it| it.end());
         let asked = self.end(previous.map(|end| end.lifetime_s)).await?;
-        // Otherwise a stolen credential could keep itself alive.
-        let limit =
-            self.login.as_ref().filter(|_| !self.is_admin).and_then(|it| it.credential().end);
+        // Unless the caller is an admin, the new credential expires no later than the caller's. Otherwise a
+        // stolen credential could renew itself forever.
+        let limit = match &self.login {
+            Some(login) if !self.is_admin => login.credential().end,
+            _ => None,
+        };
         let end = match limit {
             Some(limit) if asked.is_some_and(|it| it.unix_s <= limit.unix_s) => asked,
             Some(_) if self.body.expires_s.is_some() => {
@@ -277,7 +281,7 @@ impl Call {
         Ok((secrets, Credential { lifetime_days, end, ..credential }))
     }
 
-    /// The expiry that the request asks for, or else one after this lifetime.
+    /// The expiry that the request asks for, or else one after the default lifetime `usual_s`.
     async fn end(&self, usual_s: Option<u64>) -> Result<Option<End>, ApiError> {
         let Some(lifetime_s @ 1..) = self.body.expires_s.or(usual_s) else { return Ok(None) };
         if lifetime_s > DAYS_MAX * 86_400 {
@@ -289,7 +293,8 @@ impl Call {
         Ok(Some(End { unix_s: unix_ms() / 1_000 + lifetime_s, lifetime_s }))
     }
 
-    /// An older build would ignore this part of a user's record.
+    /// Fails unless the cluster has level 15, because an older build would ignore this part of a user's
+    /// record.
     async fn require_level(&self, what: &str) -> Result<(), ApiError> {
         let cause = format!("{what} needs level 15, which starts when all nodes are upgraded");
         if self.has(Feature::SixthRelease).await { Ok(()) } else { Err(ApiError::conflict(cause)) }
@@ -406,7 +411,8 @@ async fn add(call: Call) -> Audited<Changed> {
 async fn remove(call: Call) -> Answer<Removed> {
     let users = call.admin.users.with_expired();
     let warning = call.warn_of_files().await;
-    // The reply to an earlier removal may have been lost, and the warning with it.
+    // Add the warning to the "not found" error too. This may be a retry of a removal whose reply, with the
+    // warning, was lost.
     let missing = || warning.iter().fold(call.missing(), |cause, it| format!("{cause}; {it}"));
     call.store(|old, _| old.map(|_| None).ok_or_else(missing)).await?;
     let removed = users.by_name(&call.name).map(|user| describe(user));

@@ -26,10 +26,10 @@ const INODE_AT: usize = 84;
 pub enum Socket {
     /// A process has it open.
     Open {
-        /// The Unix user who has created it.
+        /// The Unix user that created the socket.
         uid: u32,
     },
-    /// The kernel has forgotten its owner.
+    /// Its process has closed it, and the kernel no longer knows its owner.
     Closed,
 }
 
@@ -103,7 +103,9 @@ fn socket_in(line: &str, client: SocketAddr, server: SocketAddr) -> Option<Socke
     let mut is_next = |wanted: SocketAddr| {
         fields.next().and_then(address) == Some((wanted.ip().to_canonical(), wanted.port()))
     };
-    (is_next(client) && is_next(server)).then_some(())?;
+    if !is_next(client) || !is_next(server) {
+        return None;
+    }
     let uid = fields.nth(4)?.parse().ok()?;
     let inode = fields.nth(1)?;
     Some(Socket::new(uid, inode != "0"))
@@ -126,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    /// Otherwise any user could send a request, close the socket, and pass for root.
+    /// If a closed socket counted, any user could send a request, close the socket, and be mistaken for root.
     #[test]
     fn a_connection_has_an_owner_only_while_it_is_open() {
         let own = Socket::Open { uid: rustix::process::geteuid().as_raw() };

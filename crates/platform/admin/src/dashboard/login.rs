@@ -2,10 +2,10 @@
 //! created them. Each request is authorized with that credential again, so a revocation applies at
 //! once. Both live only in this node's memory.
 //!
-//! A browser sends the cookie to every port of the host, so the cookie alone opens only the pages
-//! and the status. Data and changes also take the session's key, which the page keeps where only its
-//! origin can read it. A download cannot send that header. So the page first asks for the same URL
-//! with the key and `x-quorate-ticket`, and gets a *ticket* that opens this URL for a minute.
+//! A browser sends the cookie to every port of the host, so the cookie alone gives access only to the pages
+//! and the status. Reading data and making changes also require the session's key, which the page keeps where
+//! only its origin can read it. A download cannot send that header. So the page first asks for the same URL
+//! with the key and `x-quorate-ticket`, and gets a *ticket* that gives access to this URL for a minute.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ const LOGIN_PATH: &str = "/dashboard/login";
 const SIGN_IN_PATH: &str = "/dashboard/sign-in";
 const SESSION_PATH: &str = "/dashboard/session";
 
-/// What a request has proved itself with.
+/// The credential that a request has authenticated with.
 #[derive(Clone)]
 enum Credential {
     Token(HeaderValue),
@@ -64,7 +64,8 @@ pub(crate) struct Logins {
     sessions: Mutex<Sessions<(Credential, Digest)>>,
     tickets: Mutex<Sessions<Ticket>>,
     web: &'static [&'static Web],
-    /// Browsers send a host's cookies to all its ports, so each admin port has its own name.
+    /// The cookie's name. Browsers send a host's cookies to all its ports, so each admin port uses a
+    /// different name.
     cookie: String,
     has_tls: bool,
 }
@@ -72,7 +73,7 @@ pub(crate) struct Logins {
 impl Credential {
     fn of(request: &Request) -> Option<Self> {
         if let Some(token) = request.headers().get(header::AUTHORIZATION) {
-            // A copy, because the original keeps the connection's whole buffer alive.
+            // Copy the value, because the original keeps the connection's whole buffer alive.
             return HeaderValue::from_bytes(token.as_bytes()).ok().map(Self::Token);
         }
         let subject = request.extensions().get::<ConnectInfo<Peer>>()?.subject.clone()?;
@@ -136,13 +137,15 @@ impl Logins {
         ([(header::SET_COOKIE, cookie)], json_response(StatusCode::OK, body)).into_response()
     }
 
-    /// Gives a request the credential of its link or session. The request's own token takes
-    /// precedence. A session never opens the data of backups, or a further session. Returns a
-    /// ticket if the request has the key and asks for one.
+    /// Attaches the credential of a request's login link or session to the request. The request's own token
+    /// takes precedence. A session can never download backup data or create another session. Returns a ticket
+    /// if the request has the session's key and asks for one.
     fn restore(&self, now: Time, request: &mut Request) -> Option<HeaderValue> {
         let headers = request.headers();
         let path = request.uri().path();
-        if let Some(code) = headers.get(LINK_HEADER).filter(|_| path == SESSION_PATH) {
+        if path == SESSION_PATH
+            && let Some(code) = headers.get(LINK_HEADER)
+        {
             let credential = lock(&self.links).remove(now, digest_of(code.as_bytes()))?;
             credential.put_into(request);
             return None;
@@ -164,7 +167,7 @@ impl Logins {
         }
         credential.put_into(request);
         request.extensions_mut().insert(InSession);
-        gets_ticket.then(|| self.issue_ticket(now, session, request.uri()))?
+        if gets_ticket { self.issue_ticket(now, session, request.uri()) } else { None }
     }
 
     fn issue_ticket(&self, now: Time, session: Digest, uri: &Uri) -> Option<HeaderValue> {
@@ -182,7 +185,7 @@ impl Logins {
         let url = url.strip_suffix(['?', '&'])?;
         let needed = Ticket { session, url: digest_of(url.as_bytes()) };
         let is_valid = lock(&self.tickets).get(now, digest_of(secret.as_bytes())) == Some(&needed);
-        url.parse().ok().filter(|_| is_valid && is_read(request.method()))
+        if is_valid && is_read(request.method()) { url.parse().ok() } else { None }
     }
 }
 
@@ -235,8 +238,8 @@ async fn log_out(State(logins): State<Arc<Logins>>, headers: HeaderMap) -> Respo
     logins.set_cookie("", Duration::ZERO, json!({}))
 }
 
-/// Middleware that runs before authorization. It restores a session's credential, and leads a browser
-/// that is refused to the login page instead of its own password prompt.
+/// Middleware that runs before authorization. It restores a session's credential, and sends a browser that is
+/// refused to the login page, so that it shows no password prompt of its own.
 pub(crate) async fn with_session(
     State(logins): State<Arc<Logins>>,
     mut request: Request,
