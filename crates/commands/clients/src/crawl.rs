@@ -154,7 +154,7 @@ impl Crawl {
         Ok(if length > 0 && summary.unavailable == 0 && !is_cut { Done::Yes } else { Done::No })
     }
 
-    /// Whether a limit that the user has not named has left pages out.
+    /// Whether the crawl skipped pages because of a default limit, rather than one that the user set.
     fn is_cut_by_default(&self, summary: Summary) -> bool {
         (summary.is_cut_by_pages && self.pages.is_none())
             || (summary.is_cut_by_depth && self.depth.is_none())
@@ -169,7 +169,7 @@ impl Crawl {
         }
     }
 
-    /// Says what the crawl has left undone, and how to continue.
+    /// Returns messages about the pages that the crawl skipped, and how to continue it.
     fn remarks(&self, summary: Summary) -> impl Iterator<Item = String> {
         let Summary { unavailable, too_large, is_cut_by_pages, is_cut_by_depth } = summary;
         let Limits { depth, pages, page_bytes } = self.limits();

@@ -65,7 +65,7 @@ impl Clock {
         if findings.is_empty() { Done::Yes } else { Done::No }
     }
 
-    /// One voter suffices, because the others learn from it.
+    /// Confirms the jump on one voter. That suffices, because the others learn of it from that voter.
     fn confirm(&self, survey: &Survey, noon_ms: i64) -> Result<Done, Failure> {
         let voters = survey.cluster.members.iter().filter(|(_, member)| member.votes);
         let voters = voters.filter(|(id, _)| !survey.cluster.unreachable.contains(id));

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 type Values = BTreeMap<String, Value>;
 
-/// How long a change waits for the nodes to take it up, and how often it asks them.
+/// How long to wait for the nodes to apply a change, and how often to poll them.
 const TAKE_UP_WAIT: Duration = Duration::from_secs(10);
 const TAKE_UP_POLL: Duration = Duration::from_millis(100);
 const CHECK: &str = "quorate config get";
@@ -68,11 +68,11 @@ enum Action {
 /// One key across the cluster.
 #[derive(Serialize, PartialEq, Debug)]
 struct Setting {
-    /// The value that all nodes are to run with. It is null if the key is unset, or the files differ.
+    /// The value that all nodes should use. It is null if the key is unset, or if the nodes' files disagree.
     value: Value,
     /// `cluster`, `file`, `default` or `differs`.
     source: &'static str,
-    /// The nodes that do not run with `value`, by what they run with.
+    /// The nodes that use a value other than `value`, grouped by that value.
     others: BTreeMap<String, Vec<NodeId>>,
 }
 
@@ -103,7 +103,8 @@ impl Config {
         Ok(Done::Yes)
     }
 
-    /// Waits for the nodes that answer to take up a stored change, and says what is left to do.
+    /// Waits for the reachable nodes to apply a stored change, and returns a message about any remaining
+    /// steps.
     fn await_nodes(&self, keys: &[&Key], stored: &Values) -> String {
         let deadline = Instant::now() + TAKE_UP_WAIT;
         loop {
@@ -167,7 +168,7 @@ fn refusals(nodes: &[(NodeId, &SettingsStatus)]) -> impl Iterator<Item = String>
     })
 }
 
-/// Says which keys are in use, and whether waiting would change nothing.
+/// Returns a message about which keys are in effect, and whether further waiting is pointless.
 fn outcome(keys: &[&Key], stored: &Values, nodes: &[(NodeId, &SettingsStatus)]) -> (String, bool) {
     let mut lines = Vec::new();
     let mut is_final = true;

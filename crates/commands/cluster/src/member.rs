@@ -125,8 +125,8 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, KvError> {
     Ok(reply.members)
 }
 
-/// Promotes a learner or a worker. A worker may take longer to catch up than a request lasts, and the
-/// cluster then finishes or gives up its promotion by itself.
+/// Promotes a learner or a worker. A worker may need longer to catch up than the request timeout. The cluster
+/// then completes or aborts the promotion on its own.
 async fn promote(client: &Client, id: u64) -> Result<Vec<pb::Member>, KvError> {
     let is_worker = list(client).await.is_ok_and(|all| all.iter().all(|member| member.id != id));
     let request = pb::MemberPromoteRequest { id };

@@ -142,7 +142,7 @@ struct Settings {
     port: Option<u16>,
 }
 
-/// The admin port takes 0 for none.
+/// Parses a port. `none` becomes 0, which the admin API interprets as no port.
 fn parse_port(text: &str) -> Result<u16, &'static str> {
     match text.parse() {
         Ok(port @ 1024..) => Ok(port),
@@ -235,9 +235,10 @@ pub(crate) fn create(cluster: Cluster, name: &str, options: RedisOptions) -> Out
     Ok((json!({ "instance": answer.instance, "url": url }), text))
 }
 
-/// Names the users with a grant for an instance. A grant can precede it, or be kept for the next one.
+/// Prints the users that have a grant for an instance. A grant can be made before the instance exists, and
+/// outlives its deletion.
 fn note_grants(cluster: &Cluster, name: &str, consequence: &str) {
-    // A cluster without users refuses this.
+    // A cluster without users refuses this request, which is treated as an empty list.
     let users = ask(cluster, "list the users", users::LIST).unwrap_or_default();
     let is_granted = |user: &users::Described| {
         user.grants.iter().any(|it| it.instance_of("redis") == Some(name))
@@ -294,7 +295,8 @@ pub(crate) fn data_of(cluster: &Cluster, chain: &str) -> Option<(usize, u64)> {
     Some((newest.keys, newest.memory_bytes))
 }
 
-/// The policy of `default` may come from `CONFIG SET` or from a backup, and then only its first chain knows it.
+/// Fills in the current eviction policy of `default`. If the policy came from `CONFIG SET` or from a backup,
+/// only the instance's original chain knows it.
 pub(crate) fn with_live_policy(cluster: &Cluster, mut instance: RedisInstance) -> RedisInstance {
     let replicas = cluster.nodes().map(|node| &node.services.redis);
     if instance.policy == "noeviction"
@@ -410,14 +412,16 @@ pub(crate) fn set(cluster: &Cluster, name: &str, options: RedisOptions, is_force
     Ok((json!({ "instance": instance }), describe(&instance)))
 }
 
-/// A replica's memory follows `maxmemory`, and a replica that is too small for its data cannot run.
+/// Checks that the data fits into the new size. A replica's memory is derived from `maxmemory`, and a replica
+/// with too little memory for its data cannot run.
 pub(crate) fn check_data_fits(
     cluster: &Cluster,
     name: &str,
     options: &RedisOptions,
 ) -> Result<(), Failure> {
     let shards = shards_of(cluster, name);
-    // The mover finds out how the keys spread over other shards.
+    // If the number of shards changes, only the total can be checked here. The mover finds out how the keys
+    // are distributed over the new shards.
     if options.shards.is_some_and(|count| count.max(1) != shards.len()) {
         let used: u64 = shards
             .iter()

@@ -1,5 +1,6 @@
-//! `quorate redis recover`: restarts the chains of an instance that wait for replicas which will not
-//! return. Each continues from the longest log on any running node, also that of a former member.
+//! `quorate redis recover`: restarts an instance's chains if they are waiting for replicas that are
+//! permanently lost. Each chain continues from the longest log on any running node, even if that node is a
+//! former member.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +40,7 @@ pub(crate) fn recover(
         return Err(Failure::new(Kind::Refused, what, plans.join("; "), help));
     }
     let deadline = Instant::now() + TIMEOUT;
-    // An order lapses when the view changes, so it is repeated until the chain serves.
+    // A view change cancels a recovery order, so the order is repeated until the chain serves.
     while send_orders(&cluster, &chains, &what)? {
         if Instant::now() >= deadline {
             let help = format!("it may still be loading its data: check with `{CHECK}`");
@@ -59,8 +60,8 @@ fn chains_of(cluster: &Cluster, instance: &str, what: &str) -> Result<Vec<String
     Ok(found.shards.into_iter().map(|shard| shard.chain).collect())
 }
 
-/// Chooses the replica with the longest log, and of several the one with the lowest id. So repeated
-/// orders go to the same node.
+/// Chooses the replica with the longest log. Ties go to the lowest id, so that repeated orders go to the same
+/// node.
 fn best<'a>(outage: &'a ChainOutage<'a>, what: &str) -> Result<&'a IdleReplica<'a>, Failure> {
     let chain = &outage.view.name;
     let refuse = |cause: String, help: &str| Err(Failure::new(Kind::Refused, what, cause, help));
@@ -83,7 +84,7 @@ fn best<'a>(outage: &'a ChainOutage<'a>, what: &str) -> Result<&'a IdleReplica<'
     }
 }
 
-/// Says what a recovery would keep and give up.
+/// Describes the data that a recovery would keep and lose.
 fn describe(outage: &ChainOutage<'_>, what: &str) -> Result<String, Failure> {
     let IdleReplica { node, last_entry, .. } = best(outage, what)?;
     let start = match last_entry.index {
@@ -97,7 +98,7 @@ fn describe(outage: &ChainOutage<'_>, what: &str) -> Result<String, Failure> {
     Ok(format!("{} would {start}, and lose {loss}", outage.view.name))
 }
 
-/// Orders the recovery of each chain that is still down. Returns whether there is one.
+/// Orders the recovery of each chain that is still down. Returns whether any chain is.
 fn send_orders(cluster: &Cluster, chains: &[String], what: &str) -> Result<bool, Failure> {
     let find = |chain: &String| ChainOutage::find(cluster.nodes(), chain);
     let outages = Vec::from_iter(chains.iter().filter_map(find));

@@ -10,7 +10,8 @@ use crate::redis::{Cluster, ask, data_of};
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// Another voter may not have heard of the change yet, so it counts as ended only after this many answers without it.
+/// The change counts as finished only after this many answers that do not mention it, because a lagging voter
+/// may not know of it yet.
 const ABSENCES_MAX: u32 = 10;
 /// The command gives up after the cluster has been silent for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

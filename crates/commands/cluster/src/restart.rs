@@ -1,4 +1,4 @@
-//! Starts a node's program again in the same process, so that supervisors see no exit.
+//! Re-executes a node's program in the same process, so that supervisors do not see an exit.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,10 +17,11 @@ use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
 
 use crate::serve::Source;
 
-/// How long children may take to end by themselves. A task's keeper first kills the task's processes.
+/// How long child processes get to exit on their own. A task's keeper needs the time to kill the task's
+/// processes.
 const CHILDREN_GRACE: Duration = Duration::from_secs(2);
 
-/// What a restart needs to know about the time before the node ran.
+/// The process state from before the node started, which a restart needs.
 pub(crate) struct Restart {
     /// The children that the node has not started, such as the logger of a shell that executed it.
     inherited: BTreeSet<u32>,
@@ -30,13 +31,13 @@ pub(crate) struct Restart {
 
 impl Restart {
     pub(crate) fn prepare() -> Self {
-        // The first argument comes first, because an upgrade may redirect a symbolic link.
+        // Prefer `argv[0]` to the resolved executable, because an upgrade may redirect a symbolic link.
         let named = std::env::args_os().next().map(PathBuf::from);
         let named = named.filter(|path| path.is_absolute() && path.exists());
         Self { inherited: children(), installed: named.or_else(|| std::env::current_exe().ok()) }
     }
 
-    /// Returns the function that says why a restart would end the node.
+    /// Returns a function that checks whether the node would survive a restart, and if not, gives the reason.
     pub(crate) fn check(&self, source: Source) -> RestartCheck {
         let installed = self.installed.clone();
         Arc::new(move |level| match installed.as_deref().filter(|path| is_other_program(path)) {
@@ -62,7 +63,8 @@ impl Restart {
             _ = kill_process(child, Signal::KILL);
             _ = waitpid(Some(child), WaitOptions::empty());
         }
-        // The path keeps the process's name. The link works after an upgrade has replaced the file.
+        // Executing the installed path preserves the process name. The link in `/proc` still leads to the
+        // running program after an upgrade has replaced the file.
         let upgrades = ended == Ended::ToRestart;
         let path = if upgrades { self.installed } else { std::env::current_exe().ok() };
         let path = path.filter(|path| path.exists());
@@ -81,7 +83,7 @@ fn is_other_program(path: &Path) -> bool {
     file(path).is_some_and(|installed| Some(installed) != file(Path::new("/proc/self/exe")))
 }
 
-/// Lets a newly installed program judge the files.
+/// Asks a newly installed program whether it can run with the node's files.
 fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String> {
     let run = |command: &mut Command| match command.stdin(Stdio::null()).output() {
         Ok(Output { status, stdout, .. }) if status.success() => Ok(stdout),

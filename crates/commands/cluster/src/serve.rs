@@ -149,7 +149,7 @@ impl Source {
         }
     }
 
-    /// Checks what a start would, without the ports and the lock of the data directory.
+    /// Runs the startup checks, except that it neither binds the ports nor locks the data directory.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let config = self.read()?;
         let explained = |error| explain(&config, error);

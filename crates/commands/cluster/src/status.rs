@@ -117,7 +117,7 @@ fn report(rows: &[Row], json: bool, detail: Detail, colours: bool) -> (Option<He
     (Some(health), text)
 }
 
-/// The rows, as the health model takes them.
+/// Converts the rows to the input of the health model.
 pub(crate) fn cluster_of(rows: &[Row]) -> Cluster<'_> {
     let nodes = rows.iter().map(|row| Node {
         id: row.id,

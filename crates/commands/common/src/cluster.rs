@@ -153,7 +153,7 @@ impl ClusterFile {
         })
     }
 
-    /// Changes the file under a lock, so that commands that run at once lose none of their changes.
+    /// Changes the file under a lock, so that concurrent commands do not overwrite each other's changes.
     pub fn update(directory: &Path, change: impl FnOnce(&mut Self)) -> Result<(), Failure> {
         let lock = std::fs::File::open(directory).and_then(|it| it.lock().map(|()| it));
         let _lock = lock.map_err(|error| unwritable(directory, error))?;
@@ -204,8 +204,8 @@ pub fn node_config(directory: &Path, id: NodeId) -> PathBuf {
     node_directory(directory, id).join(name)
 }
 
-/// The little that load generators and testers read from the services' parts of a node's status.
-/// With this type they do not depend on the services' crates.
+/// The few fields of the services' status that load generators and testers need. This type saves them a
+/// dependency on the services' crates.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Readiness {

@@ -15,8 +15,8 @@ use crate::failure::{Failure, Kind};
 
 pub use owner::{as_owner_of, as_owner_of_all};
 
-/// Creates a file that only its owner can read. An existing one is replaced, because others may be
-/// able to read it, or have it open.
+/// Creates a file that only its owner can read. An existing file is replaced rather than reused, because
+/// other users may be able to read it, or have it open.
 pub fn create_private(path: &Path) -> io::Result<File> {
     _ = std::fs::remove_file(path);
     File::options().write(true).create_new(true).mode(0o600).open(path)

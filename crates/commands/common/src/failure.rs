@@ -85,12 +85,12 @@ impl Failure {
         }
     }
 
-    /// Notes whether the cause is that the command and a node do not accept each other's credentials.
+    /// Records whether the cause is an authentication failure, on either side.
     pub(crate) fn with_failed_login(self, is_failed_login: bool) -> Self {
         Self { is_failed_login, ..self }
     }
 
-    /// Whether the command and a node do not accept each other's credentials.
+    /// Whether the cause is an authentication failure, on either side.
     pub fn is_failed_login(&self) -> bool {
         self.is_failed_login
     }

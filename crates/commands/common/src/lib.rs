@@ -1,4 +1,4 @@
-//! What the commands share: failures and exit codes, the terminal, addresses and the admin client.
+//! Code shared by the commands: failures and exit codes, the terminal, addresses and the admin client.
 //!
 //! Out of scope: any service's status.
 

@@ -83,8 +83,8 @@ pub fn send_to_cluster<R: DeserializeOwned>(
     Subject::send_to(choose(&admin_addresses()?, None, what)?, call, what, help)
 }
 
-/// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
-/// be about to restart.
+/// Chooses a node that is in contact with the cluster. It avoids the node that the operation targets, which
+/// may be about to restart.
 pub fn choose(
     addresses: &[Address],
     subject: Option<NodeId>,

@@ -63,7 +63,7 @@ impl From<RequestError> for io::Error {
     }
 }
 
-/// The outcome of a request that has arrived, if no reply says what has happened.
+/// The outcome of a request that reached the node but got no usable reply.
 fn without_reply(request: &Request) -> Kind {
     if request.route.effect == Effect::Change { Kind::Unknown } else { Kind::Unreachable }
 }
@@ -105,8 +105,8 @@ impl RequestError {
         Self { kind, status: None, code: None, is_sent, is_failed_login, io_kind, cause }
     }
 
-    /// The error of a repeated request. Once an attempt may have taken effect, a later refusal
-    /// proves nothing.
+    /// Combines this error with that of an earlier attempt. If the earlier attempt may have taken effect, the
+    /// outcome stays unknown even if this one was refused.
     pub fn after(self, earlier: Option<&Self>) -> Self {
         let is_unknown = earlier.is_some_and(|it| it.kind == Kind::Unknown);
         Self { kind: if is_unknown { Kind::Unknown } else { self.kind }, ..self }
@@ -117,7 +117,7 @@ impl RequestError {
         matches!(self.status, None | Some(421 | 500..))
     }
 
-    /// Lets the cause name the node. Without a status, it does so already.
+    /// Adds the node's address to the cause. An error without an HTTP status already includes it.
     pub fn naming(self, via: &Address) -> Self {
         if self.status.is_some() { Self { cause: format!("{via}: {self}"), ..self } } else { self }
     }
@@ -154,7 +154,7 @@ pub fn send<R: DeserializeOwned>(
     decode(via, call, &fetch(via, &call.request, timeout)?)
 }
 
-/// Decodes a reply. One that is not an `R` counts as lost.
+/// Decodes a reply. A reply that cannot be decoded as `R` is treated as lost.
 pub fn decode<R: DeserializeOwned>(
     via: &Address,
     call: &Call<R>,
@@ -210,7 +210,7 @@ pub fn read_body(
     request: &Request,
     mut response: Response,
 ) -> Result<Vec<u8>, RequestError> {
-    // Leave room for what a backup's repository appends to a piece.
+    // Reserve extra capacity for the bytes that a backup repository appends to a piece.
     let mut bytes = Vec::with_capacity(response.length().unwrap_or(0).min(8 << 20) as usize + 64);
     response.read_to_end(&mut bytes).map_err(|it| RequestError::of_io(via, request, true, &it))?;
     Ok(bytes)

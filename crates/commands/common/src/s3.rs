@@ -203,7 +203,7 @@ async fn exchange(
 
 fn explain(error: hyper::Error) -> io::Error {
     match error.source().and_then(|it| it.downcast_ref::<io::Error>()) {
-        // Callers look for the errors of TLS.
+        // Keep TLS errors intact, because callers check for them.
         Some(cause) => match cause.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
             Some(tls) => io::Error::new(cause.kind(), tls.clone()),
             None => io::Error::new(cause.kind(), cause.to_string()),

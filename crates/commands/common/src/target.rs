@@ -1,5 +1,5 @@
-//! The one resolver for a command's cluster. Unless a flag or variable lists a service's ports, it
-//! takes the first of:
+//! Decides which cluster a command talks to. Unless a flag or variable lists a service's ports, it uses the
+//! first of:
 //!
 //! 1. `--cluster`, or `QUORATE_CLUSTER`;
 //! 2. `./quorate-data`, from `quorate up`;
@@ -12,7 +12,7 @@
 //! | --- | --- |
 //! | `host` | finds the nodes of this host, and their folders |
 //! | `processes` | lists the nodes that run in this network namespace |
-//! | `trust` | decides whose nodes a command uses without being told to |
+//! | `trust` | decides which users' nodes a command may use by default |
 //! | `ports` | asks the cluster for its other ports |
 //! | `voters` | keeps a folder's addresses current |
 
@@ -44,7 +44,7 @@ pub const VARIABLE: &str = "QUORATE_CLUSTER";
 /// The file that marks a user's folder.
 const USER_FILE: &str = "user.json";
 
-/// The cluster that is named. It is unset for commands that work without a cluster.
+/// The cluster that the user has selected. It is unset for commands that work without a cluster.
 static SELECTED: OnceLock<Option<Selected>> = OnceLock::new();
 /// The cluster that [`resolve`] has found in a directory. Its credentials replace any others.
 static FOUND: OnceLock<Target> = OnceLock::new();
@@ -70,7 +70,7 @@ fn selection() -> Option<&'static Selected> {
 
 /// Where a command's cluster is.
 pub enum Resolved {
-    /// Behind some admin ports, which tell the others.
+    /// At these admin ports, from which the other ports can be discovered.
     Target(&'static Target),
     /// In a directory of `quorate up`, whose file lists all ports. It has no users.
     Up(ClusterFile),
@@ -144,8 +144,8 @@ impl Target {
         })
     }
 
-    /// The cluster whose credentials requests use. This searches for none, so a command that is
-    /// given the ports of some other system presents nothing of this host's.
+    /// The cluster whose credentials requests use. This does not search for a cluster, so a command that is
+    /// given the ports of another system never sends it this host's credentials.
     pub fn in_use() -> Result<Option<&'static Self>, Failure> {
         let named = || selection().map(|it| it.target.as_ref().map_err(Failure::clone));
         FOUND.get().map(Ok).or_else(named).transpose()
@@ -156,7 +156,8 @@ impl Target {
         FOUND.get().is_some()
     }
 
-    /// Uses this host's credentials for an admin port in a flag or a variable, if it is one of their cluster's.
+    /// Uses this host's credentials for an admin address from a flag or variable, provided that the address
+    /// belongs to this host's cluster.
     pub(crate) fn use_host_if_it_lists(admin: &str) {
         if selection().is_none()
             && !Self::is_found()
@@ -251,7 +252,7 @@ impl Target {
         match <Survey>::take(&addresses) {
             Ok(survey) => Ok(survey.voter()),
             Err(failure) if self.folder.is_some() => Err(failure),
-            // The command's own request reports what is wrong.
+            // Ignore the error, because the command's own request will report it.
             Err(_) => Ok(addresses[0].clone()),
         }
     }

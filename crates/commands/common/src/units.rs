@@ -21,12 +21,12 @@ impl<T> Integer for T where
 {
 }
 
-/// What a flag counts.
+/// The unit of a flag's value.
 #[derive(Clone, Copy)]
 pub struct Measure {
     name: &'static str,
     base: Unit,
-    /// How many of `base` make one.
+    /// The size of this unit, as a multiple of `base`.
     factor: u64,
 }
 

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use quorate_runtime::disk::write_then_rename;
 
-/// Replaces the file in one step. It keeps its owner and its mode, so that the application can still
-/// read it. A new file is private.
+/// Replaces the file atomically. It keeps its owner and its mode, so that the application can still read it.
+/// A new file is private.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().display();
     let draft = path.with_file_name(format!(".{name}.{}", quorate_runtime::os::random_u64()?));

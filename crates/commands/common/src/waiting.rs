@@ -1,4 +1,4 @@
-//! What commands share that wait for the cluster.
+//! Helpers for commands that wait for the cluster.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ const SLOW: Duration = Duration::from_secs(10);
 /// A node that has just started may not know the newest credentials yet.
 const LOGIN_GRACE: Duration = Duration::from_secs(5);
 
-/// Runs `work`. If that takes long, says that the command is waiting for `subject`.
+/// Runs `work`. If it is slow, prints that the command is waiting for `subject`.
 pub fn announce_if_slow<T>(subject: &str, work: impl FnOnce() -> T) -> T {
     let mut message = Some(format!("waiting for {subject}"));
     with_timer(SLOW, move || message.take().iter().for_each(|it| print_message(it)), work)
@@ -32,14 +32,15 @@ pub fn with_timer<T>(
     })
 }
 
-/// Ends a command's polling once its credentials have ceased to work.
+/// Stops a command's polling once its credentials are no longer accepted.
 #[derive(Default)]
 pub struct LoginWatch {
     failing_since: Option<Instant>,
 }
 
 impl LoginWatch {
-    /// Takes the failure of the latest poll, if it has failed. `what` names the awaited change.
+    /// Checks the result of the latest poll. `failure` is `None` if it succeeded. `what` names the awaited
+    /// change.
     pub fn check(&mut self, failure: Option<&Failure>, what: &str) -> Result<(), Failure> {
         let Some(failure) = failure.filter(|it| it.is_failed_login()) else {
             self.failing_since = None;

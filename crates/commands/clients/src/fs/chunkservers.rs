@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, left, right};
 use quorate_client::files::Chunkserver;
 
-/// The most rows of a table, unless all are asked for.
+/// The maximum number of rows in a table, unless the user asks for all of them.
 const ROWS_MAX: usize = 12;
 
 /// Lists a few servers. Many are summarized by rack, followed by those that need attention.

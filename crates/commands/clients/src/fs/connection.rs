@@ -40,8 +40,7 @@ pub(crate) fn client(
     Ok(Files::new(&servers, options))
 }
 
-/// Like [`client`], but if nothing names the file system, it is that of the cluster with the given
-/// admin ports.
+/// Like [`client`], but if no file system is configured, connects to the cluster with the given admin ports.
 pub(crate) fn client_beside(admins: &[Address]) -> Result<Files, Failure> {
     if admins.is_empty() || service_variable(SERVERS).is_some() {
         return client(&[], false, None);

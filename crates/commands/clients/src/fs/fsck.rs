@@ -1,5 +1,5 @@
-//! `quorate fs fsck`: compares the replicas that the masters know of with those that are wanted,
-//! and with `--read` verifies each of them.
+//! `quorate fs fsck`: checks that each chunk has its target number of replicas, according to the masters.
+//! With `--read`, it also reads and verifies each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +20,7 @@ const THREADS: u8 = 4;
 /// The directory of a bucket's old versions. Listings leave it out, and only superusers find it.
 const OLD_VERSIONS: &str = ".s3:versions";
 
-/// What reading the replicas has found.
+/// The results of reading the replicas.
 #[derive(Default)]
 struct Findings {
     /// The state of each replica that was read, by chunk and node.
@@ -92,7 +92,7 @@ impl Findings {
         (!parts.is_empty()).then(|| Tone::Bad.paint(&parts.join(", "), colours()))
     }
 
-    /// Returns whether the caller is the first to read a replica.
+    /// Claims a replica for reading. Returns false if it has already been claimed.
     fn claim(&mut self, replica: (u64, u64)) -> bool {
         !self.replicas.contains_key(&replica) && self.replicas.insert(replica, None).is_none()
     }
@@ -132,7 +132,8 @@ fn read_replicas(session: &Session, path: &str) -> Result<Findings> {
     Ok(findings.into_inner().expect("no thread has panicked"))
 }
 
-/// Works on each file. One that fails is unreadable, unless it has been deleted meanwhile.
+/// Processes each file. If that fails, the file is recorded as unreadable, unless it was deleted in the
+/// meantime.
 fn for_each(
     files: &[&Status],
     findings: &Mutex<Findings>,
@@ -158,7 +159,7 @@ fn for_each(
     done.map(drop)
 }
 
-/// Reads those replicas of a file's chunks that no other file has led to.
+/// Reads the replicas of a file's chunks, except those already read for another file that shares the chunk.
 fn check_file(
     session: &Session,
     file: &Status,

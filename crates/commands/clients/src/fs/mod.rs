@@ -32,7 +32,8 @@ impl Fs {
         let done = verbs::run(&session, self.verb);
         let problems = session.problems.take();
         let count = problems.len();
-        // A single problem is the cause of the failure. Several get a line each.
+        // If there is only one problem, it is reported as the cause of the failure. Otherwise each problem is
+        // printed on its own line.
         if count > 1 || done.is_err() {
             problems.iter().for_each(|problem| {
                 print_message(&format!("quorate: {}", printable(problem.to_string())))

@@ -1,5 +1,5 @@
-//! The entries that a command could not handle. As with `cp` and `rsync`, the command goes on with
-//! the others, names each of these at its end, and fails.
+//! Collects the errors of individual entries. Like `cp` and `rsync`, a command continues with the other
+//! entries, lists the errors at the end, and then fails.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, MutexGuard};
@@ -10,7 +10,8 @@ use quorate_client::files::{Error, Result};
 pub(crate) struct Problems(Mutex<Vec<Error>>);
 
 impl Problems {
-    /// Records an error that affects only one entry, and returns any other.
+    /// Records an error that affects only one entry, and returns `Ok(None)` for it. Fatal errors are
+    /// propagated.
     pub(crate) fn value<T>(&self, outcome: Result<T>) -> Result<Option<T>> {
         match outcome {
             Err(error) if !is_fatal(&error) => {
@@ -47,7 +48,7 @@ impl Problems {
     }
 }
 
-/// Whether the next entry would fail too: the cluster is away, or there is no room.
+/// Whether the next entry would fail too, because the cluster is unreachable or out of space.
 pub(crate) fn is_fatal(error: &Error) -> bool {
     match error {
         Error::Unreachable(_) | Error::Unknown(_) => true,

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::session::{Session, invalid};
 
-/// The exception of a rewind that has left keys out.
+/// The name of the exception that reports a rewind which had to skip keys.
 pub(super) const LOST_VERSIONS: &str = "LostVersionsException";
 
 #[derive(Default, Serialize)]
@@ -20,7 +20,8 @@ struct Totals {
     hidden: u64,
     /// The keys that stay as they are, because their version of that time may be gone.
     lost: u64,
-    /// If keys of that time may have lost all their versions, how those keys start.
+    /// Set if keys that existed at that time may have lost all their versions. It holds the prefix of those
+    /// keys.
     erased_prefix: Option<String>,
 }
 

@@ -15,7 +15,8 @@ pub(crate) struct Session {
     pub(crate) files: Files,
     pub(crate) json: bool,
     pub(crate) problems: Problems,
-    /// Whether a URI has chosen a cluster that a path without a host does not mean.
+    /// Whether every path must name its host. This is the case if a URI has selected a cluster other than the
+    /// default one, to which a path without a host refers.
     pub(crate) needs_hosts: bool,
 }
 
@@ -69,7 +70,8 @@ impl Session {
         Ok(all)
     }
 
-    /// Like [`existing`](Self::existing), but an argument without a match is only a problem.
+    /// Like [`existing`](Self::existing), but an argument without a match is recorded as a problem, and the
+    /// command continues.
     pub(crate) fn available(&self, arguments: &[String]) -> Result<Vec<Status>> {
         let mut all = Vec::new();
         for argument in arguments {
@@ -95,7 +97,8 @@ impl Session {
         entries.into_iter().filter_map(complete).collect()
     }
 
-    /// Visits `top` and, if `recursive` is set, everything below it. An entry that fails is a problem.
+    /// Visits `top` and, if `recursive` is set, everything below it. If an entry fails, the error is recorded
+    /// as a problem and the walk continues.
     pub(crate) fn visit(
         &self,
         top: Status,
@@ -106,9 +109,9 @@ impl Session {
         entries.try_for_each(|entry| self.problems.tolerate(entry.and_then(&mut *act)))
     }
 
-    /// Changes each entry, and returns what `change` has returned for those that succeed, in order.
-    /// Neighbours in one directory cannot affect each other, so they are changed at once, and share
-    /// the cluster's syncs.
+    /// Calls `change` for each entry, and returns the successful results in order. Entries in the same
+    /// directory cannot affect each other, so they are changed concurrently, which lets the cluster batch
+    /// their disk syncs.
     pub(crate) fn change_each<T: Sync>(
         &self,
         entries: &[T],

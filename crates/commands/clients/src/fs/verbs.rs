@@ -11,7 +11,7 @@ use super::session::{Session, invalid};
 use super::transfer::Upload;
 use super::{copying, fsck, health, listing, rewind, streams};
 
-/// The most entries of a tree that wait to be changed together.
+/// The maximum number of entries that are collected before they are changed as a batch.
 const PENDING_MAX: usize = 1_000;
 
 pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
@@ -166,7 +166,8 @@ fn change_all(
     let mut pending = Vec::new();
     for top in session.available(paths)? {
         session.visit(top, recursive, &mut |entry| {
-            // A directory is changed before it is listed, because the change may permit that.
+            // A directory is changed before it is listed, because the change may grant the permission to list
+            // it.
             let is_due = (recursive && entry.is_directory) || pending.len() >= PENDING_MAX;
             pending.push(entry);
             if is_due { change_pending(&mut pending) } else { Ok(()) }

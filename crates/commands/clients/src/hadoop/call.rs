@@ -12,7 +12,7 @@ use quorate_client::files::{Error, Files, Result, Status, resolve};
 use crate::fs::session::{Session, invalid, missing};
 use crate::fs::streams::is_broken_pipe;
 
-/// The names of the setting that says which cluster a path without a host is in.
+/// The names of Hadoop's setting for the default file system, which applies to paths without a host.
 pub(super) const DEFAULT_FILE_SYSTEM: [&str; 2] = ["fs.defaultFS", "fs.default.name"];
 
 /// A parsed command line.

@@ -94,7 +94,8 @@ pub(super) fn run(arguments: &[String]) -> u8 {
     }
 }
 
-/// New files get the modes of the umask 022, so they must not seem to obey another one.
+/// Rejects any umask other than 022. New files always get the modes of that umask, so another value would be
+/// silently ignored.
 fn check_umask(words: &Words) -> std::result::Result<(), String> {
     for name in ["fs.permissions.umask-mode", "dfs.umaskmode"] {
         if words.value(name).is_some_and(|mask| mask.trim_start_matches('0') != "22") {

@@ -79,7 +79,7 @@ pub(super) fn append(call: &Call) -> Result<()> {
     })
 }
 
-/// Implements `cat` and `text`. The latter also decompresses all that jobs can read.
+/// Implements `cat` and `text`. The latter also decompresses every format that jobs can read.
 pub(super) fn cat(call: &Call) -> Result<()> {
     call.each(call.operands(), &|file, _| {
         let mut content = open(call.files(), &file, 0)?;

@@ -53,7 +53,8 @@ async fn statuses(servers: &[String], options: &Options) -> Vec<pb::StatusRespon
 
 fn no_leader(answers: &[pb::StatusResponse], asked: usize) -> Option<(String, &'static str)> {
     let answered = answers.len();
-    // A named cluster lists only the servers that are up, so a full count would mislead.
+    // If the servers were discovered from the cluster, only running ones were asked. So omit the count if all
+    // answered, because it would suggest that none is down.
     let cause = match answered < asked {
         true => format!("the cluster has no leader ({answered} of {asked} servers answered)"),
         false => "the cluster has no leader".to_owned(),

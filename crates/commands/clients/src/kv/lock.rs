@@ -148,7 +148,7 @@ fn print_leader(response: &v3electionpb::LeaderResponse, json: bool) {
     print(json, &key_value(&kv), &format!("{} {}", shown(&kv.key), shown(&kv.value)));
 }
 
-/// Renews the lease repeatedly. Returns only when a server says that it has ended.
+/// Keeps renewing the lease. Returns only when a server reports that the lease has ended.
 async fn keep_alive(client: &Client, lease: i64, term: &Term) -> String {
     loop {
         let asked = Moment::now();

@@ -324,7 +324,7 @@ impl Reach {
         })
     }
 
-    /// The servers, and how to talk to them.
+    /// Returns the server addresses and the client options.
     fn find(&self) -> Result<(Vec<String>, Options), Failure> {
         let user =
             quorate_cli::servers::credentials(self.request.user.as_deref(), "QUORATE_KV_USER")?;

@@ -37,7 +37,7 @@ pub(crate) struct Coordinator {
     current: Cell<Option<usize>>,
 }
 
-/// A part of a node's status.
+/// The feature levels in a node's status.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Levels {
@@ -74,8 +74,8 @@ impl Coordinator {
         self.call("submit the job", api::SUBMIT.json(spec))
     }
 
-    /// Whether all workers have a feature. If no node answers, the submission reports the
-    /// failure. An older worker that still got such a job would refuse it.
+    /// Whether all workers support a feature. Returns true if no node answers, because the submission will
+    /// then report the failure. This is safe, because an older worker refuses a job that needs the feature.
     pub(super) fn has(&self, feature: Feature) -> bool {
         let started = Instant::now();
         loop {

@@ -39,7 +39,7 @@ pub(super) fn locally(run: &Run, json: bool) -> Result<Done, Failure> {
     let request = run.request().map_err(failure)?;
     let side_files = request.job.files.iter().map(|file| &file.path);
     let mut paths = request.inputs.iter().chain(side_files);
-    // A job on local files must not depend on the cluster that the environment names.
+    // A job that uses only local files must work even if the cluster in the environment is unavailable.
     let files = match paths.any(|path| path.contains("hdfs:"))
         || request.job.output.path.contains("hdfs:")
     {

@@ -80,7 +80,8 @@ impl<'a> Prepared<'a> {
     }
 }
 
-/// Keeps the options of level 15 from older workers. Until then, a flaw of the input is a warning.
+/// Adapts the options to a cluster below level 15, whose workers do not support all of them. `--quoting` is
+/// refused, and flaws in the input cause warnings instead of failing the job.
 fn fit_level(options: &mut Options, has_level_15: impl Fn() -> bool) -> Result<(), Error> {
     let has_quoting = options.csv.as_ref().is_some_and(|csv| csv.quoting.is_some());
     if (!has_quoting && options.refused_flaws.is_empty()) || has_level_15() {

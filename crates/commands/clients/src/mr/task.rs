@@ -16,7 +16,7 @@ use super::storage::Places;
 
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 
-/// Runs the tasks that a worker orders. This process must already be inside its sandbox.
+/// Runs the tasks that the worker assigns. This process must already be inside its sandbox.
 pub fn run_task(first: io::Result<TaskOrder>) -> Result<Done, Failure> {
     let more = io::stdin().lines().map(|line| Ok(serde_json::from_str(&line?)?));
     for order in std::iter::once(first).chain(more) {

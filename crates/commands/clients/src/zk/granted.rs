@@ -1,5 +1,6 @@
-//! Lets `zk create` take over a znode that a grant has created. The server refuses to create it
-//! again, so the command sets its ACL and its data at version 0, which only one caller can do.
+//! Lets `zk create` take over a znode that was created for a user's grant. The server refuses to create the
+//! znode again, so the command sets its ACL and data instead. The writes are conditional on version 0, so
+//! only one caller can succeed.
 
 use quorate_client::{AclEntry, ClientError, Connection, ErrorCode, Stat};
 use quorate_zookeeper::tree::{acl_of_grants, anyone, perms};
@@ -8,7 +9,8 @@ use crate::zk::child_path;
 
 pub(super) const EXISTS: i32 = ErrorCode::NodeExists as i32;
 
-/// Gives a grant's untouched znode its data and ACL, and refuses any other with [`EXISTS`].
+/// Sets the data and ACL of an unmodified znode that was created for a grant. Fails with [`EXISTS`] for any
+/// other znode.
 pub(super) fn take_over(
     connection: &mut Connection,
     path: &str,
@@ -50,8 +52,9 @@ fn fill(
     data: &[u8],
     acl: &[AclEntry],
 ) -> Result<(), ClientError> {
-    // No transaction can set an ACL. It goes first, so that an invalid one changes nothing and the
-    // data is never world-readable. The extra entry keeps the rights that the next two steps need.
+    // An ACL cannot be set in a transaction, so this takes several steps. The ACL is set first, so that an
+    // invalid ACL changes nothing and the data is never world-readable. The temporary extra entry keeps the
+    // permissions that the next two steps need.
     let interim = [acl, &[for_anyone(perms::WRITE | perms::ADMIN)]].concat();
     let version = connection.set_acl(path, interim, 0)?.aversion;
     match connection.set(path, data, 0) {

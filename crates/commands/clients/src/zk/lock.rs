@@ -128,8 +128,8 @@ async fn hold(client: &Client, held: Held, command: &[String]) -> Result<Done, F
     Ok(done)
 }
 
-/// Renews the term for as long as the holder's znode exists. A server that is cut off still answers
-/// pings and reads, but no `sync`.
+/// Keeps extending the lock's term while the holder's znode exists. The check uses `sync`, because a
+/// partitioned server still answers pings and reads.
 async fn confirm(client: &Client, path: &str, term: &Term) {
     loop {
         let asked = Moment::now();

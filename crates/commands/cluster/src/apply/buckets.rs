@@ -38,7 +38,7 @@ fn credentials(directory: &Path) -> Result<Credentials, Failure> {
 }
 
 impl Client {
-    /// Sends a request that can be repeated. A status of `allowed` is no failure.
+    /// Sends an idempotent request. The HTTP status `allowed` is not treated as a failure.
     fn call(&self, method: &str, path: &str, body: &str, allowed: u16) -> Result<Reply, Failure> {
         let failed = |kind, error: io::Error| {
             let help = "check `quorate status`, and repeat the command";
@@ -61,7 +61,8 @@ impl Client {
         Ok(if reply.status == 404 { String::new() } else { reply.text })
     }
 
-    /// The changes for one bucket. The policy comes last, because it may deny the others.
+    /// Returns the changes for one bucket. The policy is applied last, because it may forbid the other
+    /// changes.
     fn compare<'a>(&self, name: &'a str, wanted: &Bucket) -> Result<Vec<Change<'a>>, Failure> {
         let mut changes = Vec::new();
         let mut change = |text: &str, setting: &str, body: &str| -> Result<(), Failure> {

@@ -1,16 +1,19 @@
-//! Makes the changes in their order. New users are made side by side, so that they share the cluster's writes.
+//! Applies the changes in order. New users are created concurrently, so that the cluster can batch the
+//! writes.
 
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::terminal::{counted, printable};
 
-/// After each write of the users, every node reads and stores all of them again.
+/// How many users are created concurrently. Batching matters because every node reads and stores all users
+/// again after each write.
 const USERS_AT_ONCE: usize = 16;
 
 /// A difference between the file and the cluster, and how to remove it.
 pub(super) struct Change<'a> {
     pub(super) text: String,
     make: Box<dyn FnOnce() -> Result<(), Failure> + Send + 'a>,
-    /// The user that this change creates or sets up, if that is new. No other user depends on it.
+    /// If this change creates or configures a new user, that user's name. Changes for different new users are
+    /// independent.
     pub(super) new_user: Option<&'a str>,
 }
 
@@ -23,7 +26,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// What has become of some changes.
+/// The outcome of a sequence of changes.
 #[derive(Default)]
 struct Outcome {
     made: Vec<String>,
@@ -35,7 +38,7 @@ pub(super) fn make_all(changes: Vec<Change<'_>>, announce: impl Fn(&str)) -> Res
     let mut made = Vec::new();
     let mut changes = changes.into_iter().peekable();
     while let Some(first) = changes.next() {
-        // The sequences of a batch run side by side. Each has the changes of one new user.
+        // A batch has one sequence of changes for each new user, and its sequences run concurrently.
         let mut last_user = first.new_user;
         let mut batch = vec![vec![first]];
         while last_user.is_some()
@@ -87,8 +90,8 @@ fn make_in_order(sequence: Vec<Change<'_>>) -> Outcome {
     outcome
 }
 
-/// Says how far the command got before a change failed. The advice of that one step may deny
-/// that anything has changed, so it is left out.
+/// Builds a failure that reports how far the command got. It drops the advice of the failed step, which may
+/// wrongly claim that nothing has changed.
 fn stopped(failure: &Failure, text: &str, made: &[String]) -> Failure {
     let made = match made {
         [] => "this was the first change".into(),

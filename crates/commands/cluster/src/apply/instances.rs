@@ -82,7 +82,7 @@ pub(super) fn compare<'a>(
 /// Asks the cluster whether it would accept all requests, one after the other.
 fn dry_run(file: &Declaration, cluster: &Cluster, requests: &Vec<Wanted>) -> Result<(), Failure> {
     match cluster.members.ask(redis_api::TRY.json(requests)) {
-        // A node of an older build lacks the route, and judges each request when it arrives.
+        // An older build lacks the dry-run route. It validates each request only when the request is made.
         Ok(None) | Err(Fault::Refused(404, _)) => Ok(()),
         Ok(Some(Refused { name, cause })) => {
             let entry = file.instances.iter().find(|it| it.name == name);

@@ -1,7 +1,7 @@
 //! `quorate apply`: creates the users, keys, buckets and Redis instances that a file declares.
 //!
-//! It keeps no state. It compares all of the file with the cluster before it changes anything, so
-//! repeating it finishes the work.
+//! The command keeps no state. It compares the whole file with the cluster before it changes anything, so
+//! running it again completes an interrupted run.
 //!
 //! | file | what it does |
 //! | --- | --- |

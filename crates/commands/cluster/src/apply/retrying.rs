@@ -8,7 +8,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Returns the first success, or the last error. The attempt's number selects its server.
+/// Retries until an attempt succeeds, or else returns the last error. `attempt` receives the attempt number,
+/// with which it selects a server.
 pub(super) fn retry<T>(attempt: impl AsyncFn(usize) -> io::Result<T>) -> io::Result<T> {
     let runtime = quorate_cli::process::runtime()?;
     let deadline = Instant::now() + RETRY_FOR;

@@ -1,7 +1,7 @@
 //! Compares the declared users with the cluster's.
 //!
-//! The cluster sends a new user's secrets only once. So the file `NAME.unfinished` lies beside the
-//! user's folder until they are written, and a run that finds it issues new ones.
+//! The cluster sends a new user's secrets only once. The marker file `NAME.unfinished` therefore exists next
+//! to the user's folder until the secrets are written. A later run that finds the marker issues new secrets.
 
 use std::path::Path;
 
@@ -77,7 +77,7 @@ pub(super) fn compare<'a>(
     Ok(changes)
 }
 
-/// Makes the users' directories and znodes that are missing, also those that an earlier run could not make.
+/// Creates the users' missing directories and znodes, including those that an earlier run failed to create.
 pub(super) fn prepare(file: &Declaration, cluster: &Cluster) -> Result<(), Failure> {
     for Entry { name, value, .. } in &file.users {
         if value.grants.iter().any(|it| ["files", "zookeeper"].contains(&it.name.as_str())) {

@@ -1,4 +1,4 @@
-//! Tells the operator what a restore has paused, closed or left out.
+//! Reports the items that a restore has paused, closed or skipped.
 
 use quorate_backup::RestoreEvent;
 use quorate_cli::failure::print_message;

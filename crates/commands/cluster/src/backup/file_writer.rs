@@ -1,4 +1,4 @@
-//! Collects a backup into a single file, which is its parts one after the other.
+//! Writes a single-file backup, which is the concatenation of its parts.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -21,7 +21,7 @@ const SERVICES: [&str; 3] = [REDIS_CHAIN.name, "etcd", "zookeeper"];
 
 struct FileWriter {
     file: File,
-    /// The end of the last whole part.
+    /// The offset at which the last complete part ends.
     end: Cell<u64>,
 }
 
@@ -42,7 +42,7 @@ impl PartWriter for FileWriter {
     }
 }
 
-/// Writes and syncs the file. Only its owner can read it, because no ACL protects what it holds.
+/// Writes and syncs the file. Only its owner can read it, because the cluster's ACLs do not protect the copy.
 pub(super) fn collect(
     cluster: &Cluster,
     records: Option<&[u8]>,

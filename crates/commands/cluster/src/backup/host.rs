@@ -1,4 +1,4 @@
-//! The real world, for `quorate_backup`.
+//! Provides `quorate_backup` with the system's clock, randomness, threads and temporary files.
 
 use std::io::{self, Read};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use quorate_namespace::Namespace;
 use quorate_storage::pages::Store;
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// How many pieces or requests are moved at once.
+/// How many pieces are transferred, or requests sent, concurrently.
 const THREADS: u8 = 4;
 const TABLE_CACHE_BYTES: usize = 16 << 20;
 

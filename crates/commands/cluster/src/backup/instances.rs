@@ -91,14 +91,15 @@ impl Restoring {
         if first.keyspace().policy_version() > 0 {
             options.policy = first.keyspace().setting("maxmemory-policy");
         }
-        // The login to a named instance replaces that to the default one.
+        // A named instance has its own login, so drop the password and user of the default instance.
         if from == DEFAULT && to != DEFAULT {
             settings.retain(|(name, _)| *name != "requirepass");
             users.retain(|(name, _)| name != DEFAULT);
         }
         // These have no effect, and an instance with the durability `memory` refuses them.
         settings.retain(|(name, _)| !["appendonly", "save"].contains(name));
-        // A client's limit applies to each shard, so it would evict keys at another size.
+        // A `maxmemory` that a client has set applies to each shard. If the instance is restored with another
+        // size, that limit would cause evictions.
         if is_first_chain || size.is_given() {
             settings.retain(|(name, _)| *name != "maxmemory");
         }
@@ -116,7 +117,7 @@ impl Restoring {
         Ok(loaded)
     }
 
-    /// Returns the shards to load, which are at least one, and a line for each of the others.
+    /// Returns the shards to load (at least one), and a report line for each damaged shard.
     fn split_off_damaged(
         &self,
         shards: Vec<String>,

@@ -26,7 +26,7 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     Ok(if all.damaged.is_empty() { Done::Yes } else { Done::No })
 }
 
-/// Names the folders that are left out.
+/// Prints a warning for each folder that was skipped.
 pub(super) fn warn<T>(survey: &Survey<T>) {
     for id in &survey.empty {
         print_message(&format!(

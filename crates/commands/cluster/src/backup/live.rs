@@ -20,7 +20,8 @@ use super::FILES;
 use super::nodes::Cluster;
 use super::waiting::{self, TIMEOUT};
 
-/// The call for a part of a backup, which is named after its path in any service's routes.
+/// Builds the admin call for a part of a backup. A part's name is the path of its route, which may belong to
+/// any service.
 fn call_for<R>(method: Method, part: &str) -> Result<Call<R>, Fault> {
     let path = format!("/backup/{part}");
     let unknown = || Fault::Refused(404, format!("no service has the part {part}"));
@@ -38,7 +39,8 @@ impl LiveCluster for Cluster {
     ) -> Result<(), Fault> {
         let call =
             if part.contains('/') { call_for(Method::GET, part)? } else { api::SNAPSHOT.at(part) };
-        // Once `default` has left its first chain, it is saved among the instances.
+        // Once the `default` instance has moved off its original chain, it is saved with the named instances
+        // instead.
         let is_obsolete =
             || part == REDIS_CHAIN.name && self.has_default_moved().is_ok_and(|it| it);
         if is_obsolete() {

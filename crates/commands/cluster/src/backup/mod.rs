@@ -16,8 +16,8 @@
 //! | `instances` | restores the named Redis instances |
 //! | `guests` | the options with which guests are restored |
 //! | `events` | prints what a restore has paused or closed |
-//! | `nodes` | requests that move on to another node |
-//! | `waiting` | tells a slow node from a silent one |
+//! | `nodes` | requests with failover to another node |
+//! | `waiting` | distinguishes a slow node from an unresponsive one |
 
 mod events;
 mod file_writer;
@@ -133,7 +133,8 @@ enum Action {
 impl Backup {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        // The command may share its host with a node. Some containers forbid this.
+        // Lower the priority, because the command may share its host with a node. Errors are ignored, because
+        // some containers forbid this.
         _ = rustix::process::nice(quorate_runtime::threads::bulk::NICENESS);
         match (&self.action, &self.repository, &self.to) {
             (Some(Action::List(location)), ..) => list::run(location),

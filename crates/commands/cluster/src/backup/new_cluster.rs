@@ -1,4 +1,4 @@
-//! Turns a backup into the first state of a new cluster. Everything is read and checked before a
+//! Converts a backup into the initial state of a new cluster. Everything is read and verified before any
 //! directory is written.
 
 use std::fs::File;
@@ -24,7 +24,8 @@ use super::saved::{not_loaded, select};
 use super::{Contents, FILES, RECORDS, events};
 use crate::import::not_created;
 
-/// A backup that needs no further access to its path, so a thread of another user can load it.
+/// An opened backup. Loading it needs no further access to its path, so a thread that runs as another user
+/// can do that.
 pub(crate) struct Source(Opened);
 
 enum Opened {
@@ -50,7 +51,8 @@ impl Content {
         }
         match first_state(&mut repository.reader(&part.pieces), backup) {
             Ok((state, paused)) => Ok(Self::Files(state.into(), paused)),
-            // The decoder's error does not tell an outage from damage, but the repository's does.
+            // The decoder's error does not distinguish an outage from corruption, but the repository's error
+            // does.
             Err(LoadError::Snapshot(error)) => {
                 let cause = part.pieces.iter().find_map(|id| repository.piece(id).err());
                 Err(LoadError::Snapshot(cause.unwrap_or(error)))
@@ -59,7 +61,7 @@ impl Content {
         }
     }
 
-    /// Goes on after a damaged part, so that one failure names them all.
+    /// Reads all parts. It continues after a damaged part, so that the failure can list all damaged parts.
     fn read_all(
         repository: &Repository,
         manifest: &Manifest,
@@ -94,7 +96,7 @@ fn lost(parts: &[(&str, io::Error)]) -> Failure {
     Failure::new(Kind::Data, format!("restore {}", names.join(" and ")), causes.join("; "), help)
 }
 
-/// What a new cluster starts with.
+/// The initial state of a new cluster.
 #[derive(Default)]
 pub(crate) struct FirstStates {
     /// The users and settings.
@@ -200,7 +202,7 @@ impl Source {
             }
         }
         if !has_more {
-            // Otherwise `restore --finish` names them, and fails.
+            // If there is a next step, `restore --finish` reports the omitted parts instead, and fails.
             first.left_out.extend(manifest.omitted);
         }
         first.left_out.iter().for_each(|it| print_message(&format!("not restored: {it}")));
@@ -215,8 +217,9 @@ pub(super) fn service(name: &str) -> Option<&'static Descriptor> {
 }
 
 impl FirstStates {
-    /// A service that has data before its first claim of memory lends nothing, as if an older release
-    /// had promised it its share. That would leave no room for the backup's Redis instances.
+    /// Records an empty memory claim for each restored service that has none. A service that has data but no
+    /// claim is assumed to come from an older release, and keeps its whole share of memory. That would leave
+    /// no memory for the backup's Redis instances.
     fn make_first_claims(&mut self) {
         let Ok(mut claims) = Claims::read(&self.records) else { return };
         let names = self.services.iter().map(|(service, _)| service.name);
@@ -243,7 +246,8 @@ impl FirstStates {
         Ok(cluster)
     }
 
-    /// What [`Self::write_with_users`] has left in a node's directory, or else an empty state.
+    /// Reads the state that [`Self::write_with_users`] wrote to a node's directory. Returns an empty state if
+    /// there is none.
     pub(crate) fn written_to(directory: &Path) -> Result<Self, Failure> {
         let restored = Restored::read(directory).map_err(|error| {
             let what = format!("read the restored backup in {}", directory.display());

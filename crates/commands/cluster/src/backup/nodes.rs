@@ -1,4 +1,4 @@
-//! Sends requests to the admin ports of a cluster, and moves on to another node if one fails.
+//! Sends requests to the admin ports of a cluster, and fails over to another node if one fails.
 
 use std::io::{self, BufReader};
 use std::sync::Mutex;
@@ -25,20 +25,20 @@ use serde::de::DeserializeOwned;
 
 use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
 
-/// How long other nodes are preferred to one that has failed. Each try of a silent node takes seconds.
+/// How long a node is avoided after a failure. Each attempt on an unresponsive node wastes seconds.
 const AVOID_FOR: Duration = Duration::from_secs(300);
-/// How long a request is repeated after its first failure.
+/// How long a request is retried after its first failure.
 const RETRY_FOR: Duration = Duration::from_secs(30);
-/// The same while erasure coding makes room on full disks.
+/// How long a request is retried while erasure coding frees space on full disks.
 const WAIT_FOR_SPACE: Duration = Duration::from_secs(600);
-/// A request that still fails after this long says why, once.
+/// If a request is still failing after this long, the reason is printed once.
 const QUIET_FOR: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) struct Cluster {
     pub(crate) survey: Survey<ServicesStatus>,
     pub(crate) members: Nodes,
-    /// The nodes that move the contents of files: the workers, if there are several.
+    /// The nodes through which file contents are transferred. These are the workers, if there are several.
     pub(super) gateways: Nodes,
 }
 
@@ -69,7 +69,7 @@ impl Cluster {
         self
     }
 
-    /// The cluster's time when it was found, or this host's if the cluster has no common time.
+    /// The cluster time at the moment of connecting, or this host's time if the cluster has no common time.
     pub(crate) fn time_ms(&self) -> u64 {
         let clocks = self.survey.nodes().map(|node| node.clock);
         let mut known =
@@ -91,9 +91,10 @@ impl Cluster {
     }
 }
 
-/// The fault of a request that is not repeated any more.
+/// Converts the error of a request's final attempt to a fault.
 fn fault_of(request: &Request, error: &RequestError) -> Fault {
-    // Whatever has become of a backup's leases and marks, the backup itself has failed.
+    // Requests for a backup's leases and marks never count as unknown. Whether or not they took effect, the
+    // backup itself has failed.
     let is_unknown = error.kind == Kind::Unknown && request.route.need != Need::Grant(BACKUP);
     match error.status {
         _ if is_unknown => Fault::Unknown(error.to_string()),
@@ -106,7 +107,8 @@ fn fault_of(request: &Request, error: &RequestError) -> Fault {
 pub(crate) struct Nodes {
     all: Mutex<Vec<(Address, Instant)>>,
     turn: AtomicUsize,
-    /// 1 spreads the requests over all nodes, and 0 prefers the first.
+    /// How far to advance in the list after each request: 1 is round-robin, and 0 keeps preferring the first
+    /// node.
     stride: usize,
     retry_for: Duration,
 }
@@ -131,7 +133,8 @@ impl Nodes {
         (at, all[at].0.clone())
     }
 
-    /// Lets the next request skip nodes that do not answer at once. Otherwise each would delay it by 20 s.
+    /// Marks the nodes that do not answer promptly as avoided. Otherwise each of them would delay the next
+    /// request by 20 s.
     pub(crate) fn avoid_silent(&self) {
         let count = lock(&self.all).len();
         for _ in 1..count {
@@ -149,7 +152,7 @@ impl Nodes {
         mut attempt: impl FnMut(&Address) -> Result<T, RequestError>,
     ) -> Result<T, Fault> {
         let mut last = None;
-        // What a node says explains more than the silence of another one that is tried later.
+        // An error reply is more informative than a later timeout on another node, so keep it.
         let mut explanation = None;
         let mut failing_since = None;
         let mut quiet_until = Some(Instant::now() + QUIET_FOR);

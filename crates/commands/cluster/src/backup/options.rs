@@ -94,7 +94,7 @@ pub(crate) struct RevisionOptions {
 }
 
 impl RevisionOptions {
-    /// The jump of a restore or recovery that happens now.
+    /// The token jump for a restore or recovery at the current time.
     pub(crate) fn jump(&self) -> TokenJump {
         let revisions_min = if self.keep_revisions { 0 } else { self.bump_revision };
         TokenJump { unix_ms: unix_ms(), revisions_min }
@@ -130,7 +130,7 @@ impl Without {
     }
 }
 
-/// An error of the store as a whole brings its own help.
+/// Builds a failure. If the error concerns the whole store, its own advice replaces `help`.
 fn failure(what: &str, error: io::Error, help: &str) -> Failure {
     match StoreError::of(&error) {
         Some(it) if it.is_transient => Failure::new(Kind::Unreachable, what, it, &it.help),
@@ -143,7 +143,8 @@ pub(super) fn unreadable(error: io::Error) -> Failure {
     failure("read the repository", error, "`quorate backup verify` says which backups are whole")
 }
 
-/// `what` is the action that has failed, unless the fault names a more exact one.
+/// Converts a fault to a failure. `what` is the action that failed, unless the fault names a more specific
+/// one.
 pub(crate) fn explain(what: &str, fault: Fault) -> Failure {
     let repeat = "check `quorate status`, and repeat the command";
     match fault {

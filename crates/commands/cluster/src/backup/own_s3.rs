@@ -1,5 +1,6 @@
-//! Refuses a repository on the S3 ports of the cluster that is saved, before anything is written.
-//! Behind a proxy, the backup notices the mistake when it finds itself among the cluster's files.
+//! Refuses, before anything is written, a repository that is stored in the S3 service of the cluster being
+//! backed up. This check cannot see through a proxy. In that case, the backup detects the mistake when it
+//! finds its own files in the cluster.
 
 use std::net::ToSocketAddrs;
 
@@ -23,7 +24,7 @@ pub(crate) fn is_own_s3<'a>(
     nodes.any(|node| node.ports.get("s3").is_some_and(|port| leads_to(&url, &port.address)))
 }
 
-/// The refusal of a backup by hand.
+/// The failure for a manual backup into the cluster itself.
 pub(super) fn refusal() -> Failure {
     let help = "set AWS_ENDPOINT_URL and its key to those of a server elsewhere, or add \
                 --allow-loss-with-cluster";

@@ -99,7 +99,7 @@ impl Paths {
         }
     }
 
-    /// Prints as it goes, because there may be millions.
+    /// Prints the entries as they are produced, because there may be millions.
     fn print(&self, mut all: impl Iterator<Item = Listed>) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         if self.location.json {

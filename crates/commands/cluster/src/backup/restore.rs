@@ -138,7 +138,7 @@ pub(super) struct Restoring {
     pub(super) discard_versions: bool,
 }
 
-/// How much was restored, and what was not, each with its reason.
+/// The counts of restored items, and the skipped items with their reasons.
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) restored: Vec<(&'static str, u64)>,
@@ -299,7 +299,7 @@ impl Restoring {
         } else {
             Report::of("byte", self.restorer().refill())?
         };
-        // `refill` names the files that the backup lacks.
+        // Only omitted items of services are added here, because `refill` reports the omitted files.
         let is_item = |it: &&String| it.split('/').next().and_then(service).is_some();
         report.left_out.extend(self.manifest.omitted.iter().filter(is_item).cloned());
         let guests = self.restorer().restore_guests(&guests.query());

@@ -29,7 +29,7 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     if is_on_own_s3 && !options.allow_loss_with_cluster {
         return Err(own_s3::refusal());
     }
-    // Pruning goes by the backups' dates, so a wrong clock on this host must not date them.
+    // Use the cluster's time. Pruning relies on the backups' dates, and this host's clock may be wrong.
     let begun_ms = cluster.time_ms();
     let voters = cluster.survey.cluster.members.iter().filter(|(_, member)| member.votes);
     let mut manifest = Manifest {
@@ -60,7 +60,7 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     Ok(conclude(&cluster, &manifest, is_inside_cluster))
 }
 
-/// Everything but the files.
+/// The steps that save everything except the files.
 fn steps(records: Option<&[u8]>) -> Vec<Step<'_>> {
     let mut steps = Vec::from_iter(records.map(|bytes| Step::Bytes(RECORDS, bytes)));
     for service in CATALOG.services().filter(|service| service.name != FILES) {
@@ -69,7 +69,8 @@ fn steps(records: Option<&[u8]>) -> Vec<Step<'_>> {
             Method::Group(..) | Method::Chain(..) => Step::Snapshot(service.name),
         });
     }
-    // These come after Redis' own snapshot, because `default` can become one of them in between.
+    // Save the instances after the default Redis snapshot, because `default` can become a named instance
+    // between the two steps.
     steps.push(Step::Instances);
     steps
 }
@@ -104,7 +105,7 @@ fn describe(manifest: &Manifest, read: u64, took: Duration) -> String {
     format!("backup {name} holds {size}; read {read} and stored {added} in {took}")
 }
 
-/// Only a complete backup outside the cluster counts in its metrics.
+/// Finishes the backup. The cluster's metrics count it only if it is complete and stored outside the cluster.
 fn conclude(cluster: &Cluster, manifest: &Manifest, is_inside_cluster: bool) -> Done {
     if !manifest.omitted.is_empty() {
         manifest.omitted.iter().for_each(|it| print_message(&format!("not saved: {it}")));

@@ -1,4 +1,4 @@
-//! The data of a cluster that a backup in a single file lacks.
+//! Finds the data in a cluster that a single-file backup does not include.
 
 use quorate_backup::RestoreTarget;
 use quorate_cli::terminal::counted;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::nodes::Cluster;
 
-/// What is not saved. `None` means that the cluster has not said.
+/// The data that is not saved. `None` means that the cluster did not report it.
 #[derive(Default, Serialize)]
 pub(super) struct Unsaved {
     #[serde(rename = "files_not_saved")]
@@ -25,7 +25,7 @@ pub(super) struct Unsaved {
 }
 
 impl Unsaved {
-    /// Asks all nodes, because a service may be off or behind on one.
+    /// Asks all nodes, because a service may be disabled or lagging on one of them.
     pub(super) fn find() -> Self {
         let Ok(cluster) = Cluster::find() else { return Self::default() };
         let most = |count: fn(&ServicesStatus) -> u64| {
@@ -36,7 +36,7 @@ impl Unsaved {
         let is_emptied = files == Some(0) && most(|it| it.files.directories) > Some(0);
         Self {
             files,
-            // The status counts chunks only from time to time.
+            // The chunk count in the status is updated only periodically, so check the namespace too.
             has_hidden_files: is_emptied && cluster.namespace().ok().is_none_or(|it| has_data(&it)),
             jobs: most(|it| it.jobs.submitted),
             guests: most(|it| it.guests.all.len() as u64),

@@ -1,5 +1,6 @@
-//! Tells a slow node from a silent one. A node takes a whole snapshot before it sends anything, and an
-//! open socket proves nothing. So a request waits only while the node answers other requests.
+//! Distinguishes a slow node from an unresponsive one. A node builds a whole snapshot before it sends the
+//! first byte, and an open socket does not prove that the node is alive. A request therefore keeps waiting
+//! only while the node answers probes.
 
 use std::fmt::{self, Debug, Formatter};
 use std::io::{self, ErrorKind, Read, Write};
@@ -16,9 +17,9 @@ use quorate_management::api::HEALTH;
 pub(super) const IDLE: Duration = Duration::from_secs(10);
 /// How long a node that answers probes may take to begin a reply.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-/// The same for a snapshot.
+/// Like [`TIMEOUT`], for a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(620);
-/// How long such a node may pause within a reply.
+/// How long a node that answers probes may pause in the middle of a reply.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn request_snapshot(

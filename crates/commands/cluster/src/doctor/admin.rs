@@ -1,5 +1,5 @@
-//! Asks the members' admin ports. A configuration says where they listen, which can be a wildcard
-//! address that no certificate names.
+//! Queries the members' admin ports. The listen address in a configuration cannot always be dialled, because
+//! it may be a wildcard address, which no certificate covers.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

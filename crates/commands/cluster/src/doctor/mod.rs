@@ -110,7 +110,7 @@ impl Doctor {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let configs = self.configs()?;
-        // A running node tells its status only to a user, such as its host's administrator.
+        // A running node reports its status only to an authenticated user, such as its host's administrator.
         let mut managed = configs.iter().filter(|it| it.managed);
         _ = managed.any(|config| config.data_dir.parent().is_some_and(use_node));
         let findings: Vec<Finding> = configs.iter().flat_map(examine).collect();
@@ -201,7 +201,7 @@ fn as_json(finding: &Finding) -> Value {
     fields.into_iter().filter(|(_, text)| !text.is_empty()).collect()
 }
 
-/// The nodes of `quorate up` share a machine, so much is the same for all of them.
+/// Removes duplicate findings, which are common because the nodes of `quorate up` share a machine.
 fn without_repetition(mut findings: Vec<Finding>) -> Vec<Finding> {
     access::merge_local_warnings(&mut findings);
     let mut seen = BTreeSet::new();

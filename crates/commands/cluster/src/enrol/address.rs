@@ -125,7 +125,7 @@ impl Changes {
         Self { advertise, also_named, ..Self::default() }
     }
 
-    /// Edits a node's files. It can be repeated, also after an interruption.
+    /// Edits a node's files. This is idempotent, so it can be run again after an interruption.
     pub(super) fn apply(&self, directory: &Path) -> Result<(), Failure> {
         if *self == Self::default() {
             return Ok(());
@@ -185,7 +185,8 @@ impl Changes {
         Ok(names)
     }
 
-    /// Where the other members are, by the addresses that the roster still has for them.
+    /// The other members' new addresses. `--renumber` identifies each member by its old address in the member
+    /// list.
     fn moves(&self, config: &ServeConfig, own: &str) -> Result<BTreeMap<NodeId, Move>, Failure> {
         for (position, Renumbering { old, new }) in self.renumber.iter().enumerate() {
             if self.renumber.iter().any(|it| is_same_host(&it.old, new)) {

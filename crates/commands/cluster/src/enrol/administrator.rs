@@ -12,12 +12,13 @@ use quorate_server::NewNode;
 
 const NAME: &str = "admin";
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
-/// The usual client ports, by their names in a node's status. No node can report them yet.
+/// The default client ports, by their names in a node's status. They are needed because no node is running
+/// yet to report its ports.
 const PORTS: [(&str, u16); 5] =
     [("zookeeper_tls", 2281), ("etcd", 2379), ("redis", 6379), ("s3", 9000), ("webhdfs", 9870)];
 
-/// Adds the user to the records, and fills `folder`. `admin` is the node's admin port.
-/// If `keeps_folders`, the old folder of a restored administrator of that name stays valid too.
+/// Adds the user to the records, and fills `folder`. `admin` is the node's admin port. If `keeps_folders` is
+/// set and a restored administrator has the same name, that administrator's old folder stays valid too.
 pub(super) fn create(
     records: &mut Records,
     folder: &Path,

@@ -61,8 +61,8 @@ pub(super) fn release(path: &Path) -> Result<(), Failure> {
 }
 
 impl Unfinished {
-    /// Begins a node, or begins again after an interruption. The key of that attempt stays, and so
-    /// does the data of a restore.
+    /// Starts creating a node, or starts over after an interruption. The key from the interrupted attempt is
+    /// kept, and so is any restored data.
     pub(super) fn begin(path: &Path) -> Result<Self, Failure> {
         let refused = |cause: &str, help: &str| {
             Failure::new(Kind::Config, format!("create a node in {}", path.display()), cause, help)

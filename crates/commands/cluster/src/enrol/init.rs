@@ -91,7 +91,7 @@ fn lifetime(text: &str) -> Result<Duration, String> {
     Some(parse_duration(text)?).filter(is_sound).ok_or("it must be between 20s and 3650d".into())
 }
 
-/// What the options refer to.
+/// The values that the options refer to, once addresses are resolved and files are read.
 struct Input {
     address: IpAddr,
     secret: Option<Token>,

@@ -101,7 +101,8 @@ impl Join {
         Ok(())
     }
 
-    /// Asks each voter in turn, because one may be down, behind, or some other cluster's by now.
+    /// Asks each voter in turn, because a voter may be down or lagging, or may belong to another cluster by
+    /// now.
     fn ask(&self, token: &Token, key: &NodeKey) -> Result<(Applicant, Welcome), Failure> {
         let other =
             if self.replace_same_address { Replaces::SameAddress } else { Replaces::Nothing };

@@ -29,7 +29,8 @@ fn ask<R: DeserializeOwned>(what: &str, call: Call<R>) -> Result<R, Failure> {
         .map_err(|error| error.explain(what, UNCHANGED, check))
 }
 
-/// The id of the secret that opens the authority in backups, if they keep it.
+/// The id of the recovery secret that decrypts the certificate authority in backups, if backups include the
+/// authority.
 fn recovery_secret() -> Option<String> {
     ask("read the setting", KEPT_AUTHORITY).ok()?.secret_id
 }

@@ -1,4 +1,5 @@
-//! A host with the package: the node belongs to the user `quorate`, and systemd runs it.
+//! Support for hosts with the Debian package, where the node belongs to the user `quorate` and systemd runs
+//! it.
 
 use std::io;
 use std::path::Path;
@@ -42,7 +43,8 @@ impl Package {
         Err(Failure::new(Kind::Config, "create a node", cause, help))
     }
 
-    /// Runs `work` on a thread that has the node's user, so root writes nothing where that user can.
+    /// Runs `work` on a thread that acts as the node's user, so that root never writes in a directory that
+    /// this user controls.
     pub(super) fn as_its_user(
         &self,
         work: impl FnOnce() -> Result<(), Failure> + Send,

@@ -1,4 +1,5 @@
-//! The authority of a cluster that begins with a backup, and what its operator must know.
+//! Restores the certificate authority of a cluster that is created from a backup, and warns the operator
+//! about the consequences.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use quorate_runtime::cluster::records::{Records, Section};
 const UNDONE: &str = "Users and grants are as they were at the backup, so later revocations are undone: remove or rotate\n\
     those users again. Stop any old node that still runs. No backups are scheduled for this cluster.";
 
-/// Takes the authority out of a backup's records. The new cluster's backups keep it too, with the
-/// same recovery secret.
+/// Extracts the certificate authority from a backup's records. The new cluster's backups will include it too,
+/// under the same recovery secret.
 pub(super) fn authority(
     records: &mut Records,
     key: Option<&RecoveryKey>,
@@ -34,7 +35,7 @@ pub(super) fn authority(
     Ok(kept)
 }
 
-/// What the restore means for the users in a backup's records, if there are any.
+/// Describes how the restore affects the users in a backup's records, if there are any.
 pub(super) fn warning(records: &Records, keeps_authority: bool) -> Option<String> {
     let folders = match keeps_authority {
         true => "The certificate authority is the old one, so the users' folders stay valid.",

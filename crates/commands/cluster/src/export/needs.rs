@@ -47,7 +47,7 @@ pub(super) struct Target {
     target_has: Vec<Need>,
 }
 
-/// What an export needs, each with the first reason.
+/// The settings that the target server needs for this export, each with the first reason found.
 #[derive(Default)]
 pub(super) struct Needs(Vec<(Need, String)>);
 
@@ -58,7 +58,7 @@ impl Needs {
         }
     }
 
-    /// Fails with all needs that the command line does not confirm.
+    /// Fails with a list of the required settings that the command line does not confirm.
     pub(super) fn check(mut self, what: &str, target: &Target) -> Result<(), Failure> {
         self.0.retain(|(need, _)| !target.target_has.contains(need));
         if self.0.is_empty() {

@@ -26,7 +26,7 @@ impl Output {
         Ok(Self { file, temporary, to: to.into() })
     }
 
-    /// Gives the file its name, and returns its size.
+    /// Renames the file to its final name, and returns its size.
     pub(super) fn publish(self) -> Result<u64, Failure> {
         as_owner(&self.temporary, &self.to, || {
             self.file.sync_all()?;

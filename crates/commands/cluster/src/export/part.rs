@@ -89,7 +89,8 @@ fn download<T>(
 
 fn write(to: &Path, bytes: &[u8], mode: u32) -> Result<u64, Failure> {
     let mut output = Output::create(to)?;
-    // A file system without modes has none that could keep the server out.
+    // Errors can be ignored, because a file system that does not support modes cannot deny the server access
+    // either.
     _ = output.file.set_permissions(Permissions::from_mode(mode));
     output.file.write_all(bytes).map_err(|error| unwritable(to, error))?;
     output.publish()
@@ -122,8 +123,9 @@ impl Subtree {
             tree.znodes.append(&mut quotas.znodes);
             tree.add_ancestors(&format!("/zookeeper/quota{top}"));
         }
-        // ZooKeeper skips a snapshot that it cannot read, and serves an empty tree. So the directory
-        // protects the data, and a copy of the file alone is readable under any owner.
+        // If ZooKeeper cannot read a snapshot, it skips the snapshot and serves an empty tree. The file is
+        // therefore readable by every user, even after it is copied, and the directory's permissions protect
+        // the data.
         as_owner_of(&directory, || {
             std::fs::create_dir_all(&directory)
                 .and_then(|()| std::fs::set_permissions(&directory, Permissions::from_mode(0o700)))

@@ -1,4 +1,4 @@
-//! `quorate guest cp`: copies files out of a guest, as they were at one moment.
+//! `quorate guest cp`: copies a point-in-time snapshot of files out of a guest.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -54,7 +54,8 @@ impl Copy {
     }
 }
 
-/// Creates each entry in a directory that this call has created, so no link leads out of the copy.
+/// Writes the tree. Each entry goes into a directory that this call has created, so no symbolic link can
+/// redirect a write outside the copy.
 fn write(tree: &Tree, top: &Path) -> io::Result<()> {
     let mut directories = BTreeSet::new();
     for entry in &tree.0 {

@@ -24,7 +24,7 @@ use crate::status::guests::warnings;
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to keep waiting for a guest to start while no node is compiling its module.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long to wait for a running guest to look for clients, before a warning.
+/// How long to wait for a running guest to start accepting clients before printing a warning.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]

@@ -85,7 +85,7 @@ impl Target {
         if let Some(failure) = denial(&rows, &what) {
             return Err(failure);
         }
-        // A worker only names a voter to ask.
+        // A worker cannot answer these requests. It only redirects them to a voter.
         let is_member = |row: &Row| row.status.as_ref().is_some_and(|it| !it.is_worker());
         if rows.iter().any(is_member) {
             rows.retain(is_member);

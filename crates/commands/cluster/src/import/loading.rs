@@ -24,22 +24,22 @@ use crate::backup::{Cluster, explain};
 const ROOM_WAIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 const MORE_ROOM: &str = "delete data, or raise the limit that `quorate status --budgets` shows";
-/// A larger value does not fit into a step with the items before it.
+/// The largest value that fits into a step together with the items before it.
 const VALUE_BYTES_MAX: usize = 31 << 20;
-/// How often a part is read before the command gives up, if it changes meanwhile.
+/// How many times a part is read before the command gives up, if the part keeps changing.
 const READS_MAX: usize = 3;
 const ABORTED: &str = "it is aborted";
 
-/// Can stop an import before the first of its steps of each kind.
+/// A check that can abort an import. It runs before the first step of each kind.
 type Guard<'a> = &'a dyn Fn(&Action) -> Result<(), Failure>;
 
-/// A service that takes loads.
+/// A service that accepts bulk loads.
 pub(crate) struct Service {
     name: &'static str,
     item_overhead_bytes: u64,
-    /// The setting that limits a request.
+    /// The name of the setting that limits the size of a request.
     request_key: &'static str,
-    /// Its default, here and in the original.
+    /// That setting's default, in both Quorate and the original server.
     pub(crate) request_bytes: usize,
     importing: fn(&NodeStatus) -> Option<&str>,
 }
@@ -68,7 +68,8 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
-    /// Fails if the largest value exceeds a request of the running cluster, or else of a new one.
+    /// Fails if the largest value exceeds the request size limit of the running cluster, or of a new cluster
+    /// if none is running.
     pub(super) fn check(
         self,
         service: &Service,
@@ -95,7 +96,7 @@ impl Sizes {
     }
 }
 
-/// Sends steps, and waits while their items do not fit.
+/// Sends the steps of a load, and waits while the service has no memory for their items.
 struct Sender<'a> {
     cluster: &'a Cluster,
     service: &'a Service,
@@ -132,7 +133,8 @@ fn join_pages(response: &mut dyn io::Read) -> io::Result<Page> {
 }
 
 impl Service {
-    /// Fails unless the items leave a tenth of the room. An import that has begun has passed this.
+    /// Fails unless a tenth of the free capacity would remain after the import. The check is skipped if the
+    /// import has already begun.
     pub(super) fn check_room(
         &self,
         cluster: &Cluster,
@@ -169,7 +171,7 @@ impl Service {
         for _ in 0..READS_MAX {
             let call = api::PART.at(self.name).body(read.encoded());
             let all = match cluster.members.download(call, |mut it| join_pages(&mut it)) {
-                // A node asks for the grant `admin` before it says that it lacks a route.
+                // A node checks for the `admin` grant before it reports an unknown route.
                 Err(Fault::Refused(status, why))
                     if status == 404 || why.contains("the grant `admin`") =>
                 {
@@ -192,7 +194,7 @@ impl Service {
         refused(&cause, "stop the application, and repeat the command")
     }
 
-    /// Returns why the import has failed, if nothing of it is left.
+    /// Runs an import. If it failed and was rolled back completely, returns the reason.
     fn run(
         &self,
         cluster: &Cluster,

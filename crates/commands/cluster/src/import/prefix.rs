@@ -80,7 +80,8 @@ pub(super) fn range_of(prefix: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: prefix.to_owned().into(), range_end, ..Default::default() }
 }
 
-/// A lease's id in the copy at `top`. It is the same if the command is repeated.
+/// Returns the id that a lease gets in the copy at `top`. The id is deterministic, so running the command
+/// again gives the same id.
 fn renumbered(lease: i64, top: &str) -> i64 {
     let hash = blake3::hash(&[&lease.to_be_bytes(), top.as_bytes()].concat());
     hash.as_bytes()[..7].iter().fold(1, |id, byte| id << 8 | i64::from(*byte))

@@ -75,7 +75,7 @@ pub(crate) struct Redis {
     json: bool,
 }
 
-/// What has been downloaded from a running source.
+/// The data downloaded from a running source.
 struct Live {
     source: Source,
     /// The address and the RDB file of each server.
@@ -164,7 +164,7 @@ impl Redis {
         let source =
             Source::identify(Endpoints { addresses, tls: admin::tls(self.tls)? }, self.follow)?;
         if self.follow {
-            // What would fail the cut-over is refused now.
+            // Run the checks of the cut-over early, so that they do not fail after the whole copy.
             source.ends(self.completeness)?;
         }
         let mut files = Vec::new();

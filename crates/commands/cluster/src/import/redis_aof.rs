@@ -61,7 +61,7 @@ fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["file", name, "seq", _, "type", "b", ..] => files.insert(0, directory.join(name)),
             ["file", name, "seq", _, "type", "i", ..] => files.push(directory.join(name)),
-            // A rewrite has replaced this file.
+            // A history file, which a rewrite has replaced.
             ["file", _, "seq", _, "type", "h", ..] => {}
             _ => {
                 return Err(io::Error::other(format!(

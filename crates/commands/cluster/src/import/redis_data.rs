@@ -1,4 +1,4 @@
-//! Redis' data in the command's memory, for a new cluster or a check.
+//! Holds Redis data in this process's memory, to create a new cluster or to run a check.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,7 +14,7 @@ use quorate_server::unix_ms;
 use super::redis_aof;
 use super::redis_follow::Destination;
 
-/// How many keys an error names.
+/// The maximum number of keys listed in an error message.
 pub(crate) const NAMED_KEYS_MAX: usize = 20;
 const IF_UNSUPPORTED: &str =
     "change or delete this data in Redis, and try again; nothing was written";
@@ -24,11 +24,11 @@ pub(crate) fn count_keys(store: &Store) -> usize {
     store.keyspace().stats().databases.iter().map(|(_, keys, _)| keys).sum()
 }
 
-/// Nothing in it expires before [`drop_expired`](Self::drop_expired).
+/// The imported data. No key expires until [`drop_expired`](Self::drop_expired) is called.
 pub(crate) struct RedisData {
     pub(crate) store: Store,
     pub(super) expired: usize,
-    /// The modules that have stored something apart from keys.
+    /// The Redis modules that have stored data other than keys.
     pub(crate) modules: BTreeSet<String>,
 }
 
@@ -86,7 +86,7 @@ impl RedisData {
                 return Err(format!("key \"{}\": {}", key.escape_ascii(), Problem::Module(module)));
             }
             Record::ModuleState(module) => _ = self.modules.insert(module),
-            // Every shard has a copy.
+            // Every shard has a copy of each library, so ignore duplicates.
             Record::Library(code) if self.libraries().any(|it| it == code) => {}
             Record::Library(code) => {
                 self.execute(0, &[b"FUNCTION", b"LOAD", &code])

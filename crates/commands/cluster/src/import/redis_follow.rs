@@ -1,4 +1,4 @@
-//! `import redis --follow`: passes the source's writes on until the operator cuts over.
+//! `import redis --follow`: replicates the source's writes until the operator cuts over.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -13,9 +13,9 @@ use super::complete::Completeness;
 use super::redis_source::{End, Source};
 use super::redis_writes::{Logged, Writes};
 
-/// The most commands that are taken before the destination gets their writes.
+/// The maximum number of commands that are read before their writes are flushed to the destination.
 const ROUND_COMMANDS: usize = 20_000;
-/// How long the source must take no write before the cut-over.
+/// How long the source must receive no writes before the cut-over.
 const QUIET_TIME: Duration = Duration::from_millis(200);
 
 /// Where the writes go.
@@ -24,7 +24,7 @@ pub(crate) trait Destination {
     fn write(&mut self, write: &Replayed) -> Result<(), Failure>;
     /// Returns the number of keys after all writes, including those that have expired.
     fn flush(&mut self) -> Result<u64, Failure>;
-    /// Says what is left after a failure.
+    /// Describes the state in which a failure leaves the destination.
     fn leftover(&self) -> &'static str;
 }
 
@@ -32,11 +32,12 @@ enum Arrival {
     /// The number of a server, the offset after its command, and the command.
     Command(usize, u64, Logged),
     Lost(usize, io::Error),
-    /// The standard input has a line, or has ended.
+    /// A line was entered on stdin, or stdin was closed.
     Entered(bool),
 }
 
-/// Threads receive the servers' writes, so that the servers need not keep them during the load.
+/// Receives the servers' writes on background threads, so that the servers do not have to buffer them during
+/// the initial load.
 pub(super) struct Follower {
     sender: Sender<Arrival>,
     arrivals: Receiver<Arrival>,
@@ -58,7 +59,8 @@ impl Follower {
         Self { sender, arrivals, offsets }
     }
 
-    /// Returns once `to` has every write that was made before Enter was pressed, and no other has followed.
+    /// Replicates writes to `to`. Returns once `to` has every write that was made before Enter was pressed,
+    /// provided that no later write has arrived.
     pub(super) fn follow(
         self,
         source: &Source,
@@ -89,12 +91,12 @@ struct Run<'a> {
     follower: Follower,
     source: &'a Source,
     to: &'a mut dyn Destination,
-    /// What has arrived after the end of its server's writes.
+    /// The commands that arrived after their server's cut-over position.
     late: VecDeque<Arrival>,
 }
 
 impl Run<'_> {
-    /// Passes writes on until Enter is pressed, and then up to where they ended at that time.
+    /// Replicates writes until Enter is pressed, and then up to each server's position at that moment.
     fn catch_up(&mut self, completeness: Completeness) -> Result<(), Failure> {
         let mut ends: Vec<End> = Vec::new();
         let mut round = std::mem::take(&mut self.late);
@@ -154,7 +156,8 @@ impl Run<'_> {
         }
     }
 
-    /// Names a write that the cut-over would lose. Deletions do not count, because keys go on expiring.
+    /// Describes a write that the cut-over would lose. Deletions are ignored, because keys keep expiring on
+    /// the source.
     fn late_write(&mut self) -> Option<String> {
         std::thread::sleep(QUIET_TIME);
         self.late.extend(self.follower.arrivals.try_iter());
@@ -198,7 +201,7 @@ fn admit(logged: &Logged, write: &mut Replayed, is_cluster: bool) -> Result<(), 
         }
         _ if !is_cluster => Ok(()),
         "restore" if logged.words[0] == b"restore-asking" => Err("a slot is being migrated".into()),
-        // Clients load a library at every primary.
+        // Clients load a library on every primary, so it arrives once from each.
         "function|load" => {
             write.args.insert(2, b"REPLACE");
             Ok(())

@@ -1,4 +1,5 @@
-//! Asks a running server what it is, which servers have the rest of its data, and where its writes end.
+//! Queries a running server for its product and version, the other servers that hold its data, and its
+//! replication offset.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -16,9 +17,10 @@ const IMITATIONS: [(&str, &str); 4] = [
     ("KeyDB", "mvcc_depth"),
     ("Kvrocks", "kvrocks_version"),
 ];
-/// Earlier versions send their replicas scripts instead of the scripts' writes.
+/// The oldest version that can be followed. Earlier versions replicate scripts instead of the scripts'
+/// writes.
 const FOLLOWED_VERSION_MIN: u32 = 5;
-/// How many replicas of replicas are passed on the way to their primary.
+/// The maximum length of a replication chain that is followed to find the primary.
 const HOPS_MAX: usize = 8;
 
 /// A server, or all primaries of a Redis Cluster.
@@ -35,7 +37,7 @@ pub(super) struct Server {
     info: BTreeMap<String, String>,
 }
 
-/// The position at which a server's writes end.
+/// A server's current replication offset.
 pub(super) struct End {
     pub(super) offset: u64,
     /// The number of keys at that position, if the server counts them.
@@ -65,7 +67,7 @@ impl Source {
         self.slots.is_some()
     }
 
-    /// Fails if a cluster's slots have moved. Their keys could then be missing, or be there twice.
+    /// Fails if a cluster's slots have moved, because their keys could then be missing or duplicated.
     pub(super) fn check_slots(&self) -> Result<(), Failure> {
         let Some(slots) = &self.slots else { return Ok(()) };
         for server in &self.servers {
@@ -77,7 +79,7 @@ impl Source {
         Ok(())
     }
 
-    /// Asks each server where the writes end that its application has made so far.
+    /// Asks each server for the replication offset that covers all writes made so far.
     pub(super) fn ends(&self, completeness: Completeness) -> Result<Vec<End>, Failure> {
         self.check_slots()?;
         self.servers.iter().map(|server| server.end(completeness)).collect()
@@ -174,7 +176,7 @@ impl Server {
             let address = address.split('@').next().unwrap_or_default();
             addresses.push(match address.rsplit_once(':') {
                 Some((host, port)) if !host.is_empty() => join_address(host, port),
-                // A node that has met no other does not know its own address.
+                // A node that has never been in contact with another node does not know its own address.
                 _ => self.endpoints.address(0).into(),
             });
         }
@@ -184,7 +186,7 @@ impl Server {
         Ok((slots, addresses))
     }
 
-    /// A replica may lag, or be cut off without knowing it. So its primary must say where the writes end.
+    /// Asks the primary for its offset, because a replica may lag, or be partitioned without knowing it.
     fn end(&self, completeness: Completeness) -> Result<End, Failure> {
         let now = Self::ask(self.endpoints.clone())?;
         let mut lacks = MissingWrites::default();
@@ -203,7 +205,7 @@ impl Server {
         Ok(End { offset, keys: last.info.contains_key("# Keyspace").then_some(keys) })
     }
 
-    /// The server at which this one's writes begin, unless that is this one.
+    /// Follows the replication chain to the primary. Returns `None` if this server is the primary.
     fn primary(&self) -> Result<Option<Self>, String> {
         let mut found: Option<Self> = None;
         for _ in 0..HOPS_MAX {

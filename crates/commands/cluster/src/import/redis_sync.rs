@@ -26,7 +26,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Redis begins to send writes after an acknowledgement, and drops a replica that is silent for a minute.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(100);
 
-/// Returns a temporary file with the server's data, and its later writes. There are none unless `follows`.
+/// Returns a temporary file with the server's data. If `follows` is set, also returns the stream of later
+/// writes.
 pub(super) fn download(
     server: &Endpoints,
     follows: bool,
@@ -75,8 +76,8 @@ fn save(input: &mut impl BufRead, header: &str, file: &mut File) -> io::Result<(
     Ok(())
 }
 
-/// A user's `env` puts that user's token into the variable for the source's password. The source must
-/// not get it, even if this import uses no cluster.
+/// Whether `REDISCLI_AUTH` holds a Quorate token, as it does after a user's `env` file is sourced. The token
+/// must not be sent to the source as its password, even if this import uses no cluster.
 fn is_password_a_token() -> bool {
     let Ok(password) = env::var("REDISCLI_AUTH") else { return false };
     let in_folder = |folder| fs::read_to_string(Path::new(&folder).join("token")).ok();
@@ -142,7 +143,8 @@ impl Read for Download {
         let began = Instant::now();
         loop {
             if self.acknowledge_at.is_some_and(|at| at <= Instant::now()) {
-                // With the offset 0, the source's `WAIT` does not count the import as a copy of a write.
+                // Always acknowledge offset 0, so that `WAIT` on the source does not count the import as a
+                // replica that has a write.
                 self.connection.output.extend(encode(&["REPLCONF", "ACK", "0"]));
                 self.acknowledge_at = Some(Instant::now() + ACKNOWLEDGE_EVERY);
             }

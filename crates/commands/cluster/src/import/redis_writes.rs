@@ -58,13 +58,13 @@ impl<R: BufRead> Writes<R> {
 }
 
 impl Logged {
-    /// The command as Quorate must run it, unless it changes no data.
+    /// Translates the command into the write that Quorate must run. Returns `None` if it changes no data.
     pub(super) fn as_write(&self) -> Option<Replayed<'_>> {
         let mut args = Vec::from_iter(self.words.iter().map(Vec::as_slice));
         match args[0] {
             b"select" | b"multi" | b"exec" | b"ping" | b"replconf" | b"publish" | b"spublish"
             | b"script" | b"pfcount" => return None,
-            // The migration of a slot writes this.
+            // Redis logs this command when it migrates a slot.
             b"restore-asking" => args[0] = b"restore",
             b"xadd" | b"xtrim" => drop_limit(&mut args),
             _ => {}

@@ -1,16 +1,16 @@
-//! Numbers the writes of a load for each shard, and packs them into `REPLAY` requests. A shard applies
-//! each number once, so a request can be repeated at any node.
+//! Assigns per-shard sequence numbers to the writes of a load, and packs them into `REPLAY` requests. A shard
+//! applies each number only once, so a request can be retried on any node.
 
 use quorate_cli::resp::{Reply, encode};
 use quorate_keyspace::{Command, Replayed, Slots, slot_of};
 
 use super::PART_BYTES;
 
-/// How much may wait before it must be sent.
+/// How many bytes may be buffered before they must be sent.
 const ROUND_BYTES: usize = 1 << 20;
 
 pub(super) struct Batches {
-    /// Tells this load from others of the same instance.
+    /// Distinguishes this load from other loads into the same instance.
     stream: u64,
     /// Whether the instance has Redis Cluster's rules.
     is_cluster: bool,
@@ -21,12 +21,12 @@ pub(super) struct Batches {
 
 #[derive(Clone, Default)]
 struct Shard {
-    /// The writes from number `first` on, which are in no request yet.
+    /// The writes from number `first` on, which have not been packed into a request yet.
     batch: Vec<u8>,
     first: u64,
     next: u64,
     unconfirmed_bytes: usize,
-    /// What the last reply has said.
+    /// The key count in the last reply.
     keys: u64,
     used_bytes: u64,
 }
@@ -48,7 +48,7 @@ impl Batches {
                 self.add(&part([&[*name, key, start], options].concat()))?;
                 rest.chunks(PART_BYTES).try_for_each(|it| self.add(&part(vec![b"APPEND", key, it])))
             }
-            // A cluster client divides these too.
+            // Split a multi-key command by key, as a Redis Cluster client does.
             ("del" | "unlink", [name, keys @ ..]) if self.is_cluster => {
                 keys.iter().try_for_each(|key| self.route(command, &part(vec![name, key])))
             }
@@ -104,7 +104,8 @@ impl Batches {
         self.shards.iter().map(|shard| shard.unconfirmed_bytes).sum::<usize>() >= ROUND_BYTES
     }
 
-    /// An empty batch lets a shard's keys expire again. All writes must have been confirmed.
+    /// Queues an empty batch for each shard, which re-enables key expiry. All writes must have been
+    /// confirmed.
     pub(super) fn end(&mut self) {
         (0..self.shards.len()).for_each(|number| self.close(number));
     }
@@ -119,7 +120,8 @@ impl Batches {
         self.requests.iter().map(|(_, request)| &request[..]).collect()
     }
 
-    /// Takes the replies to the [`requests`](Self::requests), and forgets those unless one has failed.
+    /// Handles the replies to the [`requests`](Self::requests). The requests are discarded unless one has
+    /// failed.
     pub(super) fn confirm(&mut self, replies: Vec<Reply>) -> Result<(), String> {
         for ((number, _), reply) in self.requests.iter().zip(replies) {
             let numbers = Vec::from_iter(reply?.iter().flatten().flat_map(|it| it.parse::<u64>()));
@@ -138,7 +140,8 @@ impl Batches {
         self.shards.iter().map(|shard| shard.keys).sum()
     }
 
-    /// Estimates the `maxmemory` for all writes. Shards get equal parts, so the fullest decides.
+    /// Estimates the `maxmemory` needed for all writes. It is split equally among the shards, so the fullest
+    /// shard determines it.
     pub(super) fn memory_needed(&self) -> u64 {
         let each = self.shards.iter().map(|it| it.used_bytes + it.unconfirmed_bytes as u64);
         each.max().unwrap_or(0) * self.shards.len() as u64

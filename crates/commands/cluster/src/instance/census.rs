@@ -1,5 +1,5 @@
-//! Checks and measures the data of a load. Each key is created in a local keyspace and deleted
-//! again, so the memory that this takes is one value and a hash of each key.
+//! Validates and measures the data of a load. Each key is created in a local keyspace and then deleted, so
+//! this needs memory for only one value at a time, plus a hash of each key.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,7 +10,7 @@ use quorate_keyspace::{SLOTS, Slots, slot_of};
 use super::{Load, Origin};
 use crate::import::{NAMED_KEYS_MAX, RedisData};
 
-/// What a shard needs beyond its keys, so that it accepts the last one.
+/// The headroom that a shard needs in order to accept its last key.
 const SPARE_BYTES: u64 = 64 << 10;
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Census {
     pub(crate) expired: u64,
     /// The code of each function library.
     pub(crate) libraries: Vec<Vec<u8>>,
-    /// The modules that have stored something apart from keys.
+    /// The Redis modules that have stored data other than keys.
     pub(crate) modules: BTreeSet<String>,
     now_ms: i64,
     /// The memory of each slot's keys.
@@ -30,13 +30,14 @@ struct Counter<'a> {
     load: &'a Load<'a>,
     census: Census,
     scratch: RedisData,
-    /// The input of each key, by a hash of its database and name.
+    /// The input in which each key was found, by a hash of the key's database and name.
     seen: HashMap<[u8; 16], u32>,
 }
 
 impl Census {
     pub(super) fn take(load: &Load, now_ms: i64) -> Result<Self, Failure> {
-        // A source that is followed says when a key expires. Until then, it may extend the key's life.
+        // A source that is followed replicates each expiry as a deletion, and may extend a key's TTL before
+        // that. So no key counts as expired.
         let now_ms = if load.origin == Origin::Followed { i64::MIN } else { now_ms };
         let census = Self { now_ms, slot_bytes: vec![0; SLOTS], ..Self::default() };
         let mut counter = Counter { load, census, scratch: RedisData::new(), seen: HashMap::new() };
@@ -81,7 +82,8 @@ impl Census {
         deadline_ms.is_none_or(|deadline_ms| deadline_ms > self.now_ms)
     }
 
-    /// The least `maxmemory` that holds the keys. Shards get equal parts, so the fullest decides.
+    /// The smallest `maxmemory` that holds the keys. It is split equally among the shards, so the fullest
+    /// shard determines it.
     pub(super) fn memory_needed(&self, shards: u64) -> u64 {
         let bytes_of = |shard| {
             let Slots { first, last } = Slots::of_shard(shard as usize, shards as usize);

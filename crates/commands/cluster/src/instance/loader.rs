@@ -1,4 +1,4 @@
-//! Sends pipelined requests to an instance, and repeats them at another node if one fails or is silent.
+//! Sends pipelined requests to an instance, and retries them on another node after an error or a timeout.
 
 use std::fmt::Display;
 use std::io;
@@ -14,9 +14,9 @@ use tokio::time::timeout;
 
 use crate::backup::Cluster;
 
-/// How long requests are repeated after their first failure.
+/// How long requests are retried after their first failure.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a login or a reply at first. It grows by a third of the time that has passed.
+/// The initial timeout for a login or a reply. It grows by a third of the elapsed time.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The errors of an instance that is starting, has lost a replica, or has not heard of the newest level.
@@ -54,7 +54,7 @@ impl Loader {
         })
     }
 
-    /// Waits until no node serves the instance that had this name, so that none sends it the keys.
+    /// Waits until no node serves the deleted instance of this name, so that the keys cannot be routed to it.
     pub(super) fn wait_until_deleted(&mut self, password: Option<&str>) -> Result<(), Failure> {
         self.choose_secret(password)?;
         let deadline = Instant::now() + TIMEOUT;
@@ -71,7 +71,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Waits until all shards of the new instance accept writes, and makes sure that none evicts.
+    /// Waits until all shards of the new instance accept writes, and makes sure that no shard evicts keys.
     pub(super) fn log_in(&mut self, password: Option<&str>) -> Result<(), Failure> {
         self.choose_secret(password)?;
         self.call("the policy", &["CONFIG", "SET", "maxmemory-policy", "noeviction"])

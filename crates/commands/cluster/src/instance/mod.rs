@@ -42,7 +42,8 @@ pub(crate) use size::{SHARDS_MAX, Size};
 
 /// The name of the Redis that every cluster has.
 pub(crate) const DEFAULT: &str = "default";
-/// The most data in one command. The smallest shard has room for this beyond its `maxmemory`.
+/// The maximum amount of data in one command. Even the smallest shard has this much headroom above its
+/// `maxmemory`.
 const PART_BYTES: usize = 256 << 10;
 /// How long a higher `maxmemory` may take to reach the shards.
 const GROWTH_TIME: Duration = Duration::from_secs(3);
@@ -77,11 +78,11 @@ pub(crate) struct Load<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// Whatever is in doubt is refused, because the operator can still change the source.
+    /// An import. Anything doubtful is refused, because the operator can still fix the source.
     Import,
-    /// The same, and the source's later writes follow.
+    /// An import that is followed by the source's later writes.
     Followed,
-    /// A backup cannot be changed, so the load adapts where it can, and says so.
+    /// A restore. A backup cannot be fixed, so the load adapts where it can, and reports each adaptation.
     Backup,
 }
 
@@ -99,11 +100,11 @@ pub(crate) struct Filled<'a> {
 pub(crate) struct Loaded {
     name: String,
     census: Census,
-    /// Its description by the admin port.
+    /// The instance as the admin port describes it.
     instance: RedisInstance,
-    /// Only a cluster without users has one.
+    /// The instance's password. It has one only in a cluster without users.
     password: Option<String>,
-    /// What the instance has refused apart from keys and libraries, each with the reason.
+    /// The items other than keys and libraries that the instance refused, each with the reason.
     pub(crate) left_out: Vec<String>,
 }
 
@@ -133,7 +134,7 @@ impl Load<'_> {
         let needed = census.memory_needed(self.shards().unwrap_or(1));
         self.fit_memory(needed)?;
         self.fit_replicas(cluster);
-        // Nothing may be evicted, so the policy comes last.
+        // The eviction policy is set last, so that no key is evicted during the load.
         let policy = self.options.policy.take();
         self.options.loading = Some(true);
         let created = self.create(cluster, &mut loader)?;
@@ -161,7 +162,7 @@ impl Load<'_> {
             }
             return cluster.create_instance(self.name, &self.options).map_err(failed);
         }
-        // `default` cannot be deleted, so what an unfinished load has left is flushed.
+        // `default` cannot be deleted, so the keys of an unfinished load are flushed instead.
         let is_unfinished = cluster.has_default_moved().map_err(failed)?;
         let mut moved = cluster.move_default(&self.options).map_err(failed)?;
         if moved.instance.change.is_some() {
@@ -188,7 +189,8 @@ impl Load<'_> {
         self.settings.iter().filter(move |(name, _)| is_encoding(name))
     }
 
-    /// Raises a saved `maxmemory` that does not hold the data, and refuses a given one.
+    /// Handles a `maxmemory` that is too small for the data. A value from a backup is raised, and one that
+    /// the operator gave is refused.
     fn fit_memory(&mut self, needed: u64) -> Result<(), Failure> {
         let Some(limit) = self.options.maxmemory.filter(|it| *it < needed) else {
             return Ok(());
@@ -209,7 +211,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// A backup can be restored into a smaller cluster.
+    /// Adapts the number of replicas, because a backup can be restored into a smaller cluster.
     fn fit_replicas(&mut self, cluster: &Cluster) {
         let nodes = cluster.survey.cluster.members.len() + cluster.survey.cluster.workers.len();
         if self.options.replicas > Some(nodes as u32) {
@@ -290,7 +292,7 @@ impl Filled<'_> {
         grown.map_err(|it| self.loader.failure(it.kind(), it.cause()))
     }
 
-    /// Admits the applications.
+    /// Clears the loading mark, so that applications can use the instance.
     pub(crate) fn open(mut self) -> Result<Loaded, Failure> {
         self.loaded.census.keys = self.flush()?;
         self.batches.end();

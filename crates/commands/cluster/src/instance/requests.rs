@@ -16,7 +16,7 @@ pub(crate) fn instance_name(text: &str) -> Result<String, &'static str> {
 }
 
 impl Cluster {
-    /// The instances that have chains of their own. That leaves out `default` until it changes its shards.
+    /// The instances that have their own chains. `default` is not included until it has been resharded.
     pub(crate) fn instances(&self) -> Result<Vec<Listed>, Fault> {
         self.members.ask(api::BACKUP_LIST)
     }
@@ -25,8 +25,8 @@ impl Cluster {
         Ok(self.instances()?.iter().any(|it| it.name == DEFAULT))
     }
 
-    /// Fails with status 409 if the name belongs to anything but an unfinished load. A restore may take `default`
-    /// while that is still on its first chain, and has no keys.
+    /// Fails with status 409 if the name is in use, unless an unfinished load uses it. A restore may also use
+    /// `default` while that instance is empty and still on its original chain.
     pub(crate) fn check_name_is_free(&self, name: &str, origin: Origin) -> Result<(), Fault> {
         let is_taken = |it: &Listed| it.name == name && !it.is_loading();
         let has_keys = self.survey.nodes().any(|node| node.services.redis.keys > 0);
@@ -37,7 +37,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Deletes what an unfinished load has left under this name, and returns it.
+    /// Deletes the instance that an unfinished load has left under this name, and returns its description.
     pub(super) fn delete_unfinished(&self, name: &str) -> Result<Option<Listed>, Fault> {
         let found = self.instances()?.into_iter().find(|it| it.name == name && it.is_loading());
         let Some(instance) = found else { return Ok(None) };
@@ -49,14 +49,16 @@ impl Cluster {
         }
     }
 
-    /// Moves `default` to chains with these options, which mark it as loading. They may be there already.
+    /// Moves `default` to new chains with these options, which mark it as loading. The move may already have
+    /// happened.
     pub(super) fn move_default(&self, options: &RedisOptions) -> Result<InstanceReply, Fault> {
         let shards = Some(options.shards.unwrap_or(0));
         let options = RedisOptions { shards, durability: None, ..options.clone() };
         self.members.ask(api::CHANGE.at(DEFAULT).query(api::FORCE).json(&options))
     }
 
-    /// Creates an instance that is marked as loading. If the reply is lost, it looks for that.
+    /// Creates an instance that is marked as loading. If the reply is lost, checks whether the instance was
+    /// created.
     pub(super) fn create_instance(
         &self,
         name: &str,

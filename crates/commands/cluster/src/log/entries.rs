@@ -1,5 +1,5 @@
-//! `quorate log entries` and `quorate log skip`: find and skip a Redis command that ends or hangs
-//! every replica that replays it.
+//! `quorate log entries` and `quorate log skip`: find and skip a Redis command that crashes or hangs every
+//! replica that replays it.
 
 use std::path::{Path, PathBuf};
 

@@ -133,7 +133,8 @@ impl Skip {
         Ok(if obstacle.is_none() { Done::Yes } else { Done::No })
     }
 
-    /// Waits until the replicas that answer have caught up. Returns what keeps one from serving.
+    /// Waits until the reachable replicas have caught up. If a replica still cannot serve, returns the
+    /// reason.
     fn wait(&self, skipped: &Skipped) -> Result<Option<String>, Failure> {
         let began = Instant::now();
         let name = &skipped.group;

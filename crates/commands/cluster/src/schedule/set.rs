@@ -97,7 +97,7 @@ fn s3_access() -> Result<S3Access, Failure> {
     })
 }
 
-/// A system's whole bundle does not fit into a record.
+/// Checks the size of a CA bundle. The full bundle of an operating system does not fit into a record.
 fn checked_bundle(pem: String) -> Result<String, Failure> {
     if pem.len() > 48 << 10 {
         let help = "unset it to trust the hosts' own CAs, or name a file with only the server's CA";
@@ -106,7 +106,8 @@ fn checked_bundle(pem: String) -> Result<String, Failure> {
     Ok(pem)
 }
 
-/// Refuses an endpoint that is a node's S3 port. Behind a proxy, the first run notices the mistake.
+/// Refuses an endpoint that is a node's S3 port. This check cannot see through a proxy. In that case, the
+/// first run detects the mistake.
 pub(super) fn refuse_own_s3(endpoint: &str, voter: Address) -> Result<(), Failure> {
     let survey = Survey::<ServicesStatus>::take(&[voter])?;
     if is_own_s3(endpoint, survey.nodes()) {

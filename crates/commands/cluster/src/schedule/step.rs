@@ -32,7 +32,8 @@ impl Step {
         if Pid::as_raw(getppid()) != self.node_pid {
             return Err(io::Error::other("the node has exited"));
         }
-        // If memory runs out, the kernel should end the backup first. Some containers forbid this.
+        // If memory runs out, the OOM killer should choose the backup first. Errors are ignored, because some
+        // containers forbid this.
         _ = std::fs::write("/proc/self/oom_score_adj", "1000");
         Err(Command::new("/proc/self/exe").arg0("quorate").arg("backup").args(&self.words).exec())
     }

@@ -56,7 +56,7 @@ pub(super) fn prefixes(rows: &[Row]) -> Option<String> {
     (!parts.is_empty()).then(|| format!("Largest etcd prefixes: {}", parts.join(", ")))
 }
 
-/// How much more data of each service fits, on the member that has the least room.
+/// The remaining capacity of each service, on the member where it is lowest.
 pub(super) fn room(rows: &[Row]) -> Option<String> {
     let mut free: Vec<(&str, u64)> = Vec::new();
     for capacity in members(rows).filter(|node| !node.is_worker()).flat_map(|it| &it.capacities) {

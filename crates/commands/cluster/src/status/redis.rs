@@ -11,7 +11,7 @@ use quorate_server::health::{Cluster, Shard, newest_chain, shards};
 pub(super) fn chain(cluster: &Cluster<'_>) -> Option<String> {
     let (ViewStatus { serving, epoch, .. }, replica) = newest_chain(cluster)?;
     let order = Vec::from_iter(serving.iter().map(NodeId::to_string)).join(" -> ");
-    // A node without a replica does not know the data.
+    // A node without a replica cannot report on the data.
     let data = match replica.epoch {
         0 => String::new(),
         _ => format!(", {}, {}", counted(replica.keys as u64, "key"), bytes(replica.memory_bytes)),

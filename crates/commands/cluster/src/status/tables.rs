@@ -10,7 +10,7 @@ use quorate_server::{NodeStatus, ServicesStatus, host_of};
 use super::{budgets, cluster_of, files, findings, guests, raft, redis, workers};
 use crate::Row;
 
-/// What to show in full.
+/// Selects the sections that are shown in full.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Detail {
     pub(super) budgets: bool,
@@ -51,7 +51,7 @@ fn coordination(rows: &[Row]) -> Option<String> {
     Some(format!("ZooKeeper: {znodes}, {sessions}\netcd: {}", counted(etcd.keys, "key")))
 }
 
-/// Says on which nodes bulk work waits, and for what.
+/// Describes the nodes on which bulk work is being held back, and why.
 fn held_back(rows: &[Row]) -> Option<String> {
     let of_resource = |resource: &str| {
         let waits = |node: &&NodeStatus| {

@@ -43,7 +43,8 @@ impl Listen {
         self.advertise.clone().unwrap_or_else(|| ip.to_string())
     }
 
-    /// Moves the client ports of a node without users. Its other ports stay on loopback.
+    /// Binds the client ports of a node without users to the listen address. Its other ports stay on
+    /// loopback.
     pub(super) fn open_ports(&self, config: &mut ServeConfig) {
         let Some(ip) = self.ip else { return };
         let host = self.host();

@@ -1,5 +1,5 @@
-//! States the wish for a rolling restart, and shows its progress. The restart goes on without this
-//! command, unless `--run` makes the command restart each node.
+//! Requests a rolling restart, and shows its progress. The restart continues even if this command exits,
+//! unless `--run` makes the command restart each node itself.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,11 @@ use quorate_management::roles::{End, RestartProgress, RestartRequest};
 use super::{POLL, STOPPED, Survey, Upgrade, print_return, request, run_command};
 
 const WHAT: &str = "restart the nodes";
-/// The leader stops a restart that has stalled. The command waits this much longer for that.
+/// The leader aborts a stalled restart. The command waits this much longer than the leader's timeout, so that
+/// it sees the abort.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// What has been shown.
+/// The progress that has already been printed.
 #[derive(Default)]
 struct Shown {
     done: usize,
@@ -98,7 +99,7 @@ impl Upgrade {
 }
 
 impl Shown {
-    /// Says that a node restarts. Returns false if that has been said.
+    /// Prints that a node is restarting. Returns false if that has already been printed.
     fn restart(&mut self, node: NodeId) -> bool {
         let is_new = self.restarting.replace(node) != Some(node);
         if is_new {
@@ -107,13 +108,14 @@ impl Shown {
         is_new
     }
 
-    /// Whether a record is not from a member that lags.
+    /// Whether a progress record is current, rather than from a lagging member.
     fn is_new(&self, done: &[NodeId]) -> bool {
         done.len() == self.done
     }
 }
 
-/// Asks a member that is in touch with the cluster. It must know this restart or a later one.
+/// Fetches the progress from a member that is in contact with the cluster, and that knows of this restart or
+/// a later one.
 fn progress_of(admins: &[Address], id: u64) -> Result<RestartProgress, Failure> {
     let progress = request(&choose(admins, None, WHAT)?, api::RESTART_PROGRESS, WHAT)?;
     match progress.restart.as_ref().is_some_and(|it| it.id >= id) {

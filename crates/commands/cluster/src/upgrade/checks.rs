@@ -1,4 +1,4 @@
-//! What the command refuses before it changes anything.
+//! Checks that the command runs before it changes anything.
 
 use quorate_cli::failure::{Failure, Kind};
 use quorate_contracts::{LOWEST_LEVEL, NodeId};

@@ -1,8 +1,8 @@
-//! `quorate upgrade`: restarts the nodes one by one, each when the cluster can spare it.
+//! `quorate upgrade`: restarts the nodes one at a time, each as soon as the cluster can tolerate its absence.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `by_controller` | states the wish, and shows the controller's progress |
+//! | `by_controller` | requests the restart, and shows the controller's progress |
 //! | `checks` | refuses before anything changes |
 
 mod by_controller;
@@ -78,7 +78,8 @@ impl Upgrade {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let survey = Survey::take(&admin_addresses()?)?;
-        // These two restart nothing, and let a held cluster of 0.2.0 reach its level.
+        // `--finish` and `--cancel` restart no nodes. They also let a 0.2.0 cluster whose level is held back
+        // advance to its build's level.
         if self.finish || self.cancel {
             check_level(&survey, |node| node.build_level)?;
             print_result(&match self.finish {

@@ -31,7 +31,7 @@ impl Connection {
         for (name, port) in survey.cluster.nodes.iter().flat_map(|node| &node.ports) {
             ports.clients.entry(name.clone()).or_default().push(port.address.clone());
         }
-        // A member that is down reports no ports, but a folder must not forget it.
+        // A member that is down reports no ports, but its address must stay in the user's folder.
         let down =
             survey.cluster.unreachable.iter().filter_map(|id| survey.cluster.members.get(id));
         for (name, address) in down.flat_map(|member| &member.clients) {

@@ -1,4 +1,4 @@
-//! What an administrator must know about the grants that reach further than their names suggest.
+//! Warnings for administrators about grants that allow more than their names suggest.
 
 use quorate_runtime::cluster::users::{ADMIN, BACKUP, Grant, MEMBERS};
 

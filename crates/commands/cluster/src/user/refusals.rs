@@ -1,4 +1,4 @@
-//! `quorate user refusals`: shows what the nodes have lately refused a user.
+//! `quorate user refusals`: shows a user's recently refused requests.
 
 use quorate_cli::failure::print_message;
 use quorate_cli::terminal::{Table, colours, left, printable, right, second};

@@ -14,8 +14,8 @@ use super::connection::Connection;
 use super::{Issue, Output, change};
 
 impl Issue {
-    /// The cluster counts on the new certificate only once it is on disk. Until then it goes on
-    /// announcing the old one's expiry, and keeps its CA.
+    /// Renews the certificate. The cluster relies on the new certificate only once it is on disk. Until then,
+    /// the cluster keeps warning about the old certificate's expiry, and keeps the old CA.
     pub(super) fn renew(&self, cluster: &Connection) -> Output {
         let name = &self.name;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));

@@ -1,5 +1,5 @@
-//! The steps of `quorate user rotate` that follow once the new credentials are on disk. Only they
-//! end older ones.
+//! The steps of `quorate user rotate` that run once the new credentials are on disk. Only these steps revoke
+//! older credentials.
 
 use std::path::Path;
 
@@ -20,8 +20,9 @@ pub(super) fn held_token(folder: Option<&UserFolder>) -> String {
     token.map(|token| digest(token.as_bytes())).unwrap_or_default()
 }
 
-/// Says that the credential `id` is on disk. If no answer comes, the old and the new one both work,
-/// as was asked for. That is no failure, which would invite a further rotation.
+/// Confirms to the cluster that the credential `id` is on disk. If no answer arrives, both the old and the
+/// new credential work, as requested. This is not reported as a failure, because the user would then rotate
+/// again.
 pub(super) fn confirm(
     cluster: &Connection,
     name: &str,
@@ -45,7 +46,7 @@ pub(super) fn confirm(
     }
 }
 
-/// Ends all credentials but the one that has just been written.
+/// Revokes all credentials except the one that has just been written.
 pub(super) fn end_others(cluster: &Connection, name: &str, id: &str) -> Result<Described, Failure> {
     keep(cluster, name, UserRequest { id: id.into(), ..Default::default() }).map_err(|failure| {
         if failure.kind() == Kind::Refused {
@@ -65,7 +66,7 @@ fn keep(cluster: &Connection, name: &str, body: UserRequest) -> Result<Described
 }
 
 impl Issue {
-    /// Ends all credentials but the newest.
+    /// Revokes all credentials except the newest.
     pub(super) fn finish(&self, cluster: &Connection) -> Output {
         let name = &self.name;
         let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));

@@ -1,4 +1,5 @@
-//! `quorate user trust` and `distrust`: which tokens of an issuer give sessions of a user.
+//! `quorate user trust` and `distrust`: control which of an issuer's tokens can be exchanged for a user's
+//! session.
 
 use std::collections::BTreeMap;
 

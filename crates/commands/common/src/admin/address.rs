@@ -42,7 +42,7 @@ impl Address {
         Ok(Self { socket: *socket.ok_or_else(|| failed(&"the name has no address"))?, written })
     }
 
-    /// Whether a node that reports this `HOST:PORT` means this address.
+    /// Whether a `HOST:PORT` that a node has reported refers to this address.
     pub(crate) fn is(&self, reported: &str) -> bool {
         reported == self.written || reported == self.socket.to_string()
     }

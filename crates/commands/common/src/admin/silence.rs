@@ -18,7 +18,7 @@ pub(super) fn note(socket: SocketAddr, is_silent: bool) {
     }
 }
 
-/// The order in which to try these ports.
+/// Orders the addresses so that those which have timed out are tried last.
 pub fn silent_last(addresses: &[Address]) -> Vec<Address> {
     let silent = SILENT.lock().unwrap_or_else(PoisonError::into_inner);
     let mut ordered = addresses.to_vec();

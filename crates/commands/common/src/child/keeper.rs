@@ -1,8 +1,9 @@
-//! The parent of a command that runs under a lock. It adopts the command's orphans, so it finds all
-//! descendants, also those that have left the process group. It exits after the last of them.
+//! The keeper is the parent process of a command that runs under a lock. It is a subreaper, so it adopts the
+//! command's orphans and can find all descendants, even those that have left the process group. It exits
+//! after the last of them.
 //!
-//! It reads the end of the term from its link to `quorate`, and may answer with one byte:
-//! [`OTHERS_RUN`], or the number of the error that kept the command from starting.
+//! The keeper reads the lock's expiry time from its socket to `quorate`. It may answer with one byte:
+//! [`OTHERS_RUN`], or the errno that kept the command from starting.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -70,9 +71,10 @@ fn keep(
         return Ok(TERM_ENDED);
     }
     let command = kernel_pid(Command::new(program).args(arguments).spawn()?.id());
-    // A signal to the command's process group must neither kill nor stop the keeper. Another group in
-    // this session would not do: under a daemon, the command's exit would orphan the first group, and
-    // the kernel hangs up an orphaned group in which a process is stopped.
+    // Start a new session, because a signal to the command's process group must neither kill nor stop the
+    // keeper. A new group in the same session would not be enough. Under a daemon, the command's exit would
+    // orphan the original group, and the kernel sends SIGHUP to an orphaned group that contains a stopped
+    // process.
     _ = setsid();
 
     let mut code = FAILED;
@@ -129,8 +131,8 @@ fn read_ends(link: &mut UnixStream, end: &mut Moment) -> bool {
     }
 }
 
-/// Returns when this process has no descendant left. Each round also finds those that the last
-/// round's processes have started meanwhile.
+/// Kills descendants until none is left. This takes several rounds, because a process may fork before it is
+/// killed.
 pub(super) fn kill_descendants() {
     loop {
         signal_descendants(Signal::KILL);

@@ -62,7 +62,7 @@ impl Interrupts {
 
 /// A lock that this process holds.
 pub struct Holding<'a> {
-    /// The caller renews it.
+    /// How long the lock is guaranteed to be held. The caller extends it.
     pub term: &'a Term,
     /// A signal is passed on to the command's processes.
     pub interrupts: &'a mut Interrupts,
@@ -128,7 +128,7 @@ fn failed(what: &str, error: io::Error) -> Failure {
 struct Keeper {
     process: Child,
     link: UnixStream,
-    /// The end of the term that the keeper knows.
+    /// The expiry time that was last sent to the keeper.
     end: Moment,
 }
 

@@ -1,4 +1,5 @@
-//! How long a lock is certain to last: a server keeps it for a fixed time after each renewal.
+//! Tracks how long a lock is guaranteed to be held. A server keeps the lock for a fixed time after each
+//! renewal.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -43,7 +44,8 @@ pub struct Term {
 impl Term {
     /// The term of a lease or session with this timeout, which was requested at `asked`.
     pub fn new(timeout: Duration, asked: Moment) -> Self {
-        // The margin covers a kill, and a renewal that a server has not yet reported to its leader.
+        // The margin allows time to kill the command, and for a renewal that a server has not yet reported to
+        // its leader.
         let length = timeout - timeout / 20;
         Self { length, end: Cell::new(asked.after(length)) }
     }
@@ -69,7 +71,7 @@ impl Term {
         self.end.get()
     }
 
-    /// How long before the end the command is interrupted.
+    /// How long before the lock expires the command is interrupted.
     pub(super) fn grace(&self) -> Duration {
         (self.length / 6).min(GRACE_MAX)
     }

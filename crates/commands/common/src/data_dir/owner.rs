@@ -1,5 +1,5 @@
-//! Lets root work in a node's directory as its owner. New files then belong to the node's user, and
-//! a link that this user has planted leads nowhere that it could not write itself.
+//! Lets root work in a node's directory as the directory's owner. New files then belong to the node's user,
+//! and that user cannot plant a symbolic link to make root write elsewhere.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -49,12 +49,12 @@ pub fn as_owner_of_all<T>(
 fn other_owner(path: &Path) -> Option<(Uid, Gid)> {
     const STICKY: u32 = 0o1000;
     let found = absolute(path).ancestors().find_map(|it| it.metadata().ok())?;
-    // A directory such as /tmp is shared, so its owner says nothing about what is created there.
+    // A sticky directory such as /tmp is shared, so its owner is not the intended owner of new files in it.
     let is_other = geteuid().is_root() && found.uid() != 0 && found.mode() & STICKY == 0;
     is_other.then(|| (Uid::from_raw(found.uid()), Gid::from_raw(found.gid())))
 }
 
-/// Root's groups. Dropping this makes the thread root again.
+/// A guard that holds root's groups, and restores the thread's root identity when dropped.
 struct Root {
     group: Gid,
     groups: Vec<Gid>,
@@ -72,7 +72,7 @@ impl Root {
 
 impl Drop for Root {
     fn drop(&mut self) {
-        // After a failure the thread has fewer rights, which is safe.
+        // Errors can be ignored, because they leave the thread with fewer privileges.
         _ = set_thread_res_uid(None, Uid::ROOT, None);
         _ = set_thread_res_gid(None, self.group, None);
         _ = set_thread_groups(&self.groups);

@@ -1,5 +1,5 @@
-//! The nodes that run in this network namespace, according to `/proc`. Any user can start a process
-//! with any command line, so nothing here is proof.
+//! The nodes that run in this network namespace, according to `/proc`. Any user can start a process with any
+//! command line, so the results are not trustworthy on their own.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +18,8 @@ pub(super) struct Process {
 }
 
 pub(super) fn list() -> Vec<Process> {
-    // Unlike `ns/net`, this file is visible to every user. Each namespace has its own.
+    // Identify the network namespace by `net/dev`, which differs between namespaces. Unlike `ns/net`, it is
+    // visible to every user.
     let network = |process: &Path| process.join("net/dev").metadata().map(|it| it.ino()).ok();
     let own = network(Path::new("/proc/self"));
     let read = |process: PathBuf| {

@@ -49,8 +49,8 @@ fn addresses<S>(
 
     let members = cluster.members.values().map(|it| &it.admin);
     let mut nodes = members.chain(cluster.workers.values().map(|it| &it.admin)).flatten();
-    // Through a load balancer or a tunnel, the voters' own addresses may be of no use. A node that is
-    // cut off may have an old list.
+    // Keep the known addresses in two cases. Behind a load balancer or a tunnel, the voters' own addresses
+    // may be unreachable. A partitioned node may report an outdated list.
     let keeps_known =
         !nodes.any(|admin| via.is(admin)) || !has_majority(cluster) || reported.is_empty();
     let mut all = if keeps_known { known.to_vec() } else { Vec::new() };
@@ -59,12 +59,12 @@ fn addresses<S>(
             all.push(admin.clone());
         }
     }
-    // Another order is worth a write only if the first address did not answer.
+    // If only the order has changed, rewrite the file only if the first address did not answer.
     let is_same = all.len() == known.len() && all.iter().all(|admin| known.contains(admin));
     if is_same && all.first() == known.first() { known.to_vec() } else { all }
 }
 
-/// Replaces the list in one step. The file keeps its other fields, its owner and its mode.
+/// Replaces the list atomically. The file keeps its other fields, its owner and its mode.
 fn rewrite(path: &Path, change: impl FnOnce(&[String]) -> Vec<String>) -> io::Result<()> {
     let old = path.symlink_metadata()?;
     let mut user = UserFile::read(path)?;

@@ -1,4 +1,4 @@
-//! Keeps users' text from acting on the terminal.
+//! Escapes untrusted text, so that it cannot control the terminal.
 //!
 //! [`printable`] is for one value, such as a file name. [`harmless`] is for finished output, and
 //! `print_message`, `print_result` and the live views apply it to all that they print. Escapes

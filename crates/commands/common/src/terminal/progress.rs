@@ -79,7 +79,8 @@ impl Progress {
         self.bar.iter().for_each(|bar| bar.inc(count as u64));
     }
 
-    /// Counts bytes that need no transfer. They leave the bar's total, so that its rate stays true.
+    /// Counts bytes that need no transfer. They are subtracted from the bar's total, so that the displayed
+    /// rate stays accurate.
     pub fn skip(&self, count: u64) {
         self.skipped.fetch_add(count, Relaxed);
         self.bar.iter().for_each(|bar| bar.dec_length(count));

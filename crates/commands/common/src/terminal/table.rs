@@ -1,6 +1,7 @@
 //! Text tables with automatically sized columns and right-aligned numbers.
 //!
-//! `comfy-table` cannot let a cell span columns, so only the measuring and padding are a library's.
+//! This does not use `comfy-table`, which cannot make a cell span columns. A library does only the measuring
+//! and padding.
 
 use console::{Alignment, measure_text_width, pad_str};
 

@@ -9,7 +9,7 @@ use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget
 use quorate_etcd::messages::etcdserverpb::request_op::Request;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 
-/// Not `/registry` itself, where a real cluster has its objects.
+/// The key prefix. It is not `/registry` itself, where a real Kubernetes cluster keeps its objects.
 const PREFIX: &str = "quorate-bench/registry/pods/";
 
 pub(super) fn key(number: u64) -> Bytes {
@@ -19,7 +19,7 @@ pub(super) fn key(number: u64) -> Bytes {
         .into()
 }
 
-/// A put that depends on the key's revision. Any revision passes, so every update is a write.
+/// A put that is conditional on the key's revision. The condition always holds, so every update is a write.
 pub(super) fn update(put: pb::PutRequest) -> pb::TxnRequest {
     let only = |request| vec![pb::RequestOp { request: Some(request) }];
     let read = pb::RangeRequest { key: put.key.clone(), ..Default::default() };

@@ -82,7 +82,7 @@ impl S3 {
     }
 
     async fn drive(&self, servers: &Endpoints, credentials: Credentials) -> io::Result<Measured> {
-        // Some servers compress what they store.
+        // Use random data, because some servers compress objects.
         let mut random = Random::new(0);
         let mut body = vec![0; self.size as usize];
         for word in body.chunks_mut(8) {

@@ -245,7 +245,8 @@ fn seen_in(answer: &Result<(bytes::Bytes, Stat), Refused>) -> End<Output> {
     }
 }
 
-/// A znode begins with 0, and a register of the model without a value.
+/// Converts a znode's number to a value of the model. A znode starts at 0, whereas the model's register
+/// starts without a value.
 fn value_of(number: i64) -> Value {
     if number == 0 { Value::Nil } else { Value::Int(number) }
 }

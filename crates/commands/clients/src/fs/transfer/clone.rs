@@ -40,7 +40,8 @@ impl Direction for Cloning<'_> {
             let staged = staging_path(to.path);
             files.discard(&staged)?;
             files.copy(&file.path, &staged)?;
-            // The source's mode may be wider than the one that the destination keeps.
+            // The clone has the source's mode, which may be more permissive than the destination's. Set the
+            // mode before the clone replaces the destination.
             let narrow =
                 to.attributes.mode.map_or(Ok(()), |_| files.set_permission(&staged, to.mode));
             let replaced = narrow.and_then(|()| files.replace(&staged, to.path));

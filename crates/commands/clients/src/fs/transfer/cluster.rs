@@ -59,8 +59,8 @@ impl Side for Files {
         Ok(Attributes { mode: Some(file.permission), control, ..Attributes::default() })
     }
 
-    /// Makes only the changes that are needed. Times and extended attributes come first, because
-    /// they need the permission to write.
+    /// Makes only the changes that are needed. Times and extended attributes come first, because setting them
+    /// requires write permission, which the new mode may remove.
     fn apply(&self, path: &str, wanted: &Attributes) -> Result<()> {
         let Attributes { mode, modified_ms, accessed_ms, xattrs, control, .. } = wanted;
         if mode.is_none() && modified_ms.is_none() {
@@ -72,7 +72,8 @@ impl Side for Files {
         if must_unlock {
             self.set_permission(path, now.permission | 0o200)?;
         }
-        // A refused attribute must not keep the file from getting its mode and owner.
+        // If an extended attribute is refused, still set the mode and the owner, and report the error
+        // afterwards.
         let stored = xattrs.iter().try_for_each(|(name, value)| self.set_xattr(path, name, value));
         new_time.map_or(Ok(()), |time| self.set_times(path, time, *accessed_ms))?;
         set_owner(self, &now, control)?;

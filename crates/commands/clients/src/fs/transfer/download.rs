@@ -17,7 +17,8 @@ use crate::fs::problems::is_fatal;
 use crate::fs::session::{at, invalid};
 use crate::fs::streams::pump;
 
-/// A partial file is not synced, so its end cannot be trusted after the machine has restarted.
+/// Identifies the current boot. A partial file is not synced, so a download must not resume from it after a
+/// reboot.
 static BOOT: LazyLock<String> =
     LazyLock::new(|| fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default());
 

@@ -105,7 +105,8 @@ fn describe_child(path: &Path) -> Result<Status> {
 }
 
 fn xattrs(path: &str) -> io::Result<BTreeMap<String, Vec<u8>>> {
-    // Most files have none. Any name is too long for this buffer.
+    // Fast path: most files have no extended attributes. No name fits in this buffer, so the call succeeds
+    // only if there are none.
     if matches!(listxattr(path, &mut [0_u8; 1]), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(BTreeMap::new());
     }
@@ -135,7 +136,8 @@ impl Side for Local {
         let path = &entry.path;
         let found = fs::metadata(path).map_err(at(path))?;
         let mut xattrs = xattrs(path).map_err(at(path))?;
-        // A file's owner can write this attribute, so another user's file cannot claim an owner.
+        // The owner of a file can write anything into this attribute. The owner recorded in it is therefore
+        // trusted only if the file belongs to root or to the current user.
         let is_own = [0, rustix::process::geteuid().as_raw()].contains(&found.uid());
         let parse = |json: Vec<u8>| serde_json::from_slice::<Control>(&json).ok();
         let kept = xattrs
@@ -273,7 +275,7 @@ pub(super) fn apply(file: &File, wanted: &Attributes) -> io::Result<io::Result<(
     let set_mode = |mode: u16| file.set_permissions(Permissions::from_mode(mode.into()));
     let mut stored = Ok(());
     if let Some(mode) = wanted.mode {
-        // Extended attributes need the permission to write.
+        // Setting extended attributes requires write permission.
         set_mode(mode & 0o700 | 0o200)?;
         stored = apply_control(file, &wanted.control);
         for (name, value) in &wanted.xattrs {

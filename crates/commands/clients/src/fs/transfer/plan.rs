@@ -11,11 +11,11 @@ use super::{Existing, Transfer};
 pub(super) struct Item {
     pub(super) source: Status,
     pub(super) to: String,
-    /// Whether the user has named this entry.
+    /// Whether this entry was given on the command line, rather than found below one that was.
     pub(super) is_top: bool,
     /// Whether `to` is in a new tree that still has a hidden name.
     pub(super) is_staged: bool,
-    /// The names in a directory that could be listed, including those that are left out.
+    /// If this is a directory that could be listed, the names in it, including those that are not copied.
     pub(super) names: Option<BTreeSet<String>>,
 }
 
@@ -38,7 +38,7 @@ impl Plan {
     }
 
     fn add(&mut self, transfer: &Transfer<'_>, top: Status, mut target: String) -> Result<()> {
-        // A sync needs no staging, because it finds out by itself what is missing.
+        // `sync` needs no staging, because the next run detects and copies any missing entries.
         let is_staged = top.is_directory
             && transfer.options.existing != Existing::Update
             && transfer.destination().find(&target)?.is_none();
@@ -61,8 +61,8 @@ impl Plan {
         Ok(())
     }
 
-    /// The directories that receive the entries that the user has named, each with the names of the
-    /// files among those.
+    /// The destination directories of the entries on the command line, each with the names of the files that
+    /// it receives.
     pub(super) fn receiving_directories(&self) -> BTreeMap<&str, BTreeSet<String>> {
         let of_trees = self.staged.values().map(|to| (parent(to), BTreeSet::new()));
         let mut directories = BTreeMap::from_iter(of_trees);
@@ -75,7 +75,7 @@ impl Plan {
         directories
     }
 
-    /// Makes an error message name its entry, and no hidden path.
+    /// Rewrites an error message so that it names the entry, and does not mention a staging path.
     pub(super) fn explain(&self, item: &Item, mut message: String) -> String {
         for (staged, to) in &self.staged {
             message = message.replace(staged, to).replace(parent(staged), to);

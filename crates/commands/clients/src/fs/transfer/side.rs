@@ -1,4 +1,5 @@
-//! What a transfer needs from either of its ends: this machine or the cluster.
+//! The operations that a transfer needs on its source and its destination, each of which is this machine or
+//! the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ pub(crate) trait Side: Sync {
     /// All attributes of a source.
     fn attributes(&self, entry: &Status) -> Result<Attributes>;
 
-    /// What is at a path of the destination. Fails if a copy must not take its place.
+    /// Returns the entry at a destination path. Fails if a copy must not replace that entry.
     fn find(&self, path: &str) -> Result<Option<Status>>;
     fn is_link(&self, _path: &str) -> bool {
         false
@@ -30,7 +31,7 @@ pub(crate) trait Side: Sync {
     fn rename(&self, from: &str, to: &str) -> Result<()>;
     /// Deletes a user's file or tree, through the trash if there is one.
     fn delete(&self, path: &str) -> Result<()>;
-    /// Deletes a staging directory for good.
+    /// Deletes a staging directory permanently, bypassing the trash.
     fn discard(&self, path: &str) -> Result<()>;
     /// Makes a directory's entries durable, and removes the outdated partial copies of these names.
     fn sync_directory(&self, _directory: &str, _names: &BTreeSet<String>) -> Result<()> {
@@ -46,7 +47,7 @@ pub(crate) struct Attributes {
     pub(super) accessed_ms: Option<u64>,
     pub(super) xattrs: BTreeMap<String, Vec<u8>>,
     pub(super) control: Control,
-    /// What the source has, and a copy cannot.
+    /// The attributes of the source that the copy cannot store.
     pub(super) lost: Vec<&'static str>,
 }
 

@@ -21,8 +21,8 @@ use crate::fs::problems::is_fatal;
 use crate::fs::session::{at, invalid};
 use crate::fs::streams::pump;
 
-/// A file of up to this size is read to its end, whatever its size claims to be. The kernel's files
-/// claim 0 or 4,096 bytes.
+/// A file of up to this size is read until EOF, regardless of its reported size. The kernel's virtual files
+/// report 0 or 4,096 bytes.
 const SMALL_BYTES: u64 = 256 << 10;
 const PARTS_MAX: u64 = 10_000;
 /// The maximum total length of the source paths in a CONCAT request. The limit is needed because
@@ -40,7 +40,7 @@ impl Upload<'_> {
     /// The default size of a part: four chunks.
     pub(crate) const PART_BYTES: u64 = 256 << 20;
 
-    /// Uploads stdin. A file that it replaces passes on its access rights.
+    /// Uploads stdin. If that replaces a file, the new file inherits its access rights.
     pub(crate) fn stdin(&self, to: &str, overwrite: bool) -> Result<Progress> {
         let old = if overwrite { self.files.find(to)? } else { None };
         let attributes =
@@ -171,7 +171,7 @@ impl Direction for Upload<'_> {
     }
 }
 
-/// Opens a source without waiting, in case it has turned into a pipe or is a stream of the kernel.
+/// Opens a source without blocking, in case it has been replaced by a pipe or is one of the kernel's streams.
 fn open(path: &str) -> Result<File> {
     File::options()
         .read(true)

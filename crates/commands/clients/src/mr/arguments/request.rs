@@ -77,7 +77,7 @@ impl Run {
     }
 
     fn standard(&self, job: Standard) -> Request {
-        // A named column is the only one that the job reads.
+        // If `--field` is a column name, the job reads only that column, so its position is 1.
         let field = self.field.as_ref().map(|text| text.parse().unwrap_or(1));
         match job {
             Standard::Wordcount => standard::wordcount(field),

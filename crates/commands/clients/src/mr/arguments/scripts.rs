@@ -28,7 +28,7 @@ pub(super) fn ship(command: &str, folder: &Path, files: &mut Vec<SideFile>) -> S
         }
         let provides =
             |file: &SideFile| file.name == name || name.starts_with(&format!("{}/", file.name));
-        // If two scripts have one name, the planner refuses the job.
+        // If two scripts have the same name, the planner refuses the job.
         let is_other = |file: &SideFile| is_outside && file.path != path;
         if !files.iter().any(|file| provides(file) && !is_other(file)) {
             files.push(SideFile { path, name, is_archive: false });
