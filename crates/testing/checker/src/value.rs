@@ -16,7 +16,7 @@ pub enum Value {
     Bool(bool),
     /// An integer.
     Int(i64),
-    /// Text. Fractions, keywords and maps are also stored here, in one spelling each.
+    /// Text. Fractions, keywords and maps are also stored as text, in a canonical form.
     Text(Arc<str>),
     /// A list of values.
     List(Arc<[Value]>),
@@ -136,7 +136,7 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-/// From here on, a float stands for several integers.
+/// From this value on, `f64` cannot represent every integer.
 const EXACT_FLOATS_END: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 struct AnyValue;

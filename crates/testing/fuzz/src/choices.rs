@@ -1,8 +1,8 @@
 //! Turns an input into numbers, names and decisions.
 //!
-//! Most choices take one byte, so a small change of the input is a small change of the commands.
-//! Values come from small sets, so that commands often meet the same ids and names. An input that
-//! has ended yields zeros, which select the plainest alternative.
+//! Most choices consume one byte, so a small mutation of the input causes a small change in the commands.
+//! Values come from small sets, so that commands often refer to the same ids and names. An exhausted input
+//! yields zeros, which select the simplest alternative.
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Random};
@@ -25,7 +25,7 @@ const EXTREMES: [u64; 12] = [
     u64::MAX,
 ];
 
-/// The input that a seed stands for.
+/// Generates the input for a seed.
 pub fn input_of_seed(seed: u64) -> Vec<u8> {
     let mut random = Random::new(seed);
     (0..SEEDED_INPUT_BYTES / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect()
@@ -147,7 +147,7 @@ impl<'a> Choices<'a> {
         match self.below(3) {
             0 => self.pick(&["", ".", "..", "/", "a/", "\0", " ", "a:b", "\u{10ffff}"]).into(),
             1 => "n".repeat(self.pick(&[64, 100, 101, 255, 256, 257, 1_024, 5_000])),
-            // A cut at an even or odd length falls inside a character of one of these.
+            // With or without the one-byte prefix, truncating at any byte offset splits a two-byte character.
             _ => self.pick(&["", "n"]).to_owned() + &"é".repeat(self.pick(&[1, 127, 300, 2_100])),
         }
     }

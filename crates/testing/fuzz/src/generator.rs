@@ -1,4 +1,4 @@
-//! What the harness needs to know about a state machine.
+//! The interface between the harness and a state machine's command generator.
 
 use std::fmt::Debug;
 
@@ -23,10 +23,10 @@ pub(crate) trait Generator: Default {
     /// Draws the next command. It looks at the state to find names and versions that exist.
     fn command(&mut self, choices: &mut Choices<'_>, state: &Self::Machine) -> Bytes;
 
-    /// Learns from an outcome, and returns whether the command was accepted.
+    /// Updates the generator with an outcome, and returns whether the command was accepted.
     fn observe(&mut self, outcome: &OutcomeOf<Self>) -> bool;
 
-    /// Learns from an event of the entry `at`.
+    /// Updates the generator with an event of the entry `at`.
     fn notice(&mut self, _at: LogIndex, _: &EventOf<Self>) {}
 
     /// Draws a query and prints its answer. This covers indexes and totals that no digest includes.

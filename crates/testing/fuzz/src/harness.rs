@@ -14,7 +14,7 @@ use crate::generator::{EventOf, Generator, OutcomeOf};
 
 const SLICE_BYTES: [usize; 5] = [1, 40, 300, 4_096, 1 << 20];
 
-/// What runs have done.
+/// Statistics accumulated over runs.
 #[derive(Default)]
 pub struct Report<'a> {
     /// Receives each step before it runs, and each outcome.
@@ -126,7 +126,7 @@ impl<G: Generator> Run<'_, '_, G> {
 
     /// Returns whether the command was accepted and changed the digest.
     fn apply(&mut self, command: Bytes) -> bool {
-        // Entries of Raft itself leave gaps between the indexes.
+        // Leave gaps between the indexes, as Raft's own entries do.
         self.at.0 += 1 + u64::from(self.at.0.is_multiple_of(7));
         let at = self.at;
         self.report.commands += 1;
@@ -201,7 +201,7 @@ impl<G: Generator> Run<'_, '_, G> {
         while snapshot.progress == Progress::More {
             snapshot.progress = self.replica.snapshot_slice(4_096, &mut snapshot.bytes);
         }
-        // Sometimes the old replica goes on, so that one machine writes several snapshots.
+        // Sometimes the old replica is kept, so that one state machine writes several snapshots.
         let old = self.restart(&snapshot);
         if self.choices.one_in(3) {
             self.report.note(|| "return to the replica that wrote the snapshot".into());

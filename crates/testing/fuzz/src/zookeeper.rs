@@ -36,7 +36,7 @@ impl Generator for Commands {
     fn command(&mut self, c: &mut Choices<'_>, tree: &Tree) -> Bytes {
         let unix_ms = c.unix_ms();
         let logged = |body: Body<'_>| encode(|out| Command { unix_ms, body }.encode(out));
-        // Such a session ends soon, because its znodes slow down all further steps.
+        // Close such a session soon, because its znodes slow down all further steps.
         if let Some((session, it)) = tree.sessions().find(|(_, it)| it.ephemerals() >= CROWD)
             && c.flag()
         {
@@ -148,7 +148,7 @@ fn write<'a>(c: &mut Choices<'_>, tree: &Tree, operands: &'a mut Vec<Operand>) -
             simple_op(c, tree, &operands[0])
         }
         180..236 => {
-            // The operations of a multi often meet at a path.
+            // The operations of a multi often use the same path.
             *operands = [operand(c, tree), operand(c, tree)].into();
             operands.push(Operand { path: child(&operands[0].path, "a"), data: None });
             let operands = &*operands;

@@ -60,7 +60,7 @@ mod tests {
         crate::must_pass(run, 1..=10);
     }
 
-    /// After that error the log refuses writes for a moment, which these workloads do not expect.
+    /// After a failed reuse, the log briefly refuses writes, which these workloads do not expect.
     #[test]
     fn the_reuse_of_a_segment_never_fails_on_a_disk_with_room() {
         let profile = || FaultProfile::of_seed(1).on_real_storage();

@@ -1,6 +1,6 @@
-//! Imports into a running group under all fault types: into ZooKeeper on even seeds, and into etcd on
-//! odd ones. Two commands compete with different items. They are killed, repeated and aborted, and
-//! their old steps arrive late.
+//! Imports into a running group under all fault types: into ZooKeeper on even seeds, and into etcd on odd
+//! ones. Two commands compete with different items. They are killed, rerun and aborted, and their old steps
+//! arrive late.
 //!
 //! On every replica, a destination is fenced, empty, or has all items of one import. No zxid or
 //! revision goes back. In the end, an abort leaves no fence, and a further import completes.
@@ -46,7 +46,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     }
 }
 
-/// A service that takes loads.
+/// A service that accepts bulk loads.
 trait Loads: RaftService + 'static {
     /// An import of `count` items, which the destination counts.
     fn import(top: &str, above: u64, count: usize) -> Import;
@@ -144,7 +144,7 @@ fn top(round: u64) -> String {
     format!("/{round}-")
 }
 
-/// The source's position, which is a later epoch in each round.
+/// The zxid or revision of the import's source. Each round uses a later epoch.
 fn above(round: u64) -> u64 {
     (3 * round) << 32
 }
@@ -290,7 +290,7 @@ impl<S: Loads> Workload for Importers<S> {
         self.act(cluster)
     }
 
-    /// Kills both commands, and aborts what they have left.
+    /// Kills both commands, and aborts their unfinished imports.
     fn stop_faults(&mut self, _: &mut Cluster) {
         self.is_stormy = false;
         self.commands = Default::default();

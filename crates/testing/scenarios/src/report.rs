@@ -310,7 +310,7 @@ impl fmt::Display for Report {
             writeln!(f, "file   {file}")?;
         }
         if self.failure.is_undecided() {
-            // The last events say nothing about the checker's limit.
+            // Omit the last events, because they do not explain why the checker reached its limit.
             return Ok(());
         }
         let headlines: Vec<_> = self.trace.iter().filter(|e| e.what.is_headline()).collect();

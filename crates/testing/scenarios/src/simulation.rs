@@ -13,7 +13,7 @@ use crate::{Failure, Summary};
 
 pub(crate) type Checked = Result<(), Failure>;
 
-/// What is still awaited, as the failure to report if the time runs out.
+/// The condition that is still unmet, if any, expressed as the failure to report if the time runs out.
 pub(crate) type Awaited = Result<Option<Failure>, Failure>;
 
 /// All pauses of the plan end within this time after the faults.
@@ -22,19 +22,21 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How often the recovery is checked, unless the tick is longer.
 const RECOVERY_STEP: Duration = Duration::from_millis(100);
 
-/// What a scenario runs on the cluster's hosts, together with its clients and its checks.
+/// The components that a scenario runs on the cluster's hosts, together with their clients and checks.
 pub(crate) trait Workload {
-    /// Empties its mailboxes, and takes its groups' replies. It is called whenever any workload has got something.
+    /// Empties the workload's mailboxes, and takes its groups' replies. This is called whenever any workload
+    /// has received something.
     fn poll(&mut self, _: &mut Cluster) -> Checked {
         Ok(())
     }
 
-    /// Lets its clients act, and checks what must always hold.
+    /// Runs the workload's clients for one tick, and checks its invariants.
     fn tick(&mut self, _: &mut Cluster) -> Checked {
         Ok(())
     }
 
-    /// Performs an action of the plan if that is its own. The faults of hosts and links are not.
+    /// Performs an action of the plan, if it is meant for this workload. The simulation itself injects the
+    /// faults of hosts and links.
     fn perform(&mut self, _: &mut Cluster, _: &Action) -> Checked {
         Ok(())
     }
@@ -42,8 +44,8 @@ pub(crate) trait Workload {
     /// Ends its own faults, such as those of its disks.
     fn stop_faults(&mut self, _: &mut Cluster) {}
 
-    /// Takes the next step of its recovery, such as a last write. Returns what it still waits for, as the failure to
-    /// report if the time runs out.
+    /// Takes the next step of the workload's recovery, such as a last write. Returns the condition that is
+    /// still unmet, expressed as the failure to report if the time runs out.
     fn recover(&mut self, cluster: &mut Cluster) -> Awaited;
 
     /// Checks the history and the final state, after all workloads have recovered.
@@ -64,10 +66,12 @@ pub(crate) trait Workload {
     /// Replaces the Raft groups' numbers in the summary with its own.
     fn summarize(&self, _: &mut Summary) {}
 
-    /// Adds its service, and what that publishes, to a node's registration. The result changes when the node starts.
+    /// Adds the workload's service, and the data that it publishes, to a node's registration. The result
+    /// changes when the node starts.
     fn register(&self, _node: NodeId, _: &mut Registration) {}
 
-    /// What has yet to move off a node, as a voter knows it: a plural noun, and the count if that is known.
+    /// The items that must still move off a node, according to a voter: a plural noun, and the count if it is
+    /// known.
     fn holdings(
         &self,
         _: &Cluster,
@@ -114,7 +118,7 @@ impl Workload for Vec<Box<dyn Workload>> {
         Ok(first)
     }
 
-    /// A violation comes before a history that the checker could not decide.
+    /// A violation takes precedence over a history that the checker could not decide.
     fn check(&mut self, cluster: &mut Cluster) -> Checked {
         let failures = self.iter_mut().filter_map(|it| it.check(cluster).err());
         failures.min_by_key(Failure::is_undecided).map_or(Ok(()), Err)
@@ -151,7 +155,7 @@ impl Workload for Vec<Box<dyn Workload>> {
     }
 }
 
-/// The times of a run.
+/// The durations of a run's phases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phases {
     /// How often the clients act.
@@ -204,12 +208,12 @@ impl<W: Workload> Simulation<W> {
         Self { epilogue: Some(Box::new(epilogue)), ..self }
     }
 
-    /// Replaces the whole course of the run, for a scenario with several storms.
+    /// Replaces the usual sequence of phases, for a scenario with several fault phases.
     pub(crate) fn with_course(self, course: fn(&mut Self) -> Checked) -> Self {
         Self { course, ..self }
     }
 
-    /// Lets time pass, without the plan.
+    /// Advances time without performing the plan's actions.
     pub(crate) fn run_until(&mut self, until: Time) -> Checked {
         loop {
             while self.cluster.run_until_mail(until.min(self.tick_at))? {
@@ -218,7 +222,7 @@ impl<W: Workload> Simulation<W> {
             if self.tick_at > until {
                 return Ok(());
             }
-            // A scripted step may have run the cluster by itself. The ticks that it skipped are not made up for.
+            // A scripted step may have advanced the cluster itself. The ticks that it skipped are dropped.
             self.tick_at = self.cluster.now() + self.phases.tick;
             self.workload.tick(&mut self.cluster)?;
         }
@@ -252,7 +256,8 @@ impl<W: Workload> Simulation<W> {
         })
     }
 
-    /// Runs in steps until nothing is awaited, for at most `limit`. Hosts that stop meanwhile are started again.
+    /// Runs in steps until no condition is unmet, for at most `limit`. Hosts that stop in the meantime are
+    /// restarted.
     pub(crate) fn wait(
         &mut self,
         limit: Duration,

@@ -12,7 +12,7 @@
 //!
 //! | module | what is in it |
 //! | --- | --- |
-//! | `crash` | what a power loss leaves of files, names and records |
+//! | `crash` | the effect of a power loss on files, names and records |
 //! | `golden` | a Raft cluster in which a script chooses every event |
 //! | `network` | delays, message faults and partitions |
 //! | `nodes` | servers on that network, with their clocks, disks, checks and traces |

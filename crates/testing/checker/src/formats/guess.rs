@@ -25,7 +25,7 @@ pub enum Guess {
 
 /// Infers the model from the operation names. An empty history defaults to a register.
 pub fn guess_model(history: &History<Invocation, Value>) -> Guess {
-    // `collect` would reserve room for every operation.
+    // Insert one by one, because `collect` would reserve capacity for every operation.
     let mut used = FxHashSet::default();
     for operation in history.operations() {
         used.insert(&*operation.input.f);

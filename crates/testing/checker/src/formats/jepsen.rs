@@ -41,8 +41,8 @@ fn pair(value: &Value) -> Option<(&Value, &Value)> {
     }
 }
 
-/// Whether the arguments are `[key value]` pairs. Writes do not show that, because one register can
-/// hold pairs too. Reads show it, and without them the compare-and-sets.
+/// Whether the arguments are `[key value]` pairs. Writes cannot decide this, because a single register can
+/// hold pairs too. The reads decide it, or the compare-and-sets if there are no reads.
 fn has_independent_keys(
     history: &History<Invocation, Value>,
     lines: &[u32],
@@ -69,7 +69,7 @@ fn has_independent_keys(
     if swaps().any(|(_, change, _)| pair(change).is_none()) {
         return Ok(false);
     }
-    // One register would hold only nil and pairs, so no client would compare it with anything else.
+    // A single register would hold only nil and pairs, so no client would compare it with any other value.
     let could_be_held = |value: &Value| *value == Value::Nil || pair(value).is_some();
     let suggests_keys = swaps().any(|(first, ..)| !could_be_held(first));
     let could_have_pairs_as_keys =

@@ -73,7 +73,7 @@ impl Line<'_> {
             || self.result != Value::Nil
     }
 
-    /// Explains a field that has no meaning in this kind of line.
+    /// Returns an error message if the line has a field that is meaningless for its type.
     fn misplaced_field(&self) -> Option<&'static str> {
         let kind = self.kind.as_deref();
         let has_result = self.result != Value::Nil;

@@ -7,7 +7,7 @@
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //! | all of them | events become a history, and its model is guessed | `jepsen`, `events`, `guess` |
 //!
-//! `jepsen` has the rules that the first two share.
+//! `jepsen` implements the rules that Jepsen's log and EDN have in common.
 //!
 //! Every parser produces a history of [`Invocation`] values, which [`understand`] converts to a model's
 //! types. `docs/testing/histories.md` documents the formats.
@@ -143,7 +143,7 @@ fn after_comments(text: &str) -> (&str, u32) {
     comments.fold((text, 1), |(rest, line), comment| (&rest[comment.len()..], line + 1))
 }
 
-/// Detects the format from the first line that is no comment.
+/// Detects the format from the first line that is not a comment.
 fn format_of(text: &str) -> Format {
     let (text, _) = after_comments(text);
     let first = text.lines().next().unwrap_or_default().trim();

@@ -43,7 +43,7 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Refuses the value of a call that takes no argument, unless it repeats the result.
+    /// Rejects a value on a call that takes no argument, unless the value just repeats the result.
     fn check_no_argument(&self, outcome: &Outcome<Value>) -> Result<(), String> {
         let Self { f, value, .. } = self;
         if *value == Value::Nil || outcome.output() == Some(value) {
@@ -54,7 +54,8 @@ impl Invocation {
         ))
     }
 
-    /// Refuses a result that says more than "done". Jepsen's completions repeat the argument.
+    /// Rejects a result for an operation that returns nothing. Jepsen's completions repeat the argument,
+    /// which is allowed.
     fn check_done(&self, result: &Value) -> Result<(), String> {
         let is_ok = result.as_text().is_some_and(|text| text.eq_ignore_ascii_case("ok"));
         if is_ok || matches!(result, Value::Nil | Value::Bool(true)) || *result == self.value {
@@ -82,8 +83,8 @@ pub trait HistoryFormat: Model {
         outcome: Outcome<Value>,
     ) -> Result<ParsedOperation<Self>, String>;
 
-    /// Whether the model tells objects apart by an invocation's key. If not, a history may name
-    /// only one key.
+    /// Whether the model distinguishes objects by an invocation's key. If not, a history may use only one
+    /// key.
     fn has_keys(&self) -> bool {
         true
     }

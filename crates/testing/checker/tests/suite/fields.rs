@@ -1,4 +1,4 @@
-//! The checker uses each field of a history, or refuses its line.
+//! Tests that the checker either uses each field of a history or rejects the line.
 
 use quorate_checker::formats::{self, Guess, ReadError, Written};
 use quorate_checker::models::{HistoryFormat, Kv, Lock, Queue, Register, Set, Txn};

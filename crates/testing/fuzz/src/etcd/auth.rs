@@ -61,7 +61,7 @@ pub(super) fn change(c: &mut Choices<'_>) -> AuthChange {
     }
 }
 
-/// Often all keys, so that grants and revocations meet.
+/// A key range. It often covers all keys, so that grants and revocations affect the same range.
 fn range(c: &mut Choices<'_>) -> (Bytes, Bytes) {
     let zero = Bytes::from_static(b"\0");
     c.option(|c| (key(c), range_end(c))).unwrap_or((zero.clone(), zero))

@@ -1,4 +1,5 @@
-//! Commands for etcd's store: who sends them, under which limits, and the leader's own commands.
+//! Commands for etcd's store, including their senders and limits, and the commands that the leader issues
+//! itself.
 
 mod auth;
 mod requests;
@@ -89,7 +90,8 @@ impl Generator for Commands {
 }
 
 impl Commands {
-    /// Sometimes gives a request the number of a client or of a receiver, which may be a used one.
+    /// Sometimes tags a request with a client's or a receiver's sequence number, which may have been used
+    /// before.
     fn number(&mut self, c: &mut Choices<'_>, command: &mut Command) {
         self.sequence += 1;
         let sequence = c.near(self.sequence);

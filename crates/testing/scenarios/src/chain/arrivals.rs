@@ -1,5 +1,5 @@
-//! Slow links between replicas. The messages of one sender arrive in order, and a long one is
-//! reported while it arrives. Only entries, snapshots and padding take time.
+//! Slow links between replicas. The messages of one sender arrive in order, and the receiver is notified of
+//! progress while a long message is arriving. Only entries, snapshots and padding take time to transmit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The interface of a chain's clients, and the clients of the registers. Those send each request to
-//! a random node. After a timeout, they retry on another node with the same sequence number.
+//! The interface for a chain's clients, and its implementation for registers. The register clients send each
+//! request to a random node. After a timeout, they retry on another node with the same sequence number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,8 @@ pub(super) trait ChainClients: Sized + 'static {
         false
     }
 
-    /// Performs a fault that only these clients know. Returns the request that the replica must get for it.
+    /// Injects a fault that is specific to these clients. Returns the request, if any, that must be delivered
+    /// to the replica.
     fn perform(&mut self, _now: Time, _: ChainAction) -> Option<RequestOf<Self>> {
         None
     }

@@ -146,8 +146,9 @@ struct OnChain(Fixture);
 
 impl OnChain {
     fn new(seed: u64) -> Self {
-        // The simulator closes a dead host's link at a random moment of this time. A server waits a
-        // whole second, by when the host is silent anyway.
+        // The simulator closes a dead host's link at a random moment within `link_silence`. A real server
+        // waits a whole second, by which time the host counts as silent anyway. The long value keeps the link
+        // from closing earlier.
         let link_silence = Some(Duration::from_secs(3_600));
         let setting =
             Setting { short_leases_at: Some(Time::ZERO), link_silence, ..Setting::quiet(3) };

@@ -42,7 +42,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     })
 }
 
-/// Clients that write at random nodes, and never retry.
+/// Clients that send writes to random nodes, and never retry.
 struct Adders {
     random: Random,
     witness: Witness,

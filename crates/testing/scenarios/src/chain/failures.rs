@@ -165,7 +165,8 @@ fn a_replica_with_a_slow_disk_leaves() {
     }
 }
 
-/// Rule 10: a burst of writes can slow all disks at once, and a shorter chain would be no faster.
+/// Rule 10: a burst of writes can slow all disks at once. No replica leaves then, because a shorter chain
+/// would be no faster.
 #[test]
 fn no_replica_leaves_if_all_disks_are_slow() {
     let one_sync = LEASE / 10;
@@ -191,7 +192,7 @@ fn no_replica_leaves_if_all_disks_are_slow() {
     }
 }
 
-/// Rule 10: a disk that hangs is worse than one that is slow.
+/// Rule 10: a replica with a hanging disk leaves even if the others are slow, because a hang is worse.
 #[test]
 fn a_replica_whose_disk_hangs_leaves_although_the_others_stay_slow() {
     for place in 0..3 {

@@ -46,7 +46,7 @@ pub(super) fn add_views(groups: &mut Groups, id: GroupId, terms: LeaseTerms) -> 
     })
 }
 
-/// What the clients of a chain notice.
+/// An event that a chain's clients can observe.
 pub(super) enum ClientEvent<R> {
     Reply(R),
     /// A node's replica has started or ended.
@@ -66,7 +66,7 @@ struct Host<C: ChainClients> {
     /// The directories, one for each chain, and the machine that they belong to.
     volumes: Vec<SharedVolume>,
     incarnation: Incarnation,
-    /// Decides what a crash does to the directories.
+    /// Chooses the effect of a crash on the directories.
     random: Random,
     down_since: Time,
     /// The earliest wake-up that is scheduled.
@@ -284,7 +284,7 @@ impl<C: ChainClients> Hosts<C> {
             }
             self.events.push((chain, ClientEvent::Running(id, false)));
         }
-        // A scripted run says itself whether the connections close.
+        // In a scripted run, the script decides whether the connections close.
         if !loses_power && self.disconnections.is_some() {
             self.report_connection_event(cluster, id, ViewServerInput::Disconnected)?;
         }

@@ -1,10 +1,10 @@
 //! Tests named instances: up to five chains on six nodes, which have little memory. The production
 //! code admits, places, balances and deletes them, from each node's copies of the records and the views.
 //!
-//! Under faults, two voters create an instance each at the same moment, one instance is deleted and
-//! created again, a node joins, and nodes are drained. The rows must never need more memory than a node
-//! has, only a deleted instance may lose its files, and each chain's history must be linearizable.
-//! Afterwards the chains must come to rest, and get through a shard's outage, a node's outage and a drain.
+//! Under faults, two voters create an instance each at the same moment, one instance is deleted and created
+//! again, a node joins, and nodes are drained. The rows must never need more memory than a node has, only a
+//! deleted instance may lose its files, and each chain's history must be linearizable. Afterwards the
+//! placement must converge, and the chains must survive a shard's outage, a node's outage and a drain.
 //! Finally the nodes that serve a shard are removed, and it must get new replicas.
 
 use std::time::Duration;
@@ -47,7 +47,8 @@ const NODES: u64 = 6;
 const JOIN_AT: Time = Time::from_millis(8_000);
 
 const TICK: Duration = Duration::from_millis(20);
-/// The chains are at rest once nothing has changed for longer than the planner waits between moves.
+/// The placement has converged once nothing has changed for this long, which exceeds the planner's delay
+/// between moves.
 const REST: Duration = Duration::from_secs(5);
 const SETTLE_MAX: Duration = Duration::from_secs(120);
 const OUTAGE: Duration = Duration::from_secs(3);
@@ -147,7 +148,8 @@ fn take_down_shard(run: &mut Run) -> Checked {
     Ok(())
 }
 
-/// Keeps the node of a head down or silent. Afterwards it has no head, so others must step down.
+/// Crashes or pauses the node of a chain's head. No shard may name that node as its primary afterwards. When
+/// it returns it heads no chain, so others must hand over to it.
 fn take_down_node(run: &mut Run, random: &mut Random) -> Checked {
     let node = control(run).shard(1).map(|shard| shard.primary).unwrap_or_default();
     run.perform(&match random.chance_ppm(500_000) {
@@ -178,7 +180,7 @@ fn remove_nodes_of_shard(run: &mut Run, random: &mut Random) -> Checked {
         run.cluster.switch_off(*node);
         run.run_for(Duration::from_millis(random.below(2_000)))?;
     }
-    // The clients leave before data is given up, because they would notice the loss.
+    // Stop the clients before data is deliberately abandoned, because they would report the loss.
     run.workload.chains.has_clients = false;
     run.workload.chains.hosts.invariants.may_lose_entries = true;
     run.workload.operator.draining.clear();

@@ -1,4 +1,4 @@
-//! What must hold for every chain at all times.
+//! The invariants that every chain must satisfy at all times.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,7 +29,7 @@ pub(super) struct Invariants {
     chains: Vec<Observed>,
 }
 
-/// What the replicas of one chain have shown so far.
+/// The observations of one chain's replicas so far.
 #[derive(Default)]
 struct Observed {
     /// The entry applied at each log index.

@@ -22,7 +22,8 @@ const LANES: [Lane; 2] = [Lane::Log, Lane::Background];
 pub(super) struct Volume {
     pub(super) disk: SimDisk,
     pub(super) incarnation: Incarnation,
-    /// Whether a replica has created the directory, and whether the last one has left for good.
+    /// Whether a replica has created the directory, and whether the last replica has left the chain
+    /// permanently.
     pub(super) has_files: bool,
     pub(super) has_retired: bool,
     /// Whether a deletion of the directory may fail.
@@ -31,7 +32,7 @@ pub(super) struct Volume {
     pub(super) slower_by: Duration,
     /// The number of syncs of the log.
     pub(super) syncs: u64,
-    /// What the replicas here have told the operator.
+    /// The reasons that the replicas in this directory have reported to the operator.
     pub(super) reasons: Vec<Reason>,
     /// The epoch that a replica here has last proposed to change.
     pub(super) proposed_from: Option<Epoch>,
@@ -70,9 +71,10 @@ impl Volume {
         self.has_files = false;
     }
 
-    /// Cuts the power, and flips a bit in the log's last batch. Recovery takes that for a torn write.
+    /// Cuts the power, and flips a bit in the log's last batch. Recovery mistakes that for a torn write.
     pub(super) fn damage_last_batch(&self, is_in_header: bool) {
-        // If only the process has died, the next sync would overwrite the damage.
+        // Simulate a power loss first. If only the process had died, the next sync would overwrite the
+        // damage.
         self.disk.crash();
         let offset = if is_in_header { 8 } else { 72 };
         let mut segments = self.disk.batches();
@@ -115,7 +117,7 @@ pub(super) enum Effect<C: ChainClients> {
 /// The environment of one driver.
 pub(super) struct Machine<C: ChainClients> {
     config: quorate_chain::Config,
-    /// Keeps nonces apart from those of the node's other replicas.
+    /// The chain's number, which keeps its nonces distinct from those of the node's other replicas.
     chain: u64,
     volume: SharedVolume,
     /// When the operation in progress on each lane finishes.

@@ -18,7 +18,7 @@
 //! | `node` | a node with its replicas and their shared lease |
 //! | `hosts` | the nodes on the cluster's hosts, next to the `views` group |
 //! | `arrivals` | slow links between replicas |
-//! | `invariants` | what must hold at all times |
+//! | `invariants` | the invariants of every chain |
 //! | `control` | each node's placers, planners and supervisors |
 //! | `workload` | the chains with their clients: recovery and final checks |
 //! | `for_cluster` | that workload with Redis, for a cluster that runs other workloads too |

@@ -33,7 +33,7 @@ pub(super) enum Command<R> {
     Busy,
     /// A member says that its replica is in a long round.
     MemberIsBusy(NodeId),
-    /// Says what the placement table assigns to the node.
+    /// Tells the replica its assignment in the placement table.
     Assign(Option<Assignment>),
     /// Sets the number of replicas that a write needs.
     SetWritesMin(usize),
@@ -44,11 +44,11 @@ pub(super) enum Command<R> {
     Measured(quorate_contracts::Memory),
     /// Moves the clock of all the node's replicas forward, as if they had been suspended.
     Jump(Duration),
-    /// Sets what the replica is kept from.
+    /// Suspends all or part of the replica's input.
     Hold(Hold),
 }
 
-/// What a replica is kept from. Its inputs wait in the meantime.
+/// The input that is withheld from a replica. It is queued in the meantime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Hold {
     Nothing,
@@ -70,7 +70,7 @@ pub(super) struct Node<C: ChainClients> {
     pub(super) commands: Vec<(usize, Command<RequestOf<C>>)>,
     pub(super) effects: Vec<(usize, Effect<C>)>,
     slots: Vec<Slot<C>>,
-    /// What each chain's row assigns.
+    /// The node's assignment in each chain's row.
     assignments: Vec<Option<Assignment>>,
 }
 

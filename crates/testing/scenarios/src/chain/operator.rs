@@ -12,7 +12,7 @@ use crate::simulation::Checked;
 
 const PROPOSE_EVERY: Duration = Duration::from_millis(100);
 
-/// The state that the operator wants. It proposes what the table lacks, until the table has it.
+/// The operator's desired state. The operator keeps proposing the missing changes until the table matches.
 pub(super) struct Operator {
     /// The nodes that belong to the cluster.
     pub(super) nodes: BTreeSet<NodeId>,
@@ -34,7 +34,7 @@ fn address(node: NodeId) -> String {
 }
 
 impl Operator {
-    /// Wants all hosts in the cluster. They get `racks` racks, or none.
+    /// Creates an operator that registers all hosts. The hosts are spread over `racks` racks, if any.
     pub(super) fn new(cluster: &Cluster, racks: u64, random: &mut Random) -> Self {
         let rack =
             |id| (id, if racks > 0 { random.below(racks).to_string() } else { String::new() });
@@ -67,7 +67,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Whether the newest table has all that the operator wants.
+    /// Whether the newest table matches the desired state.
     pub(super) fn is_done(&self, control: &Control) -> bool {
         self.edits(&control.placement, control).is_empty()
     }

@@ -21,10 +21,10 @@ pub const NAME: &str = "chain-outage";
 
 const OUTAGES: usize = 2;
 const RESTORE_WAIT: Duration = Duration::from_millis(1_500);
-/// The time in which a chain that can serve does so.
+/// The time limit for a restorable chain to resume serving.
 const RESTORE_MAX: Duration = Duration::from_secs(4);
 
-/// What an outage has left of a disk.
+/// The state of a disk after an outage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Condition {
     Intact,
@@ -37,7 +37,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
     let mut setting = Setting::quiet(random.between(2, 4));
     setting.config.restore_wait = RESTORE_WAIT;
-    // Only then does a replica set a damaged log aside.
+    // A replica sets a damaged log aside only if every write needs at least two replicas.
     setting.config.writes_min = 2;
     super::fixture::run_script(NAME, seed, setting, options, |fixture| {
         let mut script = Script { fixture, random, kept: Vec::new() };
@@ -85,7 +85,7 @@ impl Script<'_> {
         self.kept.push(self.fixture.number);
     }
 
-    /// Draws what has become of a node's disk, and starts the node.
+    /// Draws the state of a node's disk after the outage, and starts the node.
     fn bring_back(&mut self, node: NodeId, is_unsynced: bool) -> Condition {
         use Condition::{Intact, Lost, Torn};
         let condition = [Intact, Torn, Torn, Lost][self.random.below(4) as usize];
@@ -129,7 +129,8 @@ impl Script<'_> {
                 has_intact || is_unsynced,
                 "doubtful disks wait: the chain serves from {disks:?}"
             );
-            // A chain that does not wait must have every acknowledged write.
+            // A chain that serves without waiting must have every acknowledged write, as if a disk were
+            // intact.
             disks.push(Condition::Intact);
             return true;
         }

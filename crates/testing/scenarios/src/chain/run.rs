@@ -21,7 +21,7 @@ use crate::script::{self, Keep, Script};
 use crate::simulation::{Awaited, Checked, Simulation, Workload};
 use crate::{Failure, Report, RunOptions, Summary};
 
-/// Notes in the trace. The first marks an election while the chain was reconfiguring.
+/// Annotations for the trace. The first marks an election while the chain was reconfiguring.
 pub(super) const DURING_VIEW_CHANGE: &str = ", during a view change";
 pub(super) const DIES_FOR_GOOD: &str = "dies for good";
 
@@ -39,14 +39,14 @@ pub(super) fn run<C: ChainClients>(
     })
 }
 
-/// Creates the cluster. Its first group is `views`, so the plan's faults of the leader aim at that.
+/// Creates the cluster. Its first group is `views`, so the plan's leader faults target that group.
 pub(super) fn start_hosts<C: ChainClients>(
     setting: Setting,
     script: &Script,
     keep: Keep,
 ) -> (Cluster, Hosts<C>) {
     let mut groups = Groups::default();
-    // With this id, the group begins with the cluster.
+    // With this id, the group starts together with the cluster.
     let views = add_views(&mut groups, GroupId(1), setting.terms);
     if setting.layout == Layout::Placed {
         groups.add_registry(founders());
@@ -84,7 +84,7 @@ pub(super) fn start<C: ChainClients>(setting: Setting, script: Script, keep: Kee
 
 pub(super) struct ChainsAlone<C: ChainClients> {
     pub(super) chains: Chains<C>,
-    /// It acts only if the chains are placed.
+    /// The operator, which acts only if planners place the chains.
     pub(super) operator: Operator,
     profile: FaultProfile,
     /// The nodes that were told to shut down, each with the generation of its process.
@@ -94,7 +94,7 @@ pub(super) struct ChainsAlone<C: ChainClients> {
     at_view_change: Option<Action>,
     /// The newest epoch and term of the `views` group's leader.
     seen: (Epoch, Term),
-    /// A worker that stays down for the rest of the faults, unless it dies for good.
+    /// A worker that is switched off until the faults end, or permanently.
     doomed: Option<NodeId>,
 }
 
@@ -223,7 +223,8 @@ impl<C: ChainClients> Workload for ChainsAlone<C> {
         Ok(())
     }
 
-    /// A single chain keeps one drain, if that leaves enough nodes for any length.
+    /// In a run with a single chain, one node keeps draining after the faults, if that leaves enough nodes
+    /// for any chain length.
     fn stop_faults(&mut self, cluster: &mut Cluster) {
         let Setting { nodes, names, .. } = self.chains.hosts.setting;
         let kept = usize::from(nodes > 5 && names.len() == 1);

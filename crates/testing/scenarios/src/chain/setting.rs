@@ -26,13 +26,14 @@ pub(super) const HEAL_MAX: Duration = Duration::from_secs(30);
 /// The roles of the nodes that host replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Layout {
-    /// They get their leases through their links to [`VIEW_SERVER`].
+    /// Workers, which get their leases through their links to [`VIEW_SERVER`].
     Workers,
-    /// They get their leases from [`VIEW_SERVER`] in messages that may be lost, repeated or late.
+    /// Learners, which get their leases from [`VIEW_SERVER`] in messages that may be lost, duplicated or
+    /// late.
     Learners,
-    /// They form the `views` group themselves.
+    /// Voters, which form the `views` group themselves.
     Voters,
-    /// Three are voters, and the others workers. Planners place the replicas.
+    /// Three voters and some workers. Planners place the replicas.
     Placed,
 }
 
@@ -108,7 +109,7 @@ impl Setting {
         if it.reports_intact {
             it.short_leases_at = Some(Time::from_millis(some_of(upgrade, 8_000).into()));
         }
-        // The default would outlast the faults.
+        // Shorten the restore timeout, because the default is longer than the fault phase.
         it.config.restore_wait = Duration::from_millis(some_of(random, 1_500).into());
         let compacts = random.chance_ppm(600_000);
         it.config.snapshot_log_bytes =
@@ -176,7 +177,8 @@ impl Setting {
         it
     }
 
-    /// Sets the clocks' drift. The lease allows for a little more, because it is never known exactly.
+    /// Sets the clocks' drift. The lease is configured for slightly more, because the true drift is never
+    /// known exactly.
     pub(super) fn set_drift(&mut self, ppm: u32) {
         self.faults.drift_ppm_max = ppm.into();
         self.terms.drift_ppm = ppm + 100;
@@ -214,7 +216,7 @@ impl Setting {
         }
     }
 
-    /// Describes what the fault profile does not.
+    /// Describes the settings that the fault profile does not cover.
     pub(super) fn describe(&self) -> String {
         let Self { layout, terms, durability, config, clients, .. } = self;
         let rates = format!("{:?}", self.rates);

@@ -24,7 +24,7 @@ pub(super) struct Chains<C: ChainClients> {
     pub(super) control: Option<Control>,
     /// The clients of each chain.
     pub(super) clients: Vec<C>,
-    /// What works on several chains at once.
+    /// The part of the workload that spans several chains, if any.
     pub(super) spanning: Option<Box<dyn Spanning<C>>>,
     /// Whether the clients still send requests and take replies.
     pub(super) has_clients: bool,
@@ -33,7 +33,8 @@ pub(super) struct Chains<C: ChainClients> {
     pub(super) checker_steps: u64,
     /// When the faults stopped, and the writes that each chain had by then.
     stopped: Option<(Time, Vec<u64>)>,
-    /// Whether the chains have served since, so that the clients only finish their calls.
+    /// Whether the chains have served since the faults stopped. The clients then only finish their pending
+    /// calls.
     has_healed: bool,
     random: Random,
 }
@@ -44,7 +45,7 @@ pub(super) trait Spanning<C: ChainClients> {
 
     fn stop_faults(&mut self);
 
-    /// What has yet to happen after the faults.
+    /// Returns the recovery condition that is still unmet after the faults, as a failure.
     fn awaited(&mut self) -> Option<Failure>;
 
     fn check(&self, checker_steps: u64) -> Checked;
@@ -100,7 +101,8 @@ impl<C: ChainClients> Chains<C> {
         Failure::liveness(property, format!("{} has {statuses}", self.hosts.setting.names[chain]))
     }
 
-    /// Whether all replicas have applied the same entries, and no head has executed a part of more.
+    /// Whether all replicas have applied the same entries, and no replica's service is still busy with a
+    /// write.
     fn is_level(&self, chain: usize) -> bool {
         let first = self.hosts.replicas(chain).next().map(|(_, it)| it.status().last);
         self.hosts.replicas(chain).all(|(_, replica)| {
@@ -160,8 +162,8 @@ impl<C: ChainClients> Chains<C> {
     }
 }
 
-/// Does what `quorate redis recover` does: the longest log of any running replica restarts the main
-/// chain, unless one of them serves.
+/// Simulates `quorate redis recover`: restarts the main chain from the longest log of any running replica,
+/// unless one of them is serving.
 pub(super) fn order_recovery<C: ChainClients>(hosts: &mut Hosts<C>, cluster: &mut Cluster) {
     let running = Vec::from_iter(hosts.replicas(MAIN).map(|(id, it)| (id, it.status())));
     let longest = running.iter().max_by_key(|(_, it)| (it.last.term, it.last.index));

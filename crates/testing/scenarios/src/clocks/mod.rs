@@ -30,7 +30,7 @@ pub const NAME: &str = "clocks";
 
 const TICK: Duration = Duration::from_millis(100);
 const STORM: Duration = Duration::from_secs(40);
-/// Long enough for all answers from before to be forgotten.
+/// Long enough for the nodes to discard all earlier answers.
 const CALM: Duration = Duration::from_secs(12);
 /// The last act with planned faults. Any clock may be wrong in it.
 const LAST_ACT: u32 = 2;
@@ -119,7 +119,8 @@ fn simulation(script: Script, keep: Keep) -> Simulation<Timekeepers> {
         .with_course(run_acts)
 }
 
-/// Days pass while one node is off, if the others can do without it.
+/// Advances the clocks by days, and confirms the jump while one node is off. That node is a voter if the
+/// others still form a majority, and otherwise the worker.
 fn confirm_a_jump(run: &mut Simulation<Timekeepers>, random: &mut Random) -> Checked {
     let jump_ms = 3 * DAY_MS;
     let voters = run.workload.voters;
@@ -182,7 +183,7 @@ struct Timekeepers {
     /// A node whose next process finds no stored time.
     new_node: Option<NodeId>,
     may_most_be_wrong: bool,
-    /// Whether an operator has confirmed another time than the true one.
+    /// Whether an operator has confirmed a time other than the true one.
     is_confirmed: bool,
     calm_until: Time,
 }
@@ -290,7 +291,7 @@ impl Workload for Timekeepers {
         Ok(())
     }
 
-    /// Sets all clocks right.
+    /// Resets all clocks to the true time.
     fn stop_faults(&mut self, cluster: &mut Cluster) {
         cluster.ids().into_iter().for_each(|node| self.set_wall_clock(cluster, node, 0));
         self.calm_until = cluster.now() + CALM;

@@ -1,10 +1,10 @@
 //! Silently changes the state of replicas of a Raft group, under all other faults that leave the
 //! disks intact. [`chain::divergence`](crate::chain::divergence) does the same to a chain.
 //!
-//! No alarm is raised while all states are equal, and only a majority stops a replica. A stopped
-//! replica answers nobody and gives up its leadership. Once the faults have ended, a final round
-//! changes several replicas at once: a minority is rebuilt one at a time and keeps its old snapshot,
-//! and without a majority there is only the alarm. An idle group then sends nothing.
+//! No alarm is raised while all states are equal, and only a majority stops a replica. A stopped replica
+//! answers no clients and gives up its leadership. Once the faults have ended, a final round changes several
+//! replicas at once: a minority is rebuilt one at a time and keeps its old snapshot, and without a majority
+//! there is only the alarm. An idle group then sends nothing.
 
 pub(crate) mod tally;
 
@@ -148,7 +148,8 @@ impl Divergence {
         Err(Failure::safety("a contradicted replica stops", what))
     }
 
-    /// Only transfers of one term count, and only those that a lagging log does not explain.
+    /// Checks that only one quarantined replica is rebuilt at a time. Snapshots that a lagging log explains
+    /// do not count, and neither do those from an earlier term.
     fn check_one_at_a_time(&self, cluster: &Cluster) -> Checked {
         let receivers = cluster.replicas(&self.group).map(Replica::raft).filter(|raft| {
             raft.is_quarantined() && raft.is_receiving_snapshot() && self.is_final_round
@@ -165,9 +166,9 @@ impl Divergence {
         cluster.replicas(&self.group).map(|replica| replica.machine().error()).collect()
     }
 
-    /// Whether every replica has compared its current state, and the alarms show the truth. A stopped
-    /// replica counts for no majority. If the others have none, no state is fit to be copied, and it
-    /// stays stopped.
+    /// Whether every replica has compared its current state, and the alarms are accurate. A stopped replica
+    /// does not count towards a majority. If the others have no majority, there is no trustworthy state to
+    /// copy, and the replica stays stopped.
     fn is_settled(&self, cluster: &Cluster) -> bool {
         let Some(last) = cluster.leading(GROUP).map(|raft| raft.last()) else { return false };
         let error = |replica: &Replica<TallyServer>| match replica.raft().is_quarantined() {
@@ -210,7 +211,7 @@ impl Workload for Divergence {
 }
 
 fn final_round(run: &mut Simulation<Divergence>) -> Checked {
-    // Late messages of the fault phase arrive first.
+    // Let the late messages of the fault phase arrive first.
     run.run_for(Duration::from_secs(10))?;
     run.heal_and_recover()?;
     let Simulation { cluster, workload, .. } = run;
@@ -261,7 +262,7 @@ mod tests {
         crate::must_pass(run, 1..=30);
     }
 
-    /// No state is then fit to be copied.
+    /// If the other replicas disagree, there is no trustworthy state to copy.
     #[test]
     fn a_replica_stays_stopped_if_the_others_differ_before_its_rebuild() -> Checked {
         let profile = FaultProfile::of_seed(1).without_ledger().over(Some(3));

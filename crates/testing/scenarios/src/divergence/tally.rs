@@ -1,5 +1,5 @@
-//! A service whose state can be changed behind the log's back, and the checks that Raft groups and
-//! chains share.
+//! A service whose state can be corrupted without a log entry, and the checks that Raft groups and chains
+//! share.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot is padded to this size, so that it takes several messages.
 const SNAPSHOT_BYTES: usize = 1_000;
 
-/// A hash of all commands, and an error that no command explains.
+/// A hash of all commands, and an injected error that no command accounts for.
 #[derive(Default)]
 pub(crate) struct Tally {
     hash: u64,
@@ -142,8 +142,8 @@ impl ChainService for TallyServer {
     }
 }
 
-/// Knows which replicas have ever had which error. An error spreads with a snapshot that is sent
-/// before the error is noticed.
+/// Records which replicas have ever had each error. An error can spread through a snapshot that is sent
+/// before the error is detected.
 #[derive(Default)]
 pub(crate) struct Witness(BTreeMap<u64, BTreeSet<NodeId>>);
 

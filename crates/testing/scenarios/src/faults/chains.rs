@@ -12,7 +12,7 @@ use super::workers::WorkerFault;
 
 const STEP: Duration = Duration::from_millis(5);
 
-/// What happens to one replica, or to its node.
+/// An action on one replica, or on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ChainAction {
     /// The clock of the node's replicas jumps. A jump on a view server would end leases early.
@@ -31,11 +31,11 @@ pub(crate) enum ChainAction {
     GatewayLink(u64),
     /// The replica's process is killed.
     Kill,
-    /// The process stays in one round. Without an end, that is a hang.
+    /// The process stalls in one round. If `ends_after` is `None`, it hangs forever.
     Hang { ends_after: Option<Duration>, is_working: bool },
     /// The process is killed, and no other can be started for this long.
     Break(Duration),
-    /// The last worker of the row stays down, for good if the chain can do without it.
+    /// The last worker in the chain's row stays down, permanently if the chain can survive without it.
     Doom,
     /// An operator tells this node to take the replica out of the chain.
     Remove { by: NodeId },
@@ -79,7 +79,7 @@ pub(crate) struct ChainRates {
     pub(crate) length: u32,
 }
 
-/// What the actions aim at.
+/// The possible targets of the actions.
 pub(crate) struct Targets {
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) chains: usize,
@@ -87,7 +87,7 @@ pub(crate) struct Targets {
 }
 
 impl ChainRates {
-    /// Whether a replica may be lost for good.
+    /// Whether a replica may be lost permanently.
     pub(crate) fn loses_nodes(&self) -> bool {
         self.disk_loss > 0 || self.doom > 0
     }

@@ -8,8 +8,8 @@ use quorate_contracts::{NodeId, Random, Time};
 use super::plan::{Action, Planned, TICK};
 use super::workers::WorkerFault;
 
-/// What happens to a chunkserver. The file system's workload injects it, because the effect depends
-/// on the server's files and connections.
+/// A fault of a chunkserver. The file system's workload injects it, because the effect depends on the
+/// server's files and connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DataFault {
     /// A bit of a chunk flips.
@@ -30,11 +30,11 @@ pub(crate) enum DataFault {
     Stall,
     /// The chunkserver is cut off. A master on its host is not.
     Isolate,
-    /// A server that is writing restarts, or else this one.
+    /// A server that is currently writing restarts. If there is none, this server does.
     Reboot,
     /// A data connection is reset.
     Reset,
-    /// A data connection takes no more messages.
+    /// A data connection stops accepting messages.
     Congest,
     /// A client of this node asks for a server to be drained.
     Drain(NodeId),
@@ -76,7 +76,7 @@ const REPAIR_PPM: u32 = 40_000;
 
 /// The hosts that the faults can hit.
 pub(crate) struct Targets {
-    /// The workers' ids. The members have those below.
+    /// The workers' ids. The members have lower ids.
     pub(crate) workers: Range<u64>,
     pub(crate) chunkservers: Vec<NodeId>,
     /// The only node that may be drained.

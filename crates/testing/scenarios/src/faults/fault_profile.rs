@@ -205,7 +205,8 @@ impl FaultProfile {
         // Double the drift, because two clocks can drift in opposite directions. Add a 10% margin,
         // because the two rates compound.
         let mut lease = Lease::new(2 * drift_ppm_max as u32 * 11 / 10);
-        // The storage has no bearing on leases, so it divides the runs between both lengths.
+        // Use short leases in some runs. `real_storage` serves as the coin flip, because the storage does not
+        // affect leases.
         if self.real_storage {
             lease.length_max = Duration::from_millis(20);
         }

@@ -12,20 +12,21 @@ use super::plan::{Action, Planned};
 /// A worker's rack is its id modulo this number.
 pub(crate) const RACKS: u64 = 3;
 
-/// What happens to a worker, apart from crashes and pauses.
+/// A fault of a worker, other than a crash or a pause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WorkerFault {
     /// The link to a member breaks, and the worker dials again.
     BreakLink { member: NodeId, noticed: bool },
     /// The worker can reach a member again after a cut.
     Join { member: NodeId },
-    /// The link to a member delivers late, so the worker may hear from a leader that is long deposed.
+    /// The link to a member delays its messages, so the worker may hear from a leader that was deposed long
+    /// ago.
     Stall { member: NodeId, duration: Duration },
     /// The link to the leader breaks, and its next connection delivers late.
     StallLeader { duration: Duration },
-    /// The worker begins or ceases to drain. The workload changes the topology.
+    /// The worker starts or stops draining. The workload changes the topology.
     Drain(bool),
-    /// The worker is lost for good.
+    /// The worker is lost permanently.
     Lose,
 }
 

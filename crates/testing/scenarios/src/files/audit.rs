@@ -68,7 +68,8 @@ fn survives(holders: &[Vec<NodeId>], data: usize, losses: usize) -> bool {
             && (losses == 0 || nodes.iter().all(|it| survives(&without(it), data, losses - 1))))
 }
 
-/// Whether some form of a chunk is as safe on the hosts that count as this many copies are.
+/// Whether a chunk, as replicas or as a stripe, survives as many host failures as `copies` replicas would.
+/// Only the hosts for which `counts` is true are considered.
 pub(super) fn is_as_safe_as(
     copies: usize,
     (cluster, site): (&Cluster, &Deployment),
@@ -83,7 +84,7 @@ pub(super) fn is_as_safe_as(
     holders(range).len() >= copies || stripes(cluster, site, range.chunk).iter().any(is_safe)
 }
 
-/// Says where the files of a chunk are, for a failure's report.
+/// Describes where the files of a chunk are, for a failure report.
 pub(super) fn describe(cluster: &Cluster, site: &Deployment, range: Extent) -> String {
     let mut text = format!("{range:?} is on {:?}", holders(site, range));
     for stripe in stripes(cluster, site, range.chunk) {

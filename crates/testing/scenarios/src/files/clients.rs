@@ -73,7 +73,7 @@ impl Clients {
         }
     }
 
-    /// Begins no more operations, and awaits the running ones.
+    /// Stops starting operations, and waits for the running ones.
     pub(super) fn finish(&mut self) -> Option<Failure> {
         self.start_ppm = 0;
         let task = self.running.first().map(|it| &it.task).or(self.backlog.first())?;

@@ -1,7 +1,7 @@
 //! Runs a data node on each host of the cluster, and connects it to its disks and to the masters. A
 //! member has its own master. A worker reaches the voters' masters through the cluster's links.
 //!
-//! Clients only queue their inputs at a driver. All else happens in [`Deployment::poll`].
+//! Clients only queue their inputs at a driver. Everything else happens in [`Deployment::poll`].
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -31,7 +31,7 @@ const ONLY_GROUP: GroupId = GroupId(1);
 const ROUND_DELAY_MICROS_MAX: u64 = 200;
 const LINK_SILENCE: Duration = Duration::from_millis(600);
 
-/// Names among the counts of a run.
+/// The names of coverage counters.
 pub(super) const ENCODED: &str = "conversion into a stripe";
 pub(super) const DECODED: &str = "decoding of a fragment";
 
@@ -44,7 +44,7 @@ pub(super) enum Event {
     Round,
 }
 
-/// The messages that are not a chunk's bytes, or requests for them.
+/// Statistics of control messages, which excludes chunk data and requests for it.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Traffic {
     pub(super) messages: u64,
@@ -143,7 +143,8 @@ pub(super) fn coding_config() -> Config {
     Config { coding: Some(Coding::Auto), code_after, coded_bytes_min: 2_000, ..quick_config() }
 }
 
-/// Fails if a warning blames a disk or a replica for something that says nothing about it.
+/// Fails if a warning blames a disk or a replica for an error that is not evidence of damage: a resource
+/// shortage or a timeout.
 fn check_warning(node: NodeId, warning: &str) -> Checked {
     let is_caused_by = |error: ErrorKind| warning.ends_with(&error.to_string());
     let property = if is_caused_by(ErrorKind::OutOfMemory) {
@@ -262,7 +263,7 @@ impl Deployment {
         });
     }
 
-    /// Returns a node's master, if that has applied every committed entry.
+    /// Returns a node's master, if it has applied every committed entry.
     pub(super) fn current_master<'a>(
         &self,
         cluster: &'a Cluster,
@@ -315,8 +316,8 @@ impl Deployment {
         cluster.now() + Duration::from_micros(self.random.between(50, ms_max * 1_000))
     }
 
-    /// Handles all that has arrived, and executes what the drivers have asked for. Starts come after
-    /// the other events, so a new process gets nothing that was meant for its predecessor.
+    /// Handles all pending events, and executes the drivers' requests. Process starts are handled last, so
+    /// that a new process receives nothing that was meant for its predecessor.
     pub(super) fn poll(&mut self, cluster: &mut Cluster) -> Checked {
         self.now = cluster.now();
         for (node, reply) in self.masters.take_replies() {
@@ -472,8 +473,9 @@ impl Deployment {
         Ok(())
     }
 
-    /// Tells a leading master what its service tells it once a second. Only scenarios with a setting for coding
-    /// need that. They also get the entry with which the service begins level 15.
+    /// Sends a leading master the voters' progress, as its service does once a second in production. Only
+    /// scenarios with erasure coding need this. It also proposes the entry with which the service begins
+    /// level 15.
     fn send_facts(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
         let now = cluster.now();
         let host = self.host(node);
@@ -518,7 +520,7 @@ impl Deployment {
         }
     }
 
-    /// Counts the conversions and the decoding of all nodes among the run's operations.
+    /// Adds all nodes' conversions and decodings to the coverage counters.
     pub(super) fn count_coding(&mut self, cluster: &mut Cluster) {
         for host in self.hosts.values_mut() {
             let counters = host.driver.as_ref().map(DataDriver::counters).unwrap_or_default();

@@ -16,7 +16,7 @@ use super::worker_cases::cluster;
 /// Less than `slow_after`, so an operation that ends within this time has met no timeout.
 const QUICK_MS: u64 = 400;
 
-/// A hanging disk is never given up within a test.
+/// A configuration whose timeouts are so long that a hanging disk is never declared failed during a test.
 fn with_long_timeouts() -> Config {
     Config { dead_after: Duration::from_secs(600), ..quick_config() }
 }
@@ -100,7 +100,7 @@ fn reads_wait_in_a_long_queue_without_multiplying() {
         for ending in case.read_from_busy_disks(100) {
             assert!(ending == Ending::Read(noise(10_000).into()), "{nodes} nodes: {ending:?}");
         }
-        // A request that is repeated while its read is running is read again.
+        // A request that is retried while its read is running causes a second read.
         assert!(case.total(|it| it.read_bytes) <= nodes as u64 * 2 * 100 * 10_000);
     }
 }

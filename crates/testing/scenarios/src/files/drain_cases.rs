@@ -1,4 +1,4 @@
-//! Tests that a drain waits for no timer, and harms no upload or reader.
+//! Tests that a drain does not wait for a timer, and does not disrupt any upload or reader.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn a_drain_waits_for_a_running_upload() {
     assert!(case.has("/a", LARGE));
 }
 
-/// GFS-6: a reader or a backup may still need it.
+/// GFS-6: a reader or a backup may still need the freed chunk.
 #[test]
 fn a_drain_keeps_the_only_replica_of_a_freed_chunk() {
     let mut case = with_long_timeouts(1);

@@ -26,7 +26,7 @@ pub(super) struct Host {
     /// The incarnation of the host that has last used the volumes.
     incarnation: Option<Incarnation>,
     pub(super) volumes: Vec<SimVolume>,
-    /// If set, it takes the place of the only volume.
+    /// If set, this replaces the host's only volume.
     pub(super) stock: Option<Stock>,
     /// The running disk jobs. A job takes effect when it completes, but it may be partly applied
     /// if the machine crashes first.
@@ -35,7 +35,7 @@ pub(super) struct Host {
     pub(super) scrub: ScrubProgress,
     pub(super) round_at: Option<Time>,
     pub(super) facts_at: Time,
-    /// The counters that the run's counts include.
+    /// The counter values that have already been added to the run's coverage.
     pub(super) counted: Counters,
     pub(super) disks_stalled_until: Time,
     /// Whether the data node is cut off from all other nodes. The master on this machine stays

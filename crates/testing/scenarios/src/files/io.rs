@@ -1,5 +1,5 @@
-//! The simulator's side of the data driver. It records what the driver asks for, and the deployment
-//! decides when and whether that happens.
+//! The simulator's side of the data driver. It records the driver's requests, and the deployment decides
+//! whether and when they are executed.
 
 use std::cell::Cell;
 use std::rc::Rc;

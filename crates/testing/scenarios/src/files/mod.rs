@@ -8,8 +8,8 @@
 //! | `connections` | the data connections between them |
 //! | `clients`, `operation` | the workload |
 //! | `objects` | the workload of S3, and its history |
-//! | `model` | what reads may return |
-//! | `audit` | what the disks must hold |
+//! | `model` | the model that reads are checked against |
+//! | `audit` | checks of the disks' contents |
 //! | `faults`, `run` | fault injection, and the phases of a run |
 //! | `for_cluster` | a light workload for a cluster whose nodes change |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |

@@ -20,7 +20,7 @@ use crate::Failure;
 use crate::report::ensure;
 
 const BUCKET: &str = "/bucket";
-/// These keys displace each other, and share an implied directory.
+/// These keys conflict with each other in the namespace, and share an implicit directory.
 const KEYS: [&str; 4] = ["a", "a/", "a/b", "a/b:c"];
 const RUNNING_MAX: usize = 8;
 /// The ids of operations start here, above those of the file workload.
@@ -47,7 +47,7 @@ enum Step {
 struct Running {
     step: Step,
     key: usize,
-    /// What the key must hold for the change to apply, if the change has a condition.
+    /// The value that the key must have for the change to apply, if the change is conditional.
     expected: Option<Value>,
     operation: Operation,
     generation: u64,

@@ -54,13 +54,13 @@ fn draw_config(random: &mut Random) -> Config {
         piece_bytes: [20_000, 65_536, 100_000][random.below(3) as usize],
         lease: Duration::from_millis(random.between(600, 4_000)),
         dead_after: Duration::from_millis(random.between(1_200, 4_000)),
-        // With the long time, a connection of a vanished node stays open until a new one replaces it.
+        // With the long timeout, the connection of a vanished node stays open until a new one replaces it.
         idle_after: Duration::from_secs(if random.derive("idle").chance_ppm(250_000) {
             3_600
         } else {
             1
         }),
-        // Compaction has other entries while an upgrade is held.
+        // Compaction uses different log entries while an upgrade holds the cluster at a lower level.
         level: if random.derive("level").chance_ppm(250_000) { LOWEST_LEVEL } else { BUILD_LEVEL },
         ..quick_config()
     }
@@ -179,8 +179,8 @@ fn lose_a_chunkserver(run: &mut Simulation<FileSystem>) -> Checked {
 }
 
 impl FileSystem {
-    /// After the loss of a snapshot file, a master may find an older one whose pages are gone. It then
-    /// needs the leader's state. Nothing else may fail it.
+    /// Checks that no master has failed, with one exception. After the loss of a snapshot file, a master may
+    /// find an older snapshot whose pages are gone, and then needs the leader's state.
     fn check_masters(&self, cluster: &Cluster) -> Checked {
         let is_excused = |cause: &str| {
             cause.ends_with("is missing or too short")
@@ -191,7 +191,7 @@ impl FileSystem {
         failed.map_or(Ok(()), |it| Err(Failure::safety("no master fails", it.cause.clone())))
     }
 
-    /// Begins no more operations, and awaits the running ones.
+    /// Stops starting operations, and waits for the running ones.
     fn finish_operations(&mut self) -> Option<Failure> {
         self.clients.finish().or_else(|| self.objects.as_ref()?.awaited())
     }

@@ -60,12 +60,12 @@ pub struct Cost {
     pub location_bytes: u64,
 }
 
-/// What a run has measured. Times are simulated.
+/// The measurements of a run. Times are simulated.
 #[derive(Clone, Copy, Debug)]
 pub struct Figures {
     /// The cluster.
     pub size: Size,
-    /// What a chunk with three replicas costs a master.
+    /// A master's cost for a chunk with three replicas.
     pub copied: Cost,
     /// The same for a chunk in a stripe of 4+2.
     pub coded: Cost,
@@ -354,7 +354,8 @@ fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
     run.cluster.crash(old_leader, true);
     run.wait_for("a new leader is elected", |run| run.cluster.leader().is_some())?;
     run.cluster.restart(old_leader);
-    // The count only saves time. A lost replica needs no copy if it was surplus after a move.
+    // The count of copies is only a cheap precondition for the full check. It has some slack, because a lost
+    // replica needs no copy if it was surplus after a move.
     let is_nearly_done = has_copied(lost - lost / 100 - 1);
     let is_repaired = |run: &Run| is_nearly_done(run) && run.unsafe_chunks(size.chunks) == 0;
     let repair = run.wait_for("repair completes", is_repaired)?.since(before.0);

@@ -1,4 +1,5 @@
-//! Tests that space comes back: from surplus replicas, from uneven and full disks, and from deleted bytes.
+//! Tests that space is reclaimed from surplus replicas, from unbalanced and full disks, and from deleted
+//! data.
 
 use std::time::Duration;
 

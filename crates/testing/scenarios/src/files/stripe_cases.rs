@@ -17,7 +17,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const LENGTH: usize = 450_001;
 
 impl Case {
-    /// Creates a cluster with one file of three chunks, and waits until they have their form.
+    /// Creates a cluster with one file of three chunks, and waits until the chunks have reached their final
+    /// layout.
     fn coded(workers: u64, config: &Config) -> Self {
         let mut case = Self::of(hosts(workers, config));
         case.put("/a", LENGTH);

@@ -23,7 +23,7 @@ pub(super) struct SimVolume {
     /// The size of a disk on which files take space.
     pub(super) capacity: Option<u64>,
     pub(super) is_unmounted: bool,
-    /// The jobs that do not end while this is set.
+    /// The disk jobs that hang while this is set.
     pub(super) hang: Option<Hang>,
     /// If set, the number of modifications that will still succeed before the disk starts to fail.
     pub(super) fuse: Option<u64>,

@@ -1,4 +1,4 @@
-//! What must hold once the faults have stopped.
+//! The checks that run once the faults have stopped.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::report::ensure;
 use crate::simulation::{Checked, Simulation};
 
 const STALL: Duration = Duration::from_secs(10);
-/// A second until the node has something for the group, half a second to notice, and an election.
+/// The time limit for a leadership handover: a second until the node has input for the group, half a second
+/// to detect the stall, and an election.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 /// The neighbour writes until the log has begun this many new segments.
 const SEGMENTS_WRITTEN: u64 = 16;
@@ -59,7 +60,8 @@ fn within(
     })
 }
 
-/// The neighbour continues, and the log shrinks, also across a restart of all servers.
+/// Checks that the neighbouring group keeps working and the log is truncated while a group is parked, even
+/// across a restart of all servers.
 fn check_parked(run: &mut Run) -> Checked {
     let first = segments(&run.cluster, NodeId(1)).last().copied();
     let from = run.workload.last_value;
@@ -139,7 +141,8 @@ fn check_writes(run: &mut Run) -> Checked {
     Ok(())
 }
 
-/// A leader that fails hands over, unless it has just tried to.
+/// Checks that a failed leader hands over leadership. It does not if it has just tried to, so the test first
+/// waits.
 fn check_lone_failure(run: &mut Run) -> Checked {
     pass(run, QUIET)?;
     let Some(leader) = run.cluster.leader_of(FRAGILE) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! A ledger with bugs: one value that it cannot apply, and panics that strike once, anywhere.
+//! A ledger with bugs: one value that it cannot apply, and one-off panics at arbitrary places.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -18,7 +18,7 @@ use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 /// Only a corrected build can apply this value.
 pub(super) const POISON: u64 = 1 << 50;
 
-/// Where a panic strikes.
+/// The place at which a panic is injected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Place {
     Apply,
@@ -34,7 +34,7 @@ impl Place {
         [Self::Apply, Self::Service, Self::Append, Self::Snapshot, Self::Restore, Self::Digest];
 }
 
-/// The bugs of one server, and what its replica must never do.
+/// The bugs of one server, and the state for checking that its replica handles them correctly.
 #[derive(Default)]
 pub(super) struct Bugs {
     /// Whether the build that starts next, and the running one, can apply [`POISON`].
@@ -63,7 +63,8 @@ impl Bugs {
         }
     }
 
-    /// Panics if that is due here, and marks what has panicked. No panic hook runs.
+    /// Panics if a panic is scheduled for this place, and marks the component as poisoned. The panic hook
+    /// does not run.
     fn strike(&self, place: Place, has_panicked: &Cell<bool>) {
         self.check(!has_panicked.get(), "what has panicked is not used", &format!("{place:?}"));
         if self.next_panic.get() == Some(place) {

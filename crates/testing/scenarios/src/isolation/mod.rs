@@ -1,9 +1,9 @@
 //! One group has bugs and stalls, and shares its servers with a neighbour and the system group.
 //!
-//! During the faults, its replicas panic at random places, a value may be written that no replica can
-//! apply, corrected builds are installed, and an operator tries to skip the entry. Afterwards (`calm`),
-//! a parked group must neither disturb its neighbour nor pin the log, a cure must bring back every
-//! acknowledged write, and a stalled leader must be replaced.
+//! During the faults, its replicas panic at random places, a value may be written that no replica can apply,
+//! corrected builds are installed, and an operator tries to skip the entry. Afterwards (`calm`), a parked
+//! group must neither disturb its neighbour nor pin the log, a fix must bring back every acknowledged write,
+//! and a stalled leader must be replaced.
 
 mod calm;
 mod fragile;
@@ -132,7 +132,7 @@ impl Isolation {
         (!is_settled).then(|| format!("{last:?}; {:?}", Vec::from_iter(replicas().map(describe))))
     }
 
-    /// As a real adapter does, this turns a client away during an outage.
+    /// Submits a write. Like a real client adapter, this rejects it during an outage.
     fn write_fragile(
         &self,
         cluster: &mut Cluster,
@@ -144,7 +144,7 @@ impl Isolation {
         Ok(serves && cluster.request(&self.fragile, node, LedgerRequest::Write(value))?)
     }
 
-    /// Does what the servers and their controller do by themselves.
+    /// Runs the work that the servers and their controller do automatically.
     fn run_servers(&mut self, cluster: &mut Cluster) -> Checked {
         for node in cluster.ids() {
             let generation = cluster.generation(node);

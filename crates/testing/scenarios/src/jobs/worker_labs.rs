@@ -62,7 +62,7 @@ pub(super) fn rack_locality(harness: &mut Harness) -> Checked {
     harness.expect("maps run near their input", holds, figure)
 }
 
-/// A worker begins to drain while it runs its first two maps.
+/// A worker starts draining while it runs its first two map tasks.
 pub(super) fn draining(harness: &mut Harness) -> Checked {
     let node = NodeId(4);
     harness.begin(Program::new(16, 4, (1_000, 1_000)))?;
@@ -89,8 +89,8 @@ pub(super) fn idle(harness: &mut Harness) -> Checked {
     harness.expect("an idle cluster sends nothing", sent == 0, format!("{sent} messages"))
 }
 
-/// A sort outlasts a hundred restarts of workers, three of the leader, and the loss of a rack. Each
-/// task may fail only once.
+/// A sort job survives a hundred restarts of workers, three restarts of the leader, and the loss of a rack.
+/// Each task may fail only once.
 pub(super) fn hundred_kills(harness: &mut Harness) -> Checked {
     let mut program = Program::new(600, 240, (1_000, 3_000));
     program.policy.map.failures_max = 1;

@@ -142,7 +142,7 @@ impl JobService {
         self.clients.last().and_then(|client| client.result.clone()).unwrap_or_default()
     }
 
-    /// The failure to report if a property has not come about in time.
+    /// The failure to report if a liveness property is not met in time.
     pub(super) fn overdue(&self, property: &str) -> Failure {
         let jobs = self.clients.iter().filter(|it| it.result.is_none()).map(|it| it.job);
         Failure::liveness(property, format!("unfinished jobs: {:?}", Vec::from_iter(jobs)))
@@ -202,7 +202,7 @@ impl JobService {
         }
     }
 
-    /// Runs a node's tasks, and passes their events to the node unless that is paused.
+    /// Runs a node's tasks, and passes their events to the node unless it is paused.
     fn drive(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
         self.hosts.advance(cluster.now(), node);
         if cluster.is_awake(node) {
@@ -236,7 +236,7 @@ impl JobService {
         self.schedule(cluster, node, due);
     }
 
-    /// Lets each client call whose time has come.
+    /// Sends the next call of each client that is due.
     pub(super) fn call_all(&mut self, cluster: &mut Cluster) -> Checked {
         (0..self.clients.len()).try_for_each(|client| self.call(cluster, client))
     }
@@ -348,7 +348,7 @@ impl Workload for JobService {
         Ok(())
     }
 
-    /// Also lets the nodes catch up whose pause or hang has ended.
+    /// Also catches up the nodes whose pause or hang has ended.
     fn tick(&mut self, cluster: &mut Cluster) -> Checked {
         for node in std::mem::take(&mut self.uninformed) {
             if !cluster.request(&self.group, node, Request::Nodes(self.table.clone()))? {

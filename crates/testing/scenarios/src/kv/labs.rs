@@ -368,7 +368,8 @@ impl Lab {
             self.round(&mut own, round)?;
             self.recover()?;
             if self.row.faults.random_keys {
-                // The log's limit depends on the state, which a restarted server has yet to load.
+                // Wait for a leader, because the log's limit depends on the state, which a restarted server
+                // has yet to load.
                 self.leader()?;
             } else {
                 for (clerk_index, own) in own.iter().enumerate() {

@@ -66,7 +66,7 @@ pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) +
     }
 }
 
-/// How much the clients do.
+/// The intensity of the workload.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     pub(super) clerks_max: u64,

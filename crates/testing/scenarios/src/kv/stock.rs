@@ -35,7 +35,7 @@ enum Write {
 struct Call {
     write: Write,
     node: NodeId,
-    /// Changes when the server crashes.
+    /// The server's process generation, which changes when it crashes.
     generation: u64,
 }
 

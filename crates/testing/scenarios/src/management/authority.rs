@@ -1,5 +1,5 @@
-//! Stands in for cryptography. A CA is the generation that has created it, and a certificate is its CAs, its names and
-//! the end of its lifetime.
+//! A stand-in for cryptography. A CA is represented by the generation that created it, and a certificate by
+//! its CAs, its names and its expiry time.
 
 use std::cell::Cell;
 use std::io;
@@ -78,8 +78,8 @@ impl Authority {
         Ok(NewAuthority { edits: new.edits(records), generation, fingerprint: new.issuer() })
     }
 
-    /// Whether a node that trusts these CAs accepts what another authority signs. That carries a cross-certificate
-    /// from its former CA.
+    /// Whether a node that trusts these CAs accepts certificates that another authority signs. Such a
+    /// certificate comes with a cross-certificate from that authority's previous CA.
     pub(super) fn accepts(self, other: Self) -> bool {
         let all = |it: Self| it.former.into_iter().chain([it.signer]);
         all(other).any(|ca| all(self).any(|it| it == ca))
@@ -125,7 +125,7 @@ pub(super) fn token_key(secret: &str) -> TokenKey {
     TokenKey { id: secret.into(), digest: secret.into() }
 }
 
-/// The lookups of all nodes. It holds the time after which a dead voter is replaced.
+/// The lookups that all nodes' managers share. The field is the delay after which a dead voter is replaced.
 #[derive(Clone)]
 pub(super) struct SharedLookups(pub(super) Rc<Cell<Option<Duration>>>);
 

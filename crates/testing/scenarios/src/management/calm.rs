@@ -29,7 +29,8 @@ const STAGE_TIMEOUT: Duration = Duration::from_secs(150);
 pub(crate) const QUIET: Duration = Duration::from_secs(12);
 const ATTEMPT_EVERY: Duration = Duration::from_millis(900);
 
-/// Says what is still missing, and asks a member for it.
+/// A stage of the recovery. It describes the condition that is still unmet, and asks a member to bring it
+/// about.
 type Stage = fn(&mut Site, &mut Cluster, NodeId, &Newest) -> Option<String>;
 
 const STAGES: &[(&str, Stage)] = &[
@@ -133,7 +134,8 @@ impl Site {
         self.calm.as_mut().expect("the faults have stopped")
     }
 
-    /// A host that has joined and never started waits, while the operator tries a whole rotation.
+    /// Waits for pauses and late proposals to end. A host that has joined but never started stays off
+    /// meanwhile, and the operator attempts a complete CA rotation.
     fn wait_for_quiet(&mut self, cluster: &mut Cluster, at: NodeId, _: &Newest) -> Option<String> {
         let mut late = self.ids();
         late.retain(|it| cluster.is_off(*it) && !self.hosts[it].is_restarting);
@@ -151,7 +153,7 @@ impl Site {
         if waited < QUIET || !has_all {
             return Some("a node has no records".into());
         }
-        // The hosts that have never got their answer lose their places.
+        // Skip two days, so that the reservations of hosts that never received their join reply expire.
         self.skipped_s += 2 * DAY_S;
         None
     }
@@ -216,7 +218,8 @@ impl Site {
             .then(|| format!("the level is {level}; {lagging:?} lags"))
     }
 
-    /// The data needs three nodes that are not draining, so the operator ends the drains beyond that.
+    /// The data needs three nodes that are not draining, so the operator cancels any drains that would leave
+    /// fewer.
     fn unfinished_drain(
         &mut self,
         cluster: &mut Cluster,
@@ -265,7 +268,8 @@ impl Site {
         restarts::last(newest.view()).filter(|it| it.end.is_none()).map(|it| format!("{it:?}"))
     }
 
-    /// A whole cluster of three or more voters restarts every node.
+    /// Runs a rolling restart of every node, which must succeed in a healthy cluster with three or more
+    /// voters.
     fn restart_all(
         &mut self,
         cluster: &mut Cluster,

@@ -1,7 +1,7 @@
-//! Compares the managers' decisions and their results with what has really happened.
+//! Checks the managers' decisions and their results against the true state of the simulation.
 //!
-//! A decision rests on answers that are older than itself. So it is checked against all that has happened since the
-//! node began to ask.
+//! A decision is based on answers that may be outdated by the time it is made. It is therefore checked
+//! against every state since the node began to collect those answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,15 +32,15 @@ enum Fact {
     Well,
     /// It knew of no data that lacks replicas.
     Repaired,
-    /// No service had anything on it.
+    /// No service had any data or work on it.
     Empty,
-    /// This other node did not hear it.
+    /// The given node received no messages from it.
     UnheardBy(NodeId),
-    /// This other node did not list it.
+    /// The given node did not list it.
     UnlistedBy(NodeId),
 }
 
-/// What the checks remember.
+/// The state of the checks.
 #[derive(Default)]
 pub(super) struct Checks {
     /// When each fact was last seen.
@@ -53,9 +53,11 @@ pub(super) struct Checks {
     /// The id of the rolling restart that was under way at the last check.
     restart: Option<u64>,
     authority: Option<Authority>,
-    /// The level that an operator was told is held, until the operator finishes the upgrade.
+    /// The level at which the cluster has confirmed a hold. It must not rise until the operator finishes the
+    /// upgrade.
     pub(super) held: Option<u32>,
-    /// The credentials that may end, because the host has stopped voting or the CA has been retired.
+    /// The credentials that may be revoked, because their host is no longer a voter or their CA has been
+    /// retired.
     ended: BTreeSet<String>,
 }
 
@@ -74,7 +76,8 @@ impl Checks {
     }
 }
 
-/// Checks that no group has a node as a voter on all its most up-to-date running replicas.
+/// Checks that a node that becomes a worker is not a voter in any group, according to the group's most
+/// up-to-date running replicas.
 pub(super) fn check_release(cluster: &Cluster, node: NodeId) -> Checked {
     for group in cluster.group_ids() {
         let rafts = cluster.ids().into_iter().filter_map(|id| cluster.raft(group, id));
@@ -136,7 +139,7 @@ impl Site {
         }
     }
 
-    /// When a node has begun the oldest work that may have led to its present step.
+    /// The start time of the oldest request or timer that may have led to a node's current step.
     fn asking_since(&self, node: NodeId) -> Time {
         let requests = self.hosts[&node].process.iter().flat_map(|it| it.requests.values());
         requests.copied().fold(self.since, Time::min)
@@ -144,7 +147,8 @@ impl Site {
 
     pub(super) fn check_proposal(&self, cluster: &Cluster, at: NodeId, change: &Change) -> Checked {
         let mut since = self.asking_since(at);
-        // The leader's survey may end on a timer, whose step does not know when the survey began.
+        // The leader's survey may end in a timer step, which does not know when the survey began. So use the
+        // survey's own start time.
         if let Edit::Role(RoleChange::Demote(_)) = change.edit {
             let surveyed_at = self.hosts[&at].process.as_ref().and_then(|it| it.surveyed_at);
             since = surveyed_at.map_or(since, |began| began.min(since));
@@ -177,7 +181,8 @@ impl Site {
                 })
             }
             &Edit::Role(RoleChange::Demote(node)) => keeps_majority_without(node),
-            // The removal of a silent member takes no working vote away.
+            // Removing a silent member does not reduce the number of working voters, so only the others are
+            // checked.
             Edit::Merge { leaving, .. } => {
                 let mut heard = leaving.iter().copied().filter(|it| !was(*it, Fact::UnheardBy(at)));
                 heard.try_for_each(keeps_majority_without)
@@ -203,7 +208,7 @@ impl Site {
     pub(super) fn check_restart(&self, cluster: &Cluster, leader: NodeId, node: NodeId) -> Checked {
         let was = |node, fact| self.checks.held_since(self.since, node, fact);
         let placement = cluster.placement(leader);
-        // A node that has registered meanwhile was no part of the decision.
+        // Skip the nodes that have registered since the decision, because it could not consider them.
         for other in
             placement.addresses().into_keys().filter(|it| !was(*it, Fact::UnlistedBy(leader)))
         {
@@ -221,7 +226,8 @@ impl Site {
         })
     }
 
-    /// It must see each operation end, so it runs whenever a node has newer records than all before.
+    /// Checks that only one operation runs at a time. The check must see each operation end, so it runs
+    /// whenever a node has newer records than any seen before.
     fn check_operations(&mut self, cluster: &Cluster, node: NodeId) -> Checked {
         let property = "one operation runs at a time";
         let restarting = || self.hosts.iter().filter(|(_, it)| it.is_restarting).map(|(id, _)| id);
@@ -290,7 +296,7 @@ impl Site {
         })
     }
 
-    /// Once a voter's host has a credential, it never is without a valid one.
+    /// Checks that a voter's host always has a valid credential once it has received its first one.
     fn check_administrators(&mut self, newest: &Newest) -> Checked {
         let listed = listed_credentials(newest);
         for (node, host) in &self.hosts {

@@ -1,4 +1,4 @@
-//! Carries out what a manager asks for, on the simulated cluster.
+//! Executes a manager's effects on the simulated cluster.
 
 use std::io;
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Site {
         self.hosts.contains_key(&to) && !cluster.is_cut(from, to) && !lacks_link
     }
 
-    /// Sends a request, and its answer back. Either is lost if the way is not open at that moment.
+    /// Sends a request, and sends its answer back. Either is lost if its link is down at that moment.
     fn call<T: 'static>(
         &mut self,
         cluster: &mut Cluster,
@@ -146,7 +146,8 @@ impl Site {
         });
     }
 
-    /// A node needs no certificate of its own at an admin port, so only the plan's faults cut it off from there.
+    /// Renews a node's certificate. A node needs no certificate to reach an admin port, so only the plan's
+    /// faults can block the request.
     fn renew(
         &mut self,
         cluster: &mut Cluster,
@@ -290,7 +291,7 @@ impl Site {
             Update::Table(table) => cluster.set_placement(node, Placement { table, ..known }),
             Update::Records(records) => cluster.set_records(node, records),
             Update::RecordsAreUsable => {
-                // A member that has waited in vain may use its stored copy.
+                // A member that has timed out waiting for newer records may use its stored copy.
                 if let Some(process) = self.process(node) {
                     process.awaited_records = None;
                 }

@@ -1,4 +1,4 @@
-//! One simulated host: its files, and what its process holds.
+//! One simulated host: its files, and the volatile state of its process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use quorate_roster::{Records, Registration, Roster};
 
 use super::authority::Certificate;
 
-/// What a process loses in a crash.
+/// The volatile state of a process, which is lost in a crash.
 pub(super) struct Process {
     pub(super) manager: Manager,
     pub(super) run: RunId,
@@ -26,13 +26,14 @@ pub(super) struct Process {
     pub(super) wake_at: Option<Time>,
     /// The manager's name for each of its connections.
     pub(super) connections: BTreeMap<quorate_sim::ConnectionId, ConnectionId>,
-    /// When each request that it works on has begun.
+    /// The start time of each request in progress.
     pub(super) requests: BTreeMap<u64, Time>,
-    /// When it has last asked others for their reports.
+    /// When it last asked the other nodes for their reports.
     pub(super) surveyed_at: Option<Time>,
-    /// When its lease on the users ends, by its own clock.
+    /// When its lease on the user records expires, by its own clock.
     pub(super) lease_until: Time,
-    /// The records that were acknowledged before its start, until it has begun to judge clients.
+    /// The version of the records that was acknowledged before the process started. It is cleared once the
+    /// process begins to authenticate clients.
     pub(super) awaited_records: Option<u64>,
 }
 
@@ -40,7 +41,7 @@ pub(super) struct Host {
     pub(super) process: Option<Process>,
     /// Whether it has agreed to a restart, and is not back yet.
     pub(super) is_restarting: bool,
-    /// Whether it is gone for good, with all its files.
+    /// Whether the host is lost permanently, with all its files.
     pub(super) is_lost: bool,
     pub(super) records: Arc<Records>,
     pub(super) skips: StoredSkips,
@@ -59,14 +60,14 @@ pub(super) struct Host {
     pub(super) certificate: Certificate,
     /// The id of the credential in its administrator's folder.
     pub(super) credential: Option<String>,
-    /// How far its own clock is ahead. That matters only while it hears no majority.
+    /// How far its own clock is ahead. This matters only while it cannot reach a majority.
     pub(super) clock_error_s: u64,
     pub(super) disk_hangs_until: Time,
     /// The hosts that it cannot dial, because of an address or a certificate.
     pub(super) blocked: BTreeSet<NodeId>,
 }
 
-/// What the host with this name says about itself.
+/// The description that a host with this name sends when it joins.
 pub(super) fn applicant(key: u64, host: String) -> Applicant {
     Applicant {
         public_key: format!("key {key}"),
@@ -108,7 +109,7 @@ impl Host {
         self.process.as_ref().map_or(self.installed, |process| process.build)
     }
 
-    /// Whether this host finds another one, if its roster lists that at an address.
+    /// Whether this host can reach another one at the address in its roster.
     pub(super) fn finds(&self, roster: &Roster, id: NodeId, other: &Self) -> bool {
         let Some(listed) = roster.members.get(&id).map(|it| &it.address) else { return true };
         let moved = self.moves.get(&id).filter(|(from, _)| from == listed);

@@ -87,7 +87,8 @@ impl Site {
         let uses = random.between(1, 3) as u32;
         let valid_s = if random.chance_ppm(300_000) { 3 } else { DAY_S };
         let expires_unix_s = self.unix_s(cluster) + valid_s;
-        // A node that is cut off may count the token's time by a wrong clock.
+        // Skip a node with a wrong clock. If it is partitioned, it would use that clock for the token's
+        // expiry.
         if self.hosts[&at].clock_error_s > 0 {
             return;
         }
@@ -143,7 +144,7 @@ impl Site {
             let signature = sign(&applicant.public_key, &join_statement(&applicant));
             let replaces = joiner.replaces.map_or(Replaces::Nothing, Replaces::Node);
             let join = async move |node: &Node| {
-                // The host sends its secret only to a node that proves to know it.
+                // The host sends its secret only to a node that proves that it already knows the secret.
                 if node.records_for_token(&secret).await?.get(Section::TOKENS, &secret).is_none() {
                     return Err(EnrolError::Denied("the node does not know the token".into()));
                 }

@@ -7,8 +7,8 @@
 //! | here | the scenario |
 //! | `plan` | the kinds of requests, and when they are made |
 //! | `operator`, `joining`, `removing`, `users` | make the requests |
-//! | `checks` | what must hold at all times, besides Raft's properties, which exclude two majorities |
-//! | `calm` | what must come to an end once the faults do |
+//! | `checks` | the invariants, besides Raft's properties, which rule out two majorities |
+//! | `calm` | the liveness checks, once the faults have stopped |
 //! | `silent_voter` | removals beside a silent voter, with which the scenario `replacement` ends |
 //! | `site`, `host`, `effects` | drive a manager on each host |
 //! | `authority` | stands in for cryptography |
@@ -70,7 +70,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
         let (mut groups, registry) = system_group();
         let mut services = vec![registry];
         add_idle_groups(&mut groups, &mut services);
-        // The Redis chain, which has this id on a real node, is no Raft group.
+        // Group 4 is the Redis chain on a real node. A chain is not a Raft group, so the id is free here.
         services.push(Box::new(LedgerWriters::new(&mut groups, GroupId(4))));
         let masters = files::for_cluster::add_groups(&mut groups);
         let mut cluster = script.cluster(keep, world(&script, keep), groups);
@@ -155,12 +155,12 @@ fn add_idle_groups(groups: &mut Groups, services: &mut Vec<Box<dyn Workload>>) {
 }
 
 impl Site {
-    /// What happens beside the managers a few times per second.
+    /// The work that runs outside the managers, a few times per second.
     fn round(&mut self, cluster: &mut Cluster) -> Checked {
         self.block_links(cluster);
         let newest = self.newest(cluster);
         for node in self.ids() {
-            // The operator turns off what has been removed, or has missed its day.
+            // The operator switches off the hosts that have been removed, or whose reservation has expired.
             let is_revoked = newest.records.is_revoked(&node_name(node));
             let is_out =
                 self.is_enrolled && (newest.placement.table.has_removed(node) || is_revoked);
@@ -184,7 +184,7 @@ impl Site {
         self.check_state(&newest)
     }
 
-    /// Tells a manager if its services publish something else, or want other memory.
+    /// Notifies a manager when its services' published data or memory demand changes.
     fn follow_services(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
         let registration = self.registration(node, self.hosts[&node].build());
         let demand = (

@@ -1,4 +1,4 @@
-//! An operator who makes requests at random nodes, whatever else is going on.
+//! An operator who sends requests to random nodes, regardless of any operations in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::simulation::{Checked, Workload};
 /// The service that borrows memory.
 pub(super) const BORROWER: &str = "cache";
 
-/// What the operator remembers.
+/// The operator's state.
 #[derive(Default)]
 pub(super) struct Operator {
     pub(super) joins: Joins,
@@ -38,9 +38,10 @@ pub(super) struct Operator {
     pub(super) upgrades: bool,
     /// Whether a server is kept free for a host that takes another one's place.
     pub(super) replaces: bool,
-    /// The members that the operator has asked to remove, and keeps running for lack of a confirmation.
+    /// The members whose removal the operator has requested. They keep running until the removal is
+    /// confirmed.
     pub(super) unconfirmed_removals: BTreeSet<NodeId>,
-    /// Whether the level has been asked to rise.
+    /// Whether the operator has asked to finish the upgrade, which lets the level rise.
     has_finished: bool,
     /// The number of voters that the operator has asked for.
     pub(super) voters: Option<usize>,
@@ -74,7 +75,7 @@ pub(super) fn pick<T: Copy>(random: &mut Random, all: &[T]) -> Option<T> {
 }
 
 impl Site {
-    /// A node that runs. Most requests go to a member.
+    /// Picks a running node, usually a member.
     pub(super) fn any_node(&self, cluster: &Cluster, random: &mut Random) -> Option<NodeId> {
         let takes_workers = random.chance_ppm(200_000);
         let mut nodes = self.ids();
@@ -82,7 +83,7 @@ impl Site {
         pick(random, &nodes)
     }
 
-    /// Makes a request of the plan. `node` is the one that it is about, if it is about one.
+    /// Makes a request from the plan. `node` is the request's target, if it has one.
     pub(super) fn make_request(
         &mut self,
         cluster: &mut Cluster,
@@ -176,7 +177,8 @@ impl Site {
         self.add_joiner(cluster, lost.or(Some(node)));
     }
 
-    /// One host can be lost, while all its data has other replicas, and no other node is about to leave.
+    /// Whether a host may be lost. That requires that all its data has other replicas, and that no other node
+    /// is about to leave.
     fn may_lose(&self, cluster: &Cluster, node: NodeId) -> bool {
         let listed = self.newest(cluster).placement.addresses().into_keys();
         let leaving = [node].into();
@@ -271,7 +273,7 @@ impl Site {
         }
     }
 
-    /// Asks as etcd's API does.
+    /// Requests a promotion in the way that etcd's API does.
     fn promote(&mut self, cluster: &mut Cluster, at: NodeId, candidate: NodeId) {
         let edit = Edit::Role(RoleChange::Begin(Promotion { candidate, replaces: None }));
         let change = Change { from: Some(cluster.roster(at).version), edit };

@@ -24,7 +24,7 @@ macro_rules! requests {
         impl Request {
             pub(super) const ALL: &[Self] = &[$(Self::$request),*];
 
-            /// Its name in a plan, and among the counts of a run.
+            /// The request's name in a plan, and the name of its coverage counter.
             pub(crate) fn name(self) -> &'static str {
                 match self { $(Self::$request => $name),* }
             }
@@ -89,7 +89,8 @@ pub(crate) mod themes {
     pub(crate) const CHORES: Theme = &[(Backup, 10), (ChangeDemand, 20)];
     pub(crate) const TIME: Theme = &[(PassDays, 10), (SetClock, 20)];
 
-    /// A run has only one of these. Together, they could cost the majority for good.
+    /// A run has at most one of these themes, because together they could cause a permanent loss of the
+    /// majority.
     pub(crate) const EXCLUSIVE: [Theme; 5] = [
         &[(Demote, 30)],
         &[(RemoveVoter, 30)],

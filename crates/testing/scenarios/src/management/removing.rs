@@ -10,7 +10,7 @@ use super::plan::Request;
 use super::site::Site;
 
 impl Site {
-    /// Asks as etcd's API does, or else as the admin port does.
+    /// Requests a removal, either in the way that etcd's API does, or in the way that the admin port does.
     pub(super) fn remove_voter(
         &mut self,
         cluster: &mut Cluster,
@@ -33,7 +33,8 @@ impl Site {
         }
     }
 
-    /// After an unknown outcome, the operator repeats the command until it succeeds, or knows no such node.
+    /// After an unknown outcome, the operator repeats the command until it succeeds or reports an unknown
+    /// node.
     pub(super) fn repeat_removal(&mut self, cluster: &mut Cluster, node: NodeId) {
         let mut random = Random::new(self.random.next_u64());
         let Some(at) = self.any_node(cluster, &mut random) else { return };

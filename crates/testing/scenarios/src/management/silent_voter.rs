@@ -1,7 +1,7 @@
 //! One of three voters falls silent and closes no connection. The operator then removes another one.
 //!
-//! The guard must refuse. In half of the runs it has agreed just before the failure, and the groups
-//! must then keep both running voters. Either way, the silent voter can be removed afterwards.
+//! The removal guard must refuse. In half of the runs, it has approved the removal just before the failure,
+//! and the groups must then keep both running voters. Either way, the silent voter can be removed afterwards.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ const SETTLE: Duration = Duration::from_secs(10);
 const FOR_EVER: Duration = Duration::from_secs(86_400);
 const VALUE: u64 = 1 << 41;
 
-/// Needs three voters that are well, and leaves fewer.
+/// Runs the test. It needs three healthy voters, and ends with fewer.
 pub(crate) fn remove_beside_silent_voter(
     run: &mut Simulation<Site>,
     ledger: &Handle<Clerk>,

@@ -24,7 +24,7 @@ use crate::simulation::{Checked, Workload};
 const FIRST_DAY_S: u64 = 1_800_000_000;
 pub(super) const CLUSTER: ClusterId = ClusterId(1);
 
-/// Something that happens later.
+/// A deferred callback.
 pub(super) type Job = Box<dyn FnOnce(&mut Site, &mut Cluster) -> Checked>;
 
 /// How a scenario sets its cluster up.
@@ -51,11 +51,12 @@ pub(crate) struct Site {
     pub(super) skipped_s: u64,
     /// A proposal or a write of a file begins up to this long after the manager has asked for it.
     pub(super) lag_max: Duration,
-    /// The time of the timer or the request that has led to the present step. The step knows nothing newer for sure.
+    /// The time of the timer or request that led to the current step. The step may be based on information as
+    /// old as this.
     pub(super) since: Time,
     pub(super) round_at: Time,
     jobs: Mailbox<Job>,
-    /// What follows from the tasks that have just ended.
+    /// The callbacks of the tasks that have just finished.
     finished: Rc<RefCell<Vec<Job>>>,
     host_events: Mailbox<HostEvent>,
     connection_events: Mailbox<ConnectionEvent>,
@@ -152,7 +153,7 @@ impl Site {
         }
     }
 
-    /// Handles all that has arrived for the managers.
+    /// Handles all pending events for the managers.
     pub(super) fn take_mail(&mut self, cluster: &mut Cluster) -> Checked {
         loop {
             self.since = cluster.now();
@@ -178,7 +179,7 @@ impl Site {
         if !cluster.is_up(node) || !self.hosts.contains_key(&node) {
             return Ok(());
         }
-        // What the services publish depends on their own start.
+        // Poll the services first, because the data that they publish depends on whether they have started.
         self.services.poll(cluster)?;
         let is_worker = cluster.is_worker(node);
         let host = self.host(node);
@@ -385,7 +386,8 @@ impl Site {
         });
     }
 
-    /// Lets a node work on a request, and passes the result on. There is none if the node is down, or crashes first.
+    /// Runs a request on a node, and passes the result to a callback. The callback does not run if the node
+    /// is down, or crashes first.
     pub(super) fn request<T: 'static>(
         &mut self,
         cluster: &mut Cluster,

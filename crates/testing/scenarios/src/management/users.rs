@@ -1,4 +1,4 @@
-//! Users who come and go, and log in at every node.
+//! Users who are created and removed, and who log in at every node.
 
 use std::collections::BTreeSet;
 
@@ -86,7 +86,8 @@ impl Site {
         });
     }
 
-    /// Lets all removed users try a node. It judges them at once while it has a lease, and otherwise after a check.
+    /// Makes all removed users try to log in at a node. The node decides at once while it holds a lease, and
+    /// otherwise after a check.
     pub(super) fn log_in(&mut self, cluster: &mut Cluster, at: NodeId) -> Checked {
         if !cluster.is_awake(at) || !cluster.are_records_usable(at) {
             return Ok(());

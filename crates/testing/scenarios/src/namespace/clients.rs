@@ -1,4 +1,5 @@
-//! Creates and deletes directories. No path is created twice, so a late request changes no other's result.
+//! Creates and deletes directories. No path is created twice, so a late request cannot affect the result of
+//! another.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What waits while pages come from the disk.
+//! Tests which operations wait while pages are loaded from the disk.
 
 use std::time::Duration;
 

@@ -1,14 +1,13 @@
-//! Masters whose namespace is in pages, each with another size of cache. During the faults, the volume
-//! of one of them rots, loses writes and fails syncs. With even seeds, another one keeps its namespace in
-//! memory meanwhile, so that it has a whole snapshot to convert. The simulator compares the digests after
-//! each step.
+//! Masters whose namespace is in pages, each with a different cache size. During the faults, the volume of
+//! one of them rots, loses writes and fails syncs. With even seeds, another one keeps its namespace in memory
+//! meanwhile, so that it has a whole snapshot to convert. The simulator compares the digests after each step.
 //!
 //! | file | what is in it |
 //! | --- | --- |
 //! | `disks` | the volumes, which the `files` scenarios use too |
 //! | `clients` | the workload and its model |
-//! | `misses` | what waits while pages come from the disk |
-//! | `trials` | what follows the faults: conversion, repairs, a transfer, and full disks |
+//! | `misses` | tests of cache misses |
+//! | `trials` | the tests after the faults: conversion, repairs, a transfer, and full disks |
 
 mod clients;
 pub(crate) mod disks;
@@ -62,7 +61,8 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = if seed % 4 >= 2 { profile.on_real_storage() } else { profile };
     let nodes = if seed.is_multiple_of(5) { 5 } else { 3 };
     let script = Script::draw(NAME.into(), seed, profile.over(Some(nodes)));
-    // With the victim, a majority could be damaged. The `files` scenarios have these faults.
+    // Remove disk damage and membership changes, because together with the victim's faults they could damage
+    // a majority. The `files` scenarios cover them.
     let script = script.without(|it| it.harms_disk() || it.changes_members());
     let node = victim(&script);
     let script = VOLUME_FAULTS.into_iter().fold(script, |script, (name, ppm)| {
@@ -153,7 +153,7 @@ impl Masters {
         NodeId(1 + self.random.below(cluster.ids().len() as u64))
     }
 
-    /// Does what a node does around its master after a start.
+    /// Configures a master after a start, as a real node does.
     fn configure(&mut self, cluster: &mut Cluster, node: NodeId) -> Checked {
         let generation = cluster.generation(node);
         if self.configured.get(&node) != Some(&generation) && cluster.is_awake(node) {
@@ -184,7 +184,7 @@ impl Masters {
         Ok(())
     }
 
-    /// The failure to report if a property has not come about in time.
+    /// The failure to report if a liveness property is not met in time.
     fn overdue(&self, cluster: &Cluster, property: &str) -> Failure {
         let replicas = cluster.replicas(&self.group).map(|it| {
             let raft = it.raft();

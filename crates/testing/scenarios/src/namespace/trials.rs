@@ -1,4 +1,4 @@
-//! Each trial causes one kind of trouble, waits until that has had its effect, and requires recovery.
+//! Each trial injects one kind of fault, waits until it has taken effect, and then requires recovery.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Simulation<Masters> {
         if let Some(node) = self.workload.in_memory.get() {
             self.kill_conversion(node)?;
         }
-        // This also ends any damage that the faults have left unnoticed.
+        // This also clears any undetected damage from the fault phase.
         self.damage_stopped(victim, Damage::Missing)?;
         let node = self.workload.any_node(&self.cluster);
         self.damage_stopped(node, Damage::Garbled)?;
@@ -129,8 +129,9 @@ impl Simulation<Masters> {
         Ok(())
     }
 
-    /// Gives a node its pages, and kills it a millisecond later in each attempt at its first checkpoint.
-    /// Once it starts from a checkpoint, it has no reason to take another.
+    /// Makes a node convert its namespace to pages, and kills it during its first checkpoint, a millisecond
+    /// later in each attempt. The loop ends once the node starts from a checkpoint, because it then takes no
+    /// new one.
     fn kill_conversion(&mut self, node: NodeId) -> Checked {
         self.converge(PROGRESS)?;
         self.workload.in_memory.set(None);
@@ -145,7 +146,7 @@ impl Simulation<Masters> {
         Err(Failure::liveness(CONVERTS, "no checkpoint is finished".into()))
     }
 
-    /// No client asks for the pages, so the start or the scrub must find the damage.
+    /// Damages a stopped node. No client reads the pages, so startup or the scrub must detect the damage.
     fn damage_stopped(&mut self, node: NodeId, damage: Damage) -> Checked {
         self.converge(PROGRESS)?;
         self.run_for(3 * SECOND)?;
@@ -156,7 +157,7 @@ impl Simulation<Masters> {
         self.expect_repair(node, Load::Idle, ".pages")
     }
 
-    /// Damages the node whose cache hides nothing, while `leader` leads.
+    /// Damages the running node with the smallest cache, which cannot mask the damage, while `leader` leads.
     fn damage_running(&mut self, leader: NodeId) -> Checked {
         self.elect(leader)?;
         self.run_for(2 * SECOND)?;

@@ -22,7 +22,7 @@ pub(super) struct VolumeCopy<'a> {
     pub(super) model: &'a Model,
 }
 
-/// Whether `is_right` has met an unreadable page. If not, it must return true.
+/// Whether `is_right` has hit an unreadable page. If it has not, it must return true.
 fn meets_damage(is_right: impl FnOnce() -> bool) -> Result<bool, Failure> {
     match catch_unwind(AssertUnwindSafe(is_right)) {
         Ok(is_right) => require(is_right, NO_WRONG_RESULT, "rows differ").map(|()| false),

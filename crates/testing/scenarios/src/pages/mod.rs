@@ -1,6 +1,6 @@
-//! One store of pages against a model, with tiny pages, segments and caches. The run plays the store's
-//! owner, which keeps the manifests. After every append, sync and removal, it opens what a crash could
-//! leave, and reads all of it.
+//! One store of pages against a model, with tiny pages, segments and caches. The run plays the store's owner,
+//! which keeps the manifests. After every append, sync and removal, it opens a crash image of the volume, and
+//! reads all of it.
 //!
 //! | file | what is in it |
 //! | --- | --- |

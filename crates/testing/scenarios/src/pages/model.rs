@@ -1,4 +1,4 @@
-//! What a store must hold, and random changes of both.
+//! The rows that a store must contain, and random changes that are applied to both the model and the store.
 
 use std::collections::BTreeMap;
 

@@ -32,7 +32,7 @@ pub(crate) struct State {
     pub(crate) waits: u64,
     random: Random,
     pub(crate) faults: Faults,
-    /// If set, collects what a crash would leave after each operation that changes anything.
+    /// If set, collects a crash image after each operation that changes anything.
     pub(crate) images: Option<Vec<SimVolume>>,
     pub(crate) operations: u64,
     /// The syncs that have begun.
@@ -78,7 +78,7 @@ impl State {
         self.removed.clear();
     }
 
-    /// Another volume, without faults, that holds what a crash could leave of this one.
+    /// Returns a crash image: a fault-free copy of this volume in a state that a crash could leave.
     pub(crate) fn image(&mut self) -> SimVolume {
         let image = SimVolume::new(self.random.next_u64());
         image.lock().directory = self.directory.clone();
@@ -161,7 +161,8 @@ impl PageVolume for SimVolume {
         state.read(segment, offset, buffer)
     }
 
-    /// A page is there at the second attempt.
+    /// Simulates a cache miss. The first attempt to read an uncached page starts loading it, and the second
+    /// succeeds.
     fn try_read(
         &self,
         segment: SegmentId,

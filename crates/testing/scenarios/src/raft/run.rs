@@ -51,7 +51,7 @@ pub(super) struct LedgerClients {
     seen: Recorder,
     /// The values that are written after the faults, to show progress.
     last_values: Vec<u64>,
-    /// When every server can accept them.
+    /// The time from which every server is awake, and can accept those values.
     awake_at: Time,
     checker_steps: u64,
 }

@@ -38,7 +38,7 @@ impl Workload for LedgerWriters {
         for (_, reply) in self.group.take_replies() {
             match reply {
                 LedgerReply::Written { value, .. } => _ = self.acknowledged.insert(value),
-                // The clerk can still be full of writes that wait for their next retry.
+                // The clerk's queue may still be full of writes that are waiting for their next retry.
                 LedgerReply::WriteRefused { value: LAST } => self.last_writer = None,
                 _ => {}
             }

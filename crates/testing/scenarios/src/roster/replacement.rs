@@ -59,7 +59,7 @@ fn simulation(script: Script, keep: Keep) -> Simulation<Site> {
     let site = Site::new(&mut cluster, services, &setup, random.derive("site"));
     Simulation::new(script, Phases::USUAL, cluster, site).with_epilogue(move |run| {
         lose_a_voter(run, &ledger, &mut random)?;
-        // From here on, the operator lowers the number of voters.
+        // Remove `Outages` and its check, because from here on the operator lowers the number of voters.
         run.workload.services.pop();
         remove_beside_silent_voter(run, &ledger)
     })

@@ -127,8 +127,8 @@ fn a_corrupt_committed_entry_is_repaired_from_the_leader() {
     }
 }
 
-/// The last sector of a follower's log holds acknowledged entries and is garbled, while the leader is
-/// down. The follower knows of its loss, so it helps nobody to lead until the leader is back.
+/// The last sector of a follower's log holds acknowledged entries and is garbled, while the leader is down.
+/// The follower knows of its loss, so it votes for no candidate until the leader is back.
 #[test]
 fn a_garbled_last_sector_is_repaired_from_the_leader() {
     let (mut world, leader, [rotten, _]) = with_values();

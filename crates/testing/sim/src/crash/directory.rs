@@ -129,7 +129,7 @@ impl<N: Ord + Clone> Directory<N> {
         self.files.values_mut().for_each(|file| file.crash(random, faults));
     }
 
-    /// Simulates a power loss that nothing unsynced survives.
+    /// Simulates a power loss in which all unsynced data is lost.
     pub fn lose_unsynced(&mut self) {
         self.lose_unsynced_names();
         self.files.values_mut().for_each(File::lose_unsynced);
@@ -141,7 +141,7 @@ impl<N: Ord + Clone> Directory<N> {
         self.drop_nameless();
     }
 
-    /// Frees the files that no crash can bring back.
+    /// Frees the files that have no name, and cannot regain one in a crash.
     fn drop_nameless(&mut self) {
         let mut named = BTreeSet::from_iter(self.names.values().chain(self.durable_names.values()));
         for change in &self.unsynced {

@@ -1,4 +1,4 @@
-//! The crash model: what is left of unsynced writes after a power loss. Every simulated disk and
+//! The crash model, which decides how much unsynced data survives a power loss. Every simulated disk and
 //! volume keeps its data in these types, and adds only its own interface, latency and errors.
 //!
 //! | file | what a crash does |

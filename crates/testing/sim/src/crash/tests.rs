@@ -6,7 +6,7 @@ use quorate_contracts::Random;
 
 use super::{CrashFaults, Directory, File};
 
-/// All that a hundred crashes leave of a directory.
+/// The distinct states that a hundred random crashes leave a directory in.
 fn outcomes<T: Ord>(directory: &Directory<char>, read: fn(Directory<char>) -> T) -> BTreeSet<T> {
     let faults = CrashFaults { whole_tail_ppm: 750_000, ..CrashFaults::torn(200_000) };
     let crash = |seed| {

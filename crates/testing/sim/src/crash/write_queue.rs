@@ -1,4 +1,5 @@
-//! Whole records on their way to a disk. A record is durable only after all records before it.
+//! A queue of whole records that are being written to a disk. A record is durable only after all records
+//! before it.
 
 use std::collections::VecDeque;
 

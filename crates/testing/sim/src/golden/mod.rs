@@ -6,7 +6,7 @@
 //! | `script` | the text format |
 //! | `commands` | executes the commands |
 //! | `cluster` | the servers, their disks and the messages in flight |
-//! | `observer` | lets a caller watch the servers, and change what they get |
+//! | `observer` | lets a caller watch the servers, and change their inputs |
 //! | `event` | formats the output |
 
 mod cluster;

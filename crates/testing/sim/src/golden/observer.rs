@@ -5,7 +5,7 @@ use quorate_raft::{Config, Raft};
 
 use super::InFlight;
 
-/// What a server starts with.
+/// The state with which a server starts.
 pub struct Start {
     /// Its configuration.
     pub config: Config,
@@ -15,12 +15,12 @@ pub struct Start {
     pub seed: u64,
 }
 
-/// Takes part in a scripted run.
+/// Hooks that are called during a scripted run.
 pub trait Observer {
     /// A server is about to start.
     fn before_start(&mut self, start: &mut Start);
 
-    /// A server's message is about to wait for its disk.
+    /// Called before a server's message enters the gate, where it waits for a disk write.
     fn before_gate(&mut self, when: &mut When);
 
     /// A message leaves its server.

@@ -1,8 +1,9 @@
 //! The links between workers and voters, which all services of a host share. As in `runtime`, a link is ordered and
 //! loses nothing until it breaks. Each end notices the break at its own time.
 //!
-//! A node's management dials and admits the links, if the scenario [runs it](Cluster::manage_links). Otherwise, each
-//! worker has a link to every voter that it can reach, and gets that voter's placement and records through it.
+//! If the scenario [runs the nodes' management](Cluster::manage_links), that code dials and admits the links.
+//! Otherwise, each worker has a link to every voter that it can reach, and gets that voter's placement and
+//! records through it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::nodes::cluster::Cluster;
 const DELAY_MAX: Duration = Duration::from_millis(3);
 const REDIAL: Duration = Duration::from_millis(50);
 
-/// What a service learns about a peer: a worker on a voter, and a voter on a worker.
+/// A link event for a service. The peer of a voter is a worker, and the peer of a worker is a voter.
 #[derive(Clone, Debug)]
 pub enum LinkEvent {
     /// The peer can be reached.
@@ -33,10 +34,10 @@ pub enum LinkEvent {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// What a node's management learns about a connection.
+/// A connection event for a node's management.
 #[derive(Clone, Debug)]
 pub enum ConnectionEvent {
-    /// This node has dialled.
+    /// A connection from the given node has been accepted.
     Accepted(ConnectionId, NodeId),
     /// The peer's management has sent a message.
     Message(ConnectionId, Bytes),
@@ -55,7 +56,7 @@ enum Frame {
 /// One host's end of a connection.
 struct End {
     peer: NodeId,
-    /// Whether nothing more arrives.
+    /// Whether this end is broken, so that it receives no more messages.
     is_broken: bool,
     incoming: VecDeque<Frame>,
     last_arrival: Time,
@@ -67,7 +68,7 @@ pub(crate) struct Links {
     admitted: BTreeMap<(NodeId, NodeId), ConnectionId>,
     /// The time before which nothing arrives, by sender and receiver.
     stalls: BTreeMap<(NodeId, NodeId), Time>,
-    /// The workers that will dial again without a management.
+    /// The workers that will redial on their own, in a scenario without management.
     dialling: BTreeSet<NodeId>,
     services: BTreeMap<GroupId, Mailbox<LinkEvent>>,
     management: Option<Mailbox<ConnectionEvent>>,
@@ -104,7 +105,7 @@ impl Links {
     }
 }
 
-/// What services use.
+/// The interface for services.
 impl Cluster {
     /// Returns the events of a group's service on all hosts. Call it before the cluster runs.
     pub fn open_link(&mut self, group: GroupId) -> Mailbox<LinkEvent> {
@@ -137,7 +138,7 @@ impl Cluster {
         self.break_ends(b, a, DELAY_MAX);
     }
 
-    /// Holds back what one host sends to another from now on, also on later connections.
+    /// Delays all messages from one host to another until `until`, including those on later connections.
     pub fn stall_link(&mut self, from: NodeId, to: NodeId, until: Time) {
         self.links.stalls.insert((from, to), until);
     }
@@ -228,7 +229,7 @@ impl Cluster {
     }
 }
 
-/// What a node's management uses.
+/// The interface for a node's management.
 impl Cluster {
     /// Leaves the dialling and the admission of links to the caller. Call it before the cluster runs.
     pub fn manage_links(&mut self) -> Mailbox<ConnectionEvent> {

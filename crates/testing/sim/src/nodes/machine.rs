@@ -43,7 +43,8 @@ pub(crate) struct Machine {
     pub(crate) skips: BTreeMap<GroupId, Skips>,
     /// Whether the server has been upgraded to a build that can host newly introduced groups.
     pub(crate) is_upgraded: bool,
-    /// Changes when all its files are lost, and not only the log.
+    /// The incarnation of the data directory. It changes only when all files are lost, not when just the log
+    /// is discarded.
     pub(crate) directory: Incarnation,
     pub(crate) is_up: bool,
     /// The process generation. Events scheduled for an earlier generation are dropped.

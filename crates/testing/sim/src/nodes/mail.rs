@@ -1,6 +1,7 @@
-//! Lets a scenario run other things than Raft groups on the cluster's hosts: chains, chunkservers, clocks and
-//! the nodes' management. They keep their own state, and get their events through a [`Mailbox`]. So all of them share
-//! one queue of events, one network and each host's clock, and a crash or a pause hits all that a host runs.
+//! Lets a scenario run components other than Raft groups on the cluster's hosts: chains, chunkservers, clocks
+//! and the nodes' management. They keep their own state, and receive their events through a [`Mailbox`]. All
+//! components thus share one event queue, one network and each host's clock, and a crash or a pause affects
+//! everything on a host.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -34,7 +35,7 @@ impl<T> Clone for Mailbox<T> {
     }
 }
 
-/// A change of a host that concerns all that runs on it.
+/// A change of a host's state that affects every component on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HostEvent {
     /// Its process has started.
@@ -46,7 +47,8 @@ pub enum HostEvent {
 }
 
 impl Cluster {
-    /// Reports the hosts' changes from now on. It begins with a start of each host that runs.
+    /// Subscribes to the hosts' state changes. The mailbox starts with a `Started` event for each running
+    /// host.
     pub fn watch_hosts(&mut self) -> Mailbox<HostEvent> {
         let mailbox = Mailbox::default();
         for node in self.ids() {
@@ -68,8 +70,8 @@ impl Cluster {
         self.groups.has_mail.set(true);
     }
 
-    /// Schedules an event of a host's present process, such as a timer, for a true time. It waits for the end of a
-    /// pause, and a crash cancels it.
+    /// Schedules an event, such as a timer, for a host's current process. `at` is in true time. The event is
+    /// deferred while the host is paused, and a crash cancels it.
     pub fn post<T: 'static>(&mut self, at: Time, node: NodeId, mailbox: &Mailbox<T>, event: T) {
         let mailbox = mailbox.clone();
         let generation = Some(self.generation(node));
@@ -124,7 +126,7 @@ impl Cluster {
         Ok(false)
     }
 
-    /// Counts a step of something else than a Raft group, and adds a value of it to the trace's hash.
+    /// Counts a step of a component other than a Raft group, and mixes `value` into the trace hash.
     pub fn record_step(&mut self, value: u64) {
         self.env.events += 1;
         self.env.hash.mix(value);

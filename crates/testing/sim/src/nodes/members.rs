@@ -105,12 +105,13 @@ impl Cluster {
         }
     }
 
-    /// Whether a server may judge clients by its records. A member may once the system group has sent some.
+    /// Whether a server may use its records to authenticate clients. A member may do so once it has received
+    /// records from the system group.
     pub fn are_records_usable(&self, id: NodeId) -> bool {
         self.env.machines.get(id).is_some_and(|machine| machine.are_records_usable)
     }
 
-    /// Lets a server judge clients by its records, until it restarts.
+    /// Allows a server to authenticate clients with its records, until it restarts.
     pub fn use_records(&mut self, id: NodeId) {
         let machine = self.env.machines.get_mut(id).expect("the server exists");
         if !std::mem::replace(&mut machine.are_records_usable, true) {
@@ -118,7 +119,8 @@ impl Cluster {
         }
     }
 
-    /// Proposes a change to the system group on a member that is awake. `on_outcome` is not called if that crashes first.
+    /// Proposes a change to the system group on a member that is awake. `on_outcome` is not called if the
+    /// member crashes first.
     pub fn propose(
         &mut self,
         id: NodeId,

@@ -17,7 +17,7 @@ use crate::{Cluster, HostEvent, Mailbox, WriteQueue};
 /// The maximum write latency.
 const WRITE_MAX: Duration = Duration::from_millis(4);
 
-/// An event of a host's present process.
+/// An event for a host's current process.
 enum Event<R> {
     Request(R),
     Written,

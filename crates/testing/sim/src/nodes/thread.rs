@@ -37,7 +37,7 @@ pub(crate) struct Threaded<S: RaftService> {
     summary: Summary,
     requests: Vec<S::Request>,
     has_letters: bool,
-    /// On the server's own clock.
+    /// The end of the current stall, on the server's local clock.
     stalled_until: Time,
 }
 

@@ -122,7 +122,7 @@ fn a_garbled_sector_is_never_mistaken_for_the_end_of_the_log() {
         let newest =
             inspect(&node.disk, &IDENTITY).expect("it reads").segments.pop().expect("it has one");
         if newest.batches == 1 && !is_idle {
-            // Nothing proves that a segment's first write has ended.
+            // Skip a segment's first write, because nothing proves that it completed.
             continue;
         }
         for byte in (0..newest.used_bytes + 2 * PHYSICAL_SECTOR_BYTES)

@@ -31,7 +31,7 @@ pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     alone: false,
 };
 
-/// The same with a mark behind every batch.
+/// The same settings, with a mark after every batch.
 pub(crate) const MARKED: StorageOptions =
     StorageOptions { sector_bytes: Some(PHYSICAL_SECTOR_BYTES), ..OPTIONS };
 

@@ -16,7 +16,7 @@ use crate::report::ensure;
 use crate::simulation::Checked;
 
 impl Control {
-    /// Takes note of a node's copies, if they are the newest so far.
+    /// Records a node's copies of the placement and the instances, if they are the newest seen so far.
     pub(super) fn observe(
         &mut self,
         setting: &Setting,
@@ -26,8 +26,8 @@ impl Control {
         let version = |it: &Placement| (it.table.version, it.roster.version);
         if version(placement) > version(&self.placement) {
             let before = std::mem::replace(&mut self.placement, placement.clone());
-            // A chain cannot be longer than the cluster. A draining node keeps a replica, but takes over none from
-            // a node that is removed.
+            // A chain cannot be longer than the cluster. A draining node keeps its replica, but does not take
+            // over a replica from a removed node.
             let is_removal = before.table.nodes.keys().any(|it| placement.role(*it).is_none());
             let counts = |it: &&_| {
                 KEY.can_run(placement, **it) && !(is_removal && placement.is_draining(**it))
@@ -59,7 +59,8 @@ impl Control {
         let Site { node, chain, .. } = *site;
         let has_proposed = site.volume().reasons.drain(..).any(|it| it == Reason::Moved);
         let Some(view) = site.hosts.replica(node, chain).map(|it| it.view()) else { return Ok(()) };
-        // A newcomer may leave at any time, and may have begun to serve since it proposed that.
+        // Only serving replicas are checked. A joining replica may leave at any time, and may have begun to
+        // serve since it proposed to leave.
         let moves_out = has_proposed
             && view.serving().any(|it| it.node == node)
             && site.volume().proposed_from == Some(view.epoch);
@@ -77,8 +78,9 @@ impl Control {
         KEY.row(&self.placement).map(|(_, nodes)| nodes.clone()).unwrap_or_default()
     }
 
-    /// The first property of a chain at rest that does not hold. The chain must have its length, on
-    /// nodes that are not draining. No other node may have files, or serve its own clients.
+    /// Returns the first placement property that a settled chain violates. The chain must have its configured
+    /// length, on nodes that are not draining. No other node may have its files, or serve its clients
+    /// locally.
     pub(in crate::chain) fn misplacement<C: ChainClients>(
         &self,
         cluster: &Cluster,

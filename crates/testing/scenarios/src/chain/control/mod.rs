@@ -6,7 +6,7 @@
 //! | here | each node's part, and the notices between nodes |
 //! | `planning` | the planners, and an operator's requests for named instances |
 //! | `supervision` | the replicas' processes |
-//! | `checks` | what the placement must achieve |
+//! | `checks` | checks of the placement |
 
 mod checks;
 mod planning;
@@ -43,13 +43,13 @@ use supervision::{Outcome, Supervised};
 pub(super) const KEY: ChainKey = ChainKey { service: "redis", group: GroupId(4) };
 
 pub(super) struct Control {
-    /// Another node replaces a replica that has been out of its chain for this long.
+    /// A replica that has been out of its chain for this long is replaced on another node.
     pub(super) replace_after: Duration,
     /// How often a node plans, even if it has learned nothing new.
     pub(super) plan_every: Duration,
     /// Each node's memory for the replicas of named instances.
     pub(super) room: u64,
-    /// What an operator asks for, each from its time on.
+    /// The operator's requests, each with the time from which it applies.
     pub(super) requests: Vec<(Time, Request)>,
     /// The newest placement and instances that any node has had.
     pub(super) placement: Placement,
@@ -63,7 +63,7 @@ pub(super) struct Control {
     length: Option<u32>,
     length_min: u32,
     writes_min: u32,
-    /// The epochs from which a replica of the default chain has proposed to move out.
+    /// The epochs in which a replica of the default chain has proposed to move out.
     moves: BTreeSet<Epoch>,
     /// The nodes that had files of the default chain when they started.
     had_files: BTreeSet<NodeId>,
@@ -74,7 +74,7 @@ pub(super) struct Control {
     random: Random,
 }
 
-/// What a running node keeps in memory.
+/// The volatile state of a running node.
 #[derive(Default)]
 struct NodeControl {
     chains: BTreeMap<usize, Followed>,
@@ -82,21 +82,21 @@ struct NodeControl {
     instances: Instances,
     version: u64,
     planner: InstancePlanner,
-    /// Whether an edit of the table is on its way, and one of the records.
+    /// Whether a proposal is in flight, for the table and for the records, in that order.
     is_editing: [Rc<Cell<bool>>; 2],
     refresh_at: Time,
     /// A number that changes with the node's views.
     stamp: u64,
 }
 
-/// A node's part in one chain.
+/// A node's state for one chain.
 struct Followed {
     placer: Placer,
     supervised: Supervised,
     stepped_down_in: Option<Epoch>,
 }
 
-/// One node's replica of one chain, with its surroundings.
+/// One node's replica of one chain, with references to the simulation around it.
 struct Site<'a, C: ChainClients> {
     cluster: &'a mut Cluster,
     hosts: &'a mut Hosts<C>,
@@ -210,7 +210,7 @@ impl Control {
         self.followed(node, MAIN).into_iter().for_each(|it| it.supervised.supervisor.stop());
     }
 
-    /// Performs a fault of a replica's process.
+    /// Injects a fault into a replica's process.
     pub(super) fn harm<C: ChainClients>(
         &mut self,
         cluster: &mut Cluster,
@@ -224,8 +224,8 @@ impl Control {
         }
     }
 
-    /// The node that serves a client of `node`. Half of the clients have a connection already, which
-    /// stays with the node's replica while that runs.
+    /// Chooses the node that serves a client of `node`. Half of the clients already have a connection, which
+    /// stays on the node's replica as long as that replica runs.
     pub(super) fn route(
         &mut self,
         now: Time,
@@ -274,7 +274,8 @@ impl Control {
         }
     }
 
-    /// Says that a node's replica is busy, or without a node, that a client waits for the chain.
+    /// Notifies other nodes that the replica on `busy` is busy. If `busy` is `None`, the notice means that a
+    /// client is waiting for the chain.
     fn notify(
         &self,
         cluster: &mut Cluster,

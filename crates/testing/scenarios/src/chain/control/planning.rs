@@ -17,7 +17,7 @@ use crate::simulation::Checked;
 
 pub(in crate::chain) const REPLICA_BYTES: u64 = 1_000;
 
-/// What an operator asks for. A new instance has three replicas.
+/// An operator's request. A new instance has three replicas.
 #[derive(Clone, Copy)]
 pub(in crate::chain) enum Request {
     Create { name: &'static str, id: u32, shards: usize },
@@ -47,7 +47,7 @@ impl Control {
         if is_editing.get() {
             return Ok(());
         }
-        // The planner must be safe even with a view that only seems current.
+        // Always claim that the view is current, because the planner must be safe even if that is wrong.
         let views = ViewKnowledge { view: site.view(), is_current: true };
         let connected = || reachable(site.cluster, site.node);
         match placer.plan(site.cluster.now(), placement, views, connected) {
@@ -75,7 +75,7 @@ impl Control {
         })
     }
 
-    /// Each voter takes its own part of the requests, so that they race.
+    /// Each voter handles a different subset of the requests, so that their proposals race.
     pub(super) fn plan_instances<C: ChainClients>(
         &self,
         site: &mut Site<'_, C>,
@@ -116,7 +116,7 @@ impl Control {
 }
 
 impl Request {
-    /// Its name among the counts of a run.
+    /// The name of this request's coverage counter.
     pub(in crate::chain) fn name(self) -> &'static str {
         match self {
             Self::Create { .. } => "create a Redis instance",
@@ -154,7 +154,7 @@ fn reachable(cluster: &Cluster, node: NodeId) -> BTreeSet<NodeId> {
     heard(cluster, node).into_iter().chain(cluster.link_peers(node)).chain([node]).collect()
 }
 
-/// An edit with a name is counted if it succeeds.
+/// Proposes an edit. If it succeeds and has a name, the coverage counter of that name is incremented.
 pub(in crate::chain) fn propose(
     cluster: &mut Cluster,
     node: NodeId,

@@ -1,5 +1,5 @@
-//! Keeps a replica's process running. The production `Lifecycle` decides, and this file plays the
-//! operating system and checks the decisions.
+//! Keeps a replica's process running. The production `Lifecycle` makes the decisions. This module simulates
+//! the operating system, and checks those decisions.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ pub(in crate::chain) const BACKS_OFF: &str = "delays the next process";
 const BUSY_MAX: Duration = Duration::from_millis(600);
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the manual promises: a process that has served for a second is restarted at once, and the
-/// delay for others is between these bounds.
+/// The restart policy that the manual promises. A process that has served for a second is restarted at once,
+/// and any other after a delay between the bounds below.
 const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ const SLACK_TICKS: u32 = 4;
 /// The probability that a deletion ends in a tick, in parts per million.
 const DELETED_PPM: u32 = 50_000;
 
-/// A running node's supervisor for one chain, and what really happens to its processes.
+/// A running node's supervisor for one chain, and the true state of its processes.
 pub(super) struct Supervised {
     pub(super) supervisor: Lifecycle,
     /// Whether the node's copy of the chain's row names the node.
@@ -41,13 +41,13 @@ pub(super) struct Supervised {
     pub(super) writes_min: Option<usize>,
     random: Random,
     process: Option<Process>,
-    /// Until then, no process can be started.
+    /// Starting a process fails until this time.
     broken_until: Time,
     has_retired: bool,
     /// When the last process ended, and how many in a row have failed within a second.
     ended_at: Time,
     quick_failures: u32,
-    /// For how long a needed process has been missing, and for how long it may be.
+    /// How long a needed process has been missing, and how long it is allowed to be.
     missing: Duration,
     missing_max: Duration,
 }
@@ -63,7 +63,7 @@ struct Process {
 
 struct LongRound {
     length: Duration,
-    /// A round without an end is a hang.
+    /// How long the round lasts. `None` means that the process hangs forever.
     ends_after: Option<Duration>,
     is_working: bool,
 }
@@ -124,7 +124,7 @@ impl Supervised {
         Ok(outcome)
     }
 
-    /// Kills the process, holds it in a long round, or keeps it from starting.
+    /// Kills the process, stalls it in a long round, or prevents it from starting.
     pub(super) fn harm<C: ChainClients>(&mut self, site: &mut Site<'_, C>, action: ChainAction) {
         if let ChainAction::Break(duration) = action {
             self.broken_until = site.cluster.now() + duration;

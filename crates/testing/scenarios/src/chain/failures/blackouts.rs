@@ -19,7 +19,8 @@ fn black_out(fixture: &mut Fixture) -> [NodeId; 3] {
     line
 }
 
-/// Damage in a log's last batch looks like a torn write, so its replica does not know what it lacks.
+/// Damage in a log's last batch looks like a torn write, so the replica does not know that it has lost
+/// entries.
 #[test]
 fn the_only_replica_with_the_last_write_may_return_however_late() {
     for late in [2 * LEASE, 9 * LEASE, 30 * LEASE] {
@@ -49,7 +50,7 @@ fn the_chain_is_restored_as_soon_as_all_members_have_returned() {
     }
 }
 
-/// The wait begins with the first view, because hosts that boot slowly also delay the views.
+/// The timeout starts with the first view, because hosts that boot slowly also delay the `views` group.
 #[test]
 fn the_chain_is_restored_without_a_member_that_stays_down() {
     for views_late in [Duration::ZERO, 20 * LEASE] {
@@ -68,7 +69,8 @@ fn the_chain_is_restored_without_a_member_that_stays_down() {
     }
 }
 
-/// Only the longest log restores the chain, so the intact member must vouch for it.
+/// The chain is restored only from the longest log. Here that log is torn, so the intact member must confirm
+/// that it is complete enough.
 #[test]
 fn a_torn_replica_with_the_longest_log_restores_beside_an_intact_one() {
     let mut fixture = Fixture::new(4);
@@ -106,7 +108,7 @@ fn a_former_member_restarts_the_chain_only_on_an_operators_order() {
     assert_eq!(fixture.list(former), [1]);
 }
 
-/// The operator may not reach the member that serves.
+/// An operator may order a recovery because the serving member is unreachable from the operator's machine.
 #[test]
 fn an_order_to_recover_does_not_displace_a_member_that_serves() {
     let mut fixture = Fixture::new(6);

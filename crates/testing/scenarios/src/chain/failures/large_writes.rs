@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Fixture, Setting};
 
-/// A write counts as large at this speed: it may take about two leases.
+/// The minimum speed, in bytes per second, at which a write counts as large: it may take about two leases.
 const LARGE: u64 = 25;
 const SMALL: u64 = u64::MAX;
 

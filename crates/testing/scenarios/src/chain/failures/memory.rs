@@ -21,7 +21,7 @@ impl Fixture {
         fixture
     }
 
-    /// Any use exceeds the limit.
+    /// Reports a node's memory usage. The limit is zero, so any nonzero usage exceeds it.
     fn set_used(&mut self, node: NodeId, used_bytes: u64) {
         self.order(node, Command::Measured(Memory { used_bytes, limit_bytes: 0 }));
     }

@@ -152,7 +152,8 @@ fn a_tail_with_a_full_disk_lets_another_replica_join() {
         let mut fixture = Fixture::compacting(Durability::Always);
         let [head, full, victim] = fixture.line()[..] else { panic!("three replicas serve") };
         if becomes_tail_later {
-            // A slow disk keeps it from committing what it inherits, as a full one does.
+            // A slow disk prevents the replica from committing the entries that it inherits, just as a full
+            // disk does.
             fixture.volume(full).slower_by = 60 * LEASE;
             fixture.write(head);
             fixture.crash(victim);

@@ -18,7 +18,7 @@ fn start(seed: u64, setting: Setting) -> Fixture {
     fixture
 }
 
-/// One of the three victims also leads the `views` group.
+/// One of the three victims is also the leader of the `views` group.
 #[test]
 fn writes_resume_soon_after_any_node_is_killed() {
     for seed in 1..=20 {
@@ -68,7 +68,7 @@ fn an_idle_chain_keeps_its_members_and_serves_after_one_renewal() {
     assert_eq!(fixture.view(MAIN).epoch, epoch);
 }
 
-/// Killing one node after the other must not leave the data on one disk.
+/// Killing the nodes one after another must not leave the data on a single disk.
 #[test]
 fn the_last_two_members_stay_until_one_is_silent() {
     let mut fixture = start(1, Setting::quiet(5));
@@ -81,7 +81,8 @@ fn the_last_two_members_stay_until_one_is_silent() {
     assert_eq!(fewest, 2);
 }
 
-/// A follower's request for a lease takes four messages, so every grant arrives after its lease.
+/// A follower's lease request takes four messages, so on this network every short lease expires before its
+/// grant arrives.
 #[test]
 fn a_chain_serves_on_a_network_that_is_slower_than_its_leases() {
     for seed in 1..=5 {

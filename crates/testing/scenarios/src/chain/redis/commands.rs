@@ -47,7 +47,7 @@ impl Command {
         match random.below(6) {
             0 => commands.extend([Self::Watch("r0"), Self::Get("r0")]),
             1 => commands.push(Self::PushOnce("l0")),
-            // The first key is always clean, which must not make the others look clean.
+            // The first key is always clean. The server must not conclude that the other keys are clean too.
             2 => {
                 commands = vec![
                     Self::Unpredictable("GET unwritten".into()),

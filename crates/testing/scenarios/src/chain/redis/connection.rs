@@ -91,7 +91,7 @@ impl Connection {
             return Ok(());
         }
         if is_refusal(&reply) {
-            // A router refuses everything after a login that has failed.
+            // After a failed login, a router refuses all further commands.
             self.is_broken |=
                 matches!(&call.command, Command::Unpredictable(text) if text.starts_with("AUTH"));
             self.refuse(now, call, record);

@@ -32,7 +32,7 @@ struct SimulatedUplink {
     replica: NodeId,
     up: Direction,
     down: Direction,
-    /// The replica's host is down, and nothing tells the gateway.
+    /// Whether the replica's host is down without the gateway having noticed.
     is_dead: bool,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Direction {
     pub(super) has_ended: bool,
 }
 
-/// What the gateways have sent in one tick.
+/// The gateways' output in one tick.
 #[derive(Default)]
 pub(super) struct Traffic {
     pub(super) to_replicas: Vec<(NodeId, Request)>,
@@ -78,7 +78,7 @@ impl Direction {
         self.bytes.extend_from_slice(if self.is_closed { &[] } else { bytes });
     }
 
-    /// Loses the bytes on their way, and tells the receiver.
+    /// Discards the bytes in flight, and notifies the receiver.
     pub(super) fn reset(&mut self) {
         self.bytes = BytesMut::new();
         self.stalled_until = Time::ZERO;
@@ -118,7 +118,8 @@ impl Gateways {
         None
     }
 
-    /// A gateway notices the end of a process at once, and that of a host when the host is back.
+    /// Records that a replica has started or stopped. A gateway notices a process exit at once, but a host
+    /// failure only when the host is back.
     pub(super) fn set_running(&mut self, replica: NodeId, is_running: bool) {
         for link in self.links.values_mut().filter(|link| link.replica == replica) {
             link.is_dead = !is_running && self.random.below(2) == 0;

@@ -99,11 +99,12 @@ pub(super) struct Clients<const RELAYS: bool> {
     endless_ppm: u32,
     is_stopping: bool,
     gateways: Gateways,
-    /// What a client has found wrong in the output of a gateway.
+    /// The first error that a client has found in a gateway's output.
     failure: Option<Failure>,
     /// Whether the nodes are routers.
     uses_routers: bool,
-    /// The chain of a shard has no clients of its own. Routers and movers use it through this.
+    /// Set if this is a shard's chain, which has no clients of its own. Routers and movers reach the chain
+    /// through it.
     wire: Option<resharding::Wire>,
 }
 
@@ -168,7 +169,8 @@ impl<const RELAYS: bool> Clients<RELAYS> {
                 std::mem::take(&mut connection.follow_up)
             }
             Role::Operator if self.endless_ppm > 0 && self.random.below(40) == 0 => {
-                // It may have reached a node that has not heard of the script.
+                // Sometimes reconnect, because the connection may lead to a node that does not know of the
+                // script.
                 connection.is_broken = self.random.below(4) == 0;
                 vec![Command::Kill]
             }

@@ -1,5 +1,5 @@
-//! A client that takes a lock or wins an election, with a new lease each time. It also gives up,
-//! or repeats its call at another server while the first server still works on it.
+//! A client that acquires a lock or wins an election, with a new lease each time. It may also cancel its
+//! call, or retry it on another server while the first server is still processing it.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ const CANCEL_PPM: u32 = 4_000;
 const REPEAT_PPM: u32 = 4_000;
 const RELEASE_PPM: u32 = 15_000;
 const PROCLAIM_PPM: u32 = 15_000;
-/// The probability that a server notices that the client has left an earlier call.
+/// The probability that a server notices that the client has abandoned an earlier call.
 const NOTICE_PPM: u32 = 20_000;
 
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub(super) struct Contender {
     stale: BTreeSet<Ticket>,
     lease: i64,
     is_lasting: bool,
-    /// Whether the lease has had only one call. If not, the client revokes it in the end.
+    /// Whether the lease has been used for only one call. If not, the client revokes it at the end.
     is_single: bool,
     /// Whether the client cancels its call before the first answer can arrive.
     cancels_early: bool,
@@ -230,7 +230,7 @@ impl Contender {
         Ok(())
     }
 
-    /// Checks that a waiter with a living lease loses its place only through a call of its own.
+    /// Checks that a waiter with a live lease loses its place in the queue only through one of its own calls.
     fn check_error(&self, status: &Status) -> Result<(), Failure> {
         if self.is_lasting && self.is_single && status.refusal().is_none() {
             let what = format!("{}, and gets {status:?}", self.describe());

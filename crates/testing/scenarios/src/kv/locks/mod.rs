@@ -2,7 +2,7 @@
 //! servers, cancel and repeat their calls, and let their leases expire, while the history is compacted.
 //!
 //! - A lock is granted only to the oldest key of its queue.
-//! - A holder with a living lease keeps its key, and nobody else holds the lock meanwhile.
+//! - A holder with a live lease keeps its key, and no other client holds the lock meanwhile.
 //! - A call that has failed or was cancelled leaves no key, unless its outcome is unknown.
 //! - An observer is told only of true leaders, and learns of the last one.
 //! - Once the faults end, every waiter gets its turn, and the queues become empty.
@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | `calls` | the driver of the production calls |
 //! | `contender` | a client |
-//! | `queues` | what the queues really hold |
+//! | `queues` | the true contents of the queues |
 
 mod calls;
 mod contender;
@@ -98,7 +98,7 @@ impl Locks {
 
     fn act(&mut self, cluster: &Cluster) {
         for contender in &mut self.contenders {
-            // The last leaders stay until the observer knows of them.
+            // After the faults, a leader keeps its leadership until the observer has seen it.
             let is_unobserved = contender.name == ELECTION
                 && contender.held().is_some_and(|(key, _)| self.observed.as_ref() != Some(key));
             let may_release = !(self.faults_have_ended && is_unobserved);

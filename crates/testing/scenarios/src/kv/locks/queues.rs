@@ -1,4 +1,4 @@
-//! Reads the queues from the replica that has applied the most, and judges what clients are told.
+//! Reads the queues from the most up-to-date replica, and checks the servers' replies against them.
 
 use bytes::Bytes;
 use quorate_etcd::messages::etcdserverpb as pb;

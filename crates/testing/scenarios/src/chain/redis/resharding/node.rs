@@ -1,5 +1,5 @@
-//! What one node does for the instance, from its own copy of the records: it routes clients, tells its replicas their
-//! settings, and does its duty in a change.
+//! One node's work for the instance, based on its own copy of the records: it routes clients, configures its
+//! replicas, and performs its part of a resharding.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::links::{Links, Owner};
 use super::{INSTANCE, Names, Shard};
 use crate::chain::control::Control;
 
-/// An attempt at its mover's node.
+/// A resharding attempt, on the node that runs its mover.
 pub(super) struct Attempt {
     /// The id of the chains that it replaces, and its number.
     id: u32,
@@ -142,7 +142,8 @@ impl Node {
         }
     }
 
-    /// Makes the edit that this node's duty asks for, if any. Returns its name among the counts of a run.
+    /// Makes the edit that this node's role in the resharding requires, if any. Returns the name of the
+    /// edit's coverage counter.
     pub(super) fn do_duty(
         &self,
         instances: &mut Instances,

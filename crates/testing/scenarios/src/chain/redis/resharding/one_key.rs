@@ -19,7 +19,7 @@ use crate::chain::workload::Chains;
 use crate::script::Keep;
 
 const NAMES: &[&str] = &["s-0-00000001", "s-0-00000002", "s-1-00000002"];
-/// Stands for the reply once a connection is closed.
+/// The placeholder reply for a closed connection.
 const DISCONNECTED: &str = "(disconnected)";
 const MOVER: NodeId = NodeId(1);
 /// Each request is answered within this time, unless it is held.
@@ -39,9 +39,9 @@ pub enum Side {
 pub struct OneKey {
     run: Run<Shard>,
     nodes: Nodes,
-    /// The step at which the mover rests.
+    /// The step at which the mover pauses.
     goal: Option<MoveStep>,
-    /// What the client of each node has received, and not taken yet.
+    /// The bytes that each node's client has received and not yet consumed.
     replies: BTreeMap<NodeId, Vec<u8>>,
 }
 
