@@ -19,7 +19,7 @@ const WHAT: &str = "search the access log";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 const LINES_DEFAULT: usize = 100;
-/// A span that holds nothing, for a node whose log has been searched.
+/// An empty span. It marks a node whose log needs no further searching.
 const NOTHING: Span = Span { start: 0, end: Some(0) };
 
 /// Show who did what: the requests to S3, WebHDFS and the admin port, and all logins. Exits with 1 if a node's lines are missing
@@ -96,7 +96,7 @@ impl Logs {
             .map_err(|it| it.explain(WHAT, help, "quorate status"))
     }
 
-    /// The lines that have not been read yet, the oldest first.
+    /// Fetches the lines that have not been read yet, oldest first.
     fn search(&mut self, filter: &Filter) -> Result<Vec<Line>, Failure> {
         let unread =
             |(node, found): (&NodeId, &Found)| (*node, Span { start: found.kept.1, end: None });
@@ -110,7 +110,7 @@ impl Logs {
                     continue;
                 }
                 let Some(mut found) = answer else {
-                    // Its lines are all read again in the next search.
+                    // Discard this node's lines. The next search reads all of them again.
                     by_node.remove(&node);
                     self.silent.insert(node);
                     search.spans.insert(node, NOTHING);
@@ -120,7 +120,8 @@ impl Logs {
                 let all = &mut by_node.entry(node).or_insert(found).lines;
                 all.extend(lines);
                 let needs_more = filter.limit.is_none_or(|limit| all.len() < limit);
-                search.spans.insert(node, rest.filter(|_| needs_more).unwrap_or(NOTHING));
+                let span = if needs_more { rest.unwrap_or(NOTHING) } else { NOTHING };
+                search.spans.insert(node, span);
             }
             // A node that has left the cluster is not in the answer.
             search.spans.retain(|node, _| by_node.contains_key(node) || self.silent.contains(node));
@@ -141,7 +142,7 @@ impl Logs {
         Ok(lines)
     }
 
-    /// Says how far back the logs reach, and what they lack.
+    /// Describes how far back the logs reach, and any gaps in them.
     fn describe(&self) -> Vec<String> {
         let mut notes = Vec::new();
         let shortened = self.read.iter().filter(|(_, it)| it.kept.0 > 0);
@@ -201,7 +202,7 @@ impl Line {
         }
     }
 
-    /// JSON leaves some control characters as they are, which a terminal would obey.
+    /// JSON encoding leaves some control characters unescaped, and a terminal would interpret them.
     fn json(&self) -> String {
         let text = serde_json::to_string(self).unwrap_or_default();
         if text.is_ascii() && !text.contains('\x7f') {
@@ -257,7 +258,7 @@ impl Audit {
                 logs.cluster = Survey::take(&admin_addresses()?)?;
                 logs.search(&filter)
             })?;
-            // Each search causes a line.
+            // Searches are logged too, so filter out the successful ones.
             lines.retain(|Line { access, .. }| {
                 !(access.service == ADMIN_SERVICE
                     && access.path == api::SEARCH.request.route.path
@@ -269,7 +270,7 @@ impl Audit {
         }
     }
 
-    /// Returns false if nobody reads the output any more.
+    /// Prints the lines. Returns false if stdout has been closed.
     fn print(&self, lines: &[Line]) -> bool {
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
         let text = if self.json { Line::json } else { Line::text };

@@ -84,7 +84,7 @@ impl Drain {
         let mut login = LoginWatch::default();
         while !progress.drained {
             let is_stalled = moved_at.elapsed().as_secs() >= self.stall_timeout;
-            if let Some(failure) = error.filter(|_| is_stalled) {
+            if is_stalled && let Some(failure) = error {
                 return Err(failure);
             }
             self.check(&progress, is_stalled)?;
@@ -107,7 +107,7 @@ impl Drain {
         Ok(progress)
     }
 
-    /// Fails if waiting is pointless.
+    /// Fails if the drain cannot finish.
     fn check(&self, progress: &DrainProgress, is_stalled: bool) -> Result<(), Failure> {
         let node = progress.node.0;
         let left = progress.left();
@@ -170,7 +170,7 @@ impl Remove {
         Ok(list.roles.get(&self.node.id()).is_some_and(|role| *role != Role::Worker))
     }
 
-    /// etcd's API knows neither workers nor `--force`.
+    /// Removes a node through the admin port, because etcd's API supports neither workers nor `--force`.
     fn remove_by_admin_port(&self, what: &str) -> Result<String, Failure> {
         let id = self.node.id().0;
         let query = if self.force { "force=true" } else { "" };

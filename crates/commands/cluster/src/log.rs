@@ -53,7 +53,8 @@ pub(crate) struct Target {
     json: bool,
 }
 
-/// Parses a data directory. That of a node from `init` or `join` can be named by the one above it.
+/// Parses the path of a data directory. For a node from `init` or `join`, the node's directory, which is the
+/// parent of the data directory, is accepted too.
 pub(crate) fn data_directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| {
         let below = path.join(NewNode::DATA);
@@ -165,7 +166,10 @@ fn verdict(target: &Target, logs: &[Inspected]) -> Result<Done, Failure> {
         let what = format!("verify {}", log.dir.display());
         return Err(Failure::new(Kind::Data, what, causes.join("\n         "), help));
     }
-    for Inspected { dir, found, .. } in logs.iter().filter(|_| !target.json) {
+    if target.json {
+        return Ok(Done::Yes);
+    }
+    for Inspected { dir, found, .. } in logs {
         let dir = dir.display();
         let (batches, entries) = totals(&found.segments);
         let segments = counted(found.segments.len() as u64, "segment");

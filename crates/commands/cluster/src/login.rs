@@ -50,7 +50,7 @@ pub struct Login {
     json: bool,
 }
 
-/// Asks the nodes in turn, because the client has no credential with which to find a healthy one.
+/// Tries the nodes in turn, because the client has no credentials yet with which to look up a healthy node.
 fn ask<R: DeserializeOwned>(nodes: &[Address], call: &Call<R>) -> Result<R, RequestError> {
     let mut answers = nodes.iter().map(|node| request::send(node, call, TIMEOUT));
     let first = answers.next().expect("a cluster has an address");
@@ -166,7 +166,10 @@ impl Login {
     fn choose(&self, what: &str, mut issuers: Vec<Described>) -> Result<Described, Failure> {
         let names = Vec::from_iter(issuers.iter().map(|it| it.name.as_str())).join(", ");
         issuers.retain(|it| self.issuer.as_ref().is_none_or(|name| *name == it.name));
-        issuers.pop().filter(|_| issuers.is_empty()).ok_or_else(|| match &*names {
+        if issuers.len() == 1 {
+            return Ok(issuers.remove(0));
+        }
+        Err(match &*names {
             "" => Failure::new(
                 Kind::Refused,
                 what,

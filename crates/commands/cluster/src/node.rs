@@ -140,7 +140,8 @@ impl Target {
             self.dir.map_or_else(up_directory, Ok)?.canonicalize().map_err(|error| {
                 Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
             })?;
-        // Two commands for the same node take turns, so that the second one sees the first's process.
+        // The lock serializes commands for the same node, so that a second command sees the process that the
+        // first one started.
         let turn = File::open(node_directory(&directory, id)).ok().filter(|it| it.lock().is_ok());
         let cluster = ClusterFile::read(&directory)?;
         if cluster.admin_folder.is_some() {
@@ -173,15 +174,17 @@ impl Target {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        let address = entry.webhdfs.filter(|_| entry.role == Role::Worker);
-        let address = address.unwrap_or(entry.zookeeper);
+        let address = match entry.webhdfs {
+            Some(webhdfs) if entry.role == Role::Worker => webhdfs,
+            _ => entry.zookeeper,
+        };
         print_result(&format!("node {} serves {address}, as process {pid}", id.0));
         Ok(Done::Yes)
     }
 }
 
-/// The process that runs a node: the recorded one, or else the one that holds its data directory.
-/// The command line tells the node from another process that has reused its id.
+/// The process that runs a node: the recorded one, or else the one that holds its data directory. The command
+/// line distinguishes the node from another process that has reused its id.
 fn running_process(directory: &Path, entry: &NodeEntry) -> Option<u32> {
     let lock = std::fs::read_to_string(node_data(directory, entry.id).join("lock"));
     let holder = lock.ok().and_then(|text| text.trim().parse().ok());

@@ -133,7 +133,8 @@ const POLL: Duration = Duration::from_millis(20);
 impl Up {
     /// Runs the command.
     pub fn run(self, note: Option<&str>) -> Result<Done, Failure> {
-        // If the shell that has started this process exits, process 1 becomes the parent too.
+        // Evaluate this early. If the shell that started this process exits later, process 1 becomes the
+        // parent, and would be mistaken for a supervisor.
         LazyLock::force(&IS_SUPERVISED);
         let declaration = Declaration::of_up(self.apply.as_deref())?;
         self.listen.check()?;
@@ -208,7 +209,8 @@ impl Up {
                 "`quorate serve` runs one node; give `up` the directory above it, or a new one";
             return Err(Failure::new(Kind::Usage, what, cause, help));
         }
-        // An existing directory may hold other things, so only the nodes' own become private.
+        // An existing directory may contain unrelated files, so its mode is left alone, and only the nodes'
+        // own directories are made private.
         if !directory.exists() {
             make_private_directory(&directory).map_err(failed)?;
         }
@@ -338,13 +340,15 @@ impl Up {
                 |error| Failure::new(Kind::Data, &what, error, "is the directory writable?"),
             )?;
         }
-        // The configurations name the first roles, which the data directories override.
+        // The configurations hold only the initial roles, which the data directories override. So keep the
+        // stored roles.
         entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);
         Ok(ClusterFile { nodes: entries, workers, ..ClusterFile::default() })
     }
 }
 
-/// Migrates the data directories that need it. It fails before that if a node runs outside `quorate up`.
+/// Migrates the data directories that need it. Fails without migrating any if a node is running outside
+/// `quorate up`.
 fn migrate(nodes: impl Iterator<Item = (NodeId, PathBuf)>) -> Result<(), Failure> {
     let failed = |id: NodeId, error| explain_data_dir(&format!("start node {}", id.0), error);
     let locked = nodes.map(|(id, path)| DataDir::open(&path, id).map_err(|it| failed(id, it)));
@@ -383,7 +387,7 @@ fn is_worker(directory: &Path, id: NodeId) -> bool {
 fn stored_member_port(directory: &Path, nodes: &[NodeEntry]) -> Option<u16> {
     let is_stored =
         nodes.iter().any(|node| node_directory(directory, node.id).join("members.json").exists());
-    nodes.first().filter(|_| is_stored).map(|node| node.member.port())
+    if is_stored { nodes.first().map(|node| node.member.port()) } else { None }
 }
 
 /// Locks the directory, so that only one `quorate up` process can use it at a time.
@@ -445,7 +449,7 @@ pub(crate) fn start(
     command.spawn().map_err(failed)
 }
 
-/// Whether to announce a node, `waited` after its start.
+/// Whether a node is ready to be announced. `waited` is the time since it started.
 fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
     let is_led = status.leaderless().next().is_none() || waited > ELECTIONS_TIMEOUT;
     (status.is_ready() && is_led) || status.rejections.iter().any(|(_, why)| why == REMOVED)
@@ -645,7 +649,8 @@ fn watch_over(
     })
 }
 
-/// Withdraws the announcement, and explains the end of the last node, if `up` has started that one.
+/// Removes the files' marks of a running cluster, and builds the failure to report. If `up` started the last
+/// node, the failure explains why that node exited.
 fn no_node_left(directory: &Path, last: Option<&(NodeId, ExitStatus)>) -> Failure {
     _ = std::fs::remove_file(directory.join(READY));
     _ = ClusterFile::update(directory, |cluster| cluster.up_pid = None);

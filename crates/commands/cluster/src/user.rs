@@ -161,7 +161,7 @@ fn parse_expiry(text: &str) -> Result<u64, String> {
     if text == "never" { Ok(0) } else { units::parse_duration(text).map(|it| it.as_secs().max(1)) }
 }
 
-/// Says when the credential or the key with this id ends, if it does.
+/// Describes when the credential or key with this id expires, if it does.
 fn end_of(user: &Described, id: &str, subject: &str) -> String {
     let describe = |unix_s: &u64| {
         let word = if *unix_s * 1_000 > unix_ms() { "ends" } else { "ended" };
@@ -312,7 +312,7 @@ fn with_grants(grants: &[String]) -> UserRequest {
     UserRequest { grants: grants.iter().cloned().map(Grant::from).collect(), ..Default::default() }
 }
 
-/// Prints what `explain` has to say about each grant.
+/// Prints the note that `explain` returns for each grant.
 fn note(grants: &[impl ToString], explain: fn(&Grant) -> Option<&'static str>) {
     for grant in grants.iter().map(|it| Grant::from(it.to_string())) {
         if let Some(text) = explain(&grant) {
@@ -362,13 +362,15 @@ impl Issue {
         cluster.folder().filter(|path| UserFolder::owner(path).as_ref() == Some(&self.name))
     }
 
-    /// The lifetime to ask for. The cluster does not know that of a certificate from before level 15.
+    /// The certificate lifetime to request. The cluster does not know the lifetime of a certificate that was
+    /// issued before level 15.
     fn days(&self, folder: &UserFolder) -> Option<u64> {
         self.days.or_else(|| days_of_certificate(folder))
     }
 
-    /// Adds a user, or else rotates its credentials. The old ones end only once the new ones are on
-    /// disk. If a new user lacks a directory or a znode, `unmade` gets that failure.
+    /// Adds a user, or rotates the credentials of an existing one. The old credentials are revoked only once
+    /// the new ones are on disk. If a new user's directory or znode cannot be created, the failure is stored
+    /// in `unmade`.
     fn run(
         &self,
         cluster: &Connection,
@@ -380,8 +382,8 @@ impl Issue {
         let name = &self.name;
         let grants = new.map(|it| it.grants);
         let own = self.own_folder(cluster);
-        let path =
-            self.to.as_deref().or(own.filter(|_| grants.is_none())).unwrap_or(Path::new(name));
+        let default = if grants.is_none() { own } else { None };
+        let path = self.to.as_deref().or(default).unwrap_or(Path::new(name));
         let unwritten = |error: std::io::Error, help: &str| {
             Failure::new(Kind::Data, format!("write {}", path.display()), error, help)
         };
@@ -393,7 +395,7 @@ impl Issue {
                 format!("add {name}"),
                 api::ADD.query(if new.inherits { api::INHERIT } else { "" }),
             ),
-            // Without the query, a node of 0.2.0 ends older credentials at once.
+            // Without `confirm=true`, a 0.2.0 node revokes the older credentials immediately.
             None => {
                 (format!("rotate the credentials of {name}"), api::ROTATE.query("confirm=true"))
             }

@@ -42,13 +42,13 @@ impl<S> Row<S> {
     }
 }
 
-/// Whether a member knows a leader. One that is cut off from the majority knows none.
+/// Whether a member knows of a leader. A member that is cut off from the majority does not.
 pub fn is_led<S>(node: &NodeStatus<S>) -> bool {
     node.groups.iter().any(|group| group.leader.is_some())
 }
 
-/// The failure if no node has given its status, and some deny access. The rows then say nothing about
-/// the cluster's health.
+/// Returns a failure if no node has reported its status and some have denied access. The rows then say
+/// nothing about the cluster's health.
 pub fn denial<S>(rows: &[Row<S>], what: &str) -> Option<Failure> {
     let is_denied =
         rows.iter().all(|row| row.status.is_none()) && rows.iter().any(|row| row.closed);
@@ -89,10 +89,12 @@ fn named_cluster<S: Default + DeserializeOwned + Send>(
     timeout: Duration,
 ) -> Result<Vec<Row<S>>, Failure> {
     let mut rows = ask_all(target.addresses()?.into_iter().map(|at| (None, at)).collect(), timeout);
-    let Some(via) = rows.iter().find_map(|row| row.status.as_ref().and(row.admin.clone())) else {
+    let Some(via) =
+        rows.iter().filter(|row| row.status.is_some()).find_map(|row| row.admin.clone())
+    else {
         return Ok(rows);
     };
-    // The member list names the nodes that are down.
+    // Nodes that are down are added back from the member list.
     rows.retain(|row| row.status.is_some());
     let mut rows = with_all_members(rows);
     for row in &mut rows {

@@ -116,9 +116,13 @@ fn ports_in(file: ClusterFile, api: Api, tls: bool) -> Option<Vec<String>> {
     // the node that receives it, so each run starts at another worker.
     let first = std::process::id() as usize % workers.len().max(1);
     workers.rotate_left(first);
-    let nodes = workers.iter().filter(|_| api == Api::WebHdfs).chain(&members);
+    if api != Api::WebHdfs {
+        workers.clear();
+    }
+    let nodes = workers.iter().chain(&members);
     let ports = nodes.map(|node| match api {
-        Api::ZooKeeper => node.zookeeper_tls.filter(|_| tls).or(Some(node.zookeeper)),
+        Api::ZooKeeper if tls => node.zookeeper_tls.or(Some(node.zookeeper)),
+        Api::ZooKeeper => Some(node.zookeeper),
         Api::Etcd => node.etcd,
         Api::Redis => node.redis,
         Api::WebHdfs => node.webhdfs,
@@ -162,10 +166,11 @@ pub fn credentials(
     Ok(Some((name.to_owned(), password.to_owned())))
 }
 
-/// The login of the session in use, for a command that has found its cluster. Servers that are
-/// `given` may be another system's, and never get it.
+/// The login of the current session, for a command that has discovered its cluster. It is never sent to
+/// explicitly `given` servers, because they may belong to another system.
 pub fn session_login(given: &[String]) -> Option<(String, String)> {
-    admin::session_login().filter(|_| given.is_empty())
+    let login = admin::session_login();
+    if given.is_empty() { login } else { None }
 }
 
 /// Parses a single address, given either as `HOST:PORT` or as a URL with a port.

@@ -1,4 +1,4 @@
-//! Writes a user's folder, which has all that the user's clients need.
+//! Writes a user's folder, which contains everything that the user's clients need.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -20,8 +20,8 @@ const S3_ENVIRONMENT: &str = "s3.env";
 /// Any region works. Without one, a client fails or asks a cloud's metadata service.
 const S3_REGION: &str = "export AWS_REGION=us-east-1\nexport AWS_DEFAULT_REGION=us-east-1\n";
 
-/// A user's folder. Another command that opens it waits until this value is dropped, because it
-/// would end or overwrite the credentials that this one writes.
+/// A locked user's folder. Another command that opens the folder waits until this value is dropped, because
+/// it could revoke or overwrite the credentials that this command writes.
 pub struct UserFolder {
     path: PathBuf,
     name: String,
@@ -37,7 +37,7 @@ pub struct Ports {
     pub clients: BTreeMap<String, Vec<String>>,
 }
 
-/// Makes text one word for a shell.
+/// Quotes text as a single shell word.
 fn quoted(text: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-./:,@=".contains(it);
     if text.chars().all(is_plain) {
@@ -47,7 +47,8 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// Opens a directory and waits for its lock. Goes on without one if the file system has none.
+/// Opens a directory and waits for its lock. Continues without a lock if the file system does not support
+/// locking.
 fn lock(path: &Path) -> io::Result<File> {
     let directory = File::open(path.join("."))?;
     if let Err(TryLockError::WouldBlock) = directory.try_lock() {
@@ -81,7 +82,7 @@ impl UserFolder {
         UserFile::read(&path.join(MARKER)).ok()?.name
     }
 
-    /// Makes the folder. One that exists must be empty, or this user's if `may_replace`.
+    /// Creates the folder. An existing folder must be empty or, if `may_replace` is set, belong to this user.
     pub fn create(path: &Path, name: &str, may_replace: bool) -> io::Result<Self> {
         let locked = loop {
             DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -118,7 +119,7 @@ impl UserFolder {
         &self.path
     }
 
-    /// Writes all files. Each one is replaced in one step, and is on disk afterwards.
+    /// Writes all files. Each one is replaced atomically and synced.
     pub fn write(&self, secrets: &Secrets, ports: &Ports) -> io::Result<()> {
         let Secrets { token, certificate, key, ca, access_key, secret_key, .. } = secrets;
         self.write_certificate([certificate, key, ca], ports)?;
@@ -132,7 +133,7 @@ impl UserFolder {
         self.locked.sync_all()
     }
 
-    /// Whether the folder has stored credentials, which a session's would destroy.
+    /// Whether the folder has long-term credentials, which writing a session would overwrite.
     pub fn has_certificate(&self) -> bool {
         self.path.join("user.key").exists()
     }
@@ -262,7 +263,8 @@ unset ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_USER
     /// A command that uses the folder for each service for which `is_granted` holds.
     pub fn commands(&self, ports: &Ports, is_granted: impl Fn(&str) -> bool) -> Vec<String> {
         let file = |name| quoted(&self.path.join(name).to_string_lossy());
-        let served = |grant, port: &str| ports.clients.get(port).filter(|_| is_granted(grant));
+        let served =
+            |grant, port: &str| if is_granted(grant) { ports.clients.get(port) } else { None };
         let mut lines = vec![format!(". {}", file("env")), "quorate status".into()];
         lines.extend(served("etcd", "etcd").map(|_| "etcdctl endpoint health".into()));
         lines.extend(served("redis", "redis").and_then(|all| {

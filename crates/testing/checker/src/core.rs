@@ -94,7 +94,7 @@ impl<'h, M: Model> Question<'_, 'h, M> {
     /// ignored.
     fn access(&self, place: Place, kept: bool) -> Access<'h> {
         let call = self.prefix.call(place);
-        self.model.access(call.input, call.output.filter(|_| kept))
+        self.model.access(call.input, if kept { call.output } else { None })
     }
 
     /// Finds the relaxed operations that may be needed to linearize the kept ones. A relaxed

@@ -103,7 +103,10 @@ fn table_edit(c: &mut Choices<'_>, table: &Table) -> TableEdit {
         "remove" => TableEdit::RemoveWorker(c.node()),
         "place" => {
             let group = group(c);
-            let from = table.groups.get(&group).cloned().filter(|_| !c.one_in(8));
+            let from = match table.groups.get(&group) {
+                Some(row) if !c.one_in(8) => Some(row.clone()),
+                _ => None,
+            };
             TableEdit::PlaceGroup { group, from, to: group_row(c) }
         }
         _ => TableEdit::Set(c.text(), c.option(Choices::text)),
@@ -136,7 +139,10 @@ fn group_row(c: &mut Choices<'_>) -> GroupRow {
 
 fn role_change(c: &mut Choices<'_>, table: &Table) -> RoleChange {
     let node = c.node();
-    let candidate = table.promotion.filter(|_| !c.one_in(8)).map_or(node, |it| it.candidate);
+    let candidate = match table.promotion {
+        Some(promotion) if !c.one_in(8) => promotion.candidate,
+        _ => node,
+    };
     match c.kind(&[("begin", 3), ("finish", 1), ("abandon", 1), ("demote", 1)]) {
         "begin" => {
             RoleChange::Begin(Promotion { candidate: node, replaces: c.option(Choices::node) })

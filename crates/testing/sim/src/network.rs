@@ -251,8 +251,10 @@ impl Network {
         if lost && self.should_inject(fault(MessageFaultKind::Lost)) {
             return [None, None];
         }
-        let late = late.filter(|_| self.should_inject(fault(MessageFaultKind::Late)));
-        let doubled = doubled.filter(|_| self.should_inject(fault(MessageFaultKind::Doubled)));
+        let is_late = late.is_some() && self.should_inject(fault(MessageFaultKind::Late));
+        let is_doubled = doubled.is_some() && self.should_inject(fault(MessageFaultKind::Doubled));
+        let late = if is_late { late } else { None };
+        let doubled = if is_doubled { doubled } else { None };
         [Some(first + late.unwrap_or_default()), doubled]
     }
 

@@ -90,12 +90,11 @@ pub(super) fn summary(job: &JobStatus) -> String {
 
 /// The warnings of a job's tasks. A job that ran in this process has already logged them.
 pub(crate) fn task_warnings(job: &JobStatus) -> impl Iterator<Item = String> {
-    job.counters.get(warnings::GROUP).filter(|_| job.id != 0).into_iter().flatten().map(
-        |(text, tasks)| {
-            let tasks = counted(tasks.cast_unsigned(), "task");
-            format!("{} ({tasks}; see `quorate mr logs {}`)", printable(text), job.id)
-        },
-    )
+    let counters = if job.id == 0 { None } else { job.counters.get(warnings::GROUP) };
+    counters.into_iter().flatten().map(|(text, tasks)| {
+        let tasks = counted(tasks.cast_unsigned(), "task");
+        format!("{} ({tasks}; see `quorate mr logs {}`)", printable(text), job.id)
+    })
 }
 
 pub(super) fn job_failure(job: &JobStatus) -> Failure {

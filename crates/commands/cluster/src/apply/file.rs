@@ -1,5 +1,5 @@
-//! Reads the file of `quorate apply`, and checks all that does not depend on the cluster. No error
-//! quotes a value that could be a secret.
+//! Parses the file of `quorate apply`, and runs the checks that do not need the cluster. Error messages never
+//! quote a value that could be a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -119,7 +119,7 @@ pub(crate) struct Declaration {
     pub(super) users: Vec<Entry<User>>,
 }
 
-/// A cause, and the offset in the text that it concerns.
+/// An error message, and the offset in the file that it refers to.
 struct Mistake(usize, String);
 
 fn at<T, E: Display>(place: &Spanned<T>) -> impl Fn(E) -> Mistake {
@@ -262,13 +262,13 @@ impl Declaration {
         Self::parse(&path.display().to_string(), &text, path.parent().unwrap_or(Path::new("")))
     }
 
-    /// Reads the file of `quorate up`, or else the text in its variable.
+    /// Reads the declaration for `quorate up` from the given file, or else from an environment variable.
     pub(crate) fn of_up(path: Option<&Path>) -> Result<Option<Self>, Failure> {
         let parse = |text: String| Self::parse(VARIABLE, &text, Path::new(""));
         path.map(Self::read).or_else(|| std::env::var(VARIABLE).ok().map(parse)).transpose()
     }
 
-    /// Paths start in `directory`.
+    /// Parses a declaration. Relative paths in it are resolved against `directory`.
     fn parse(source: &str, text: &str, directory: &Path) -> Result<Self, Failure> {
         let line = |offset| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         let mut declaration = Self { source: source.into(), ..Self::default() };
@@ -286,7 +286,8 @@ impl Declaration {
     ) -> Result<(), Mistake> {
         let text: Text = toml::from_str(text).map_err(|error: toml::de::Error| {
             let quotes_value = error.message().starts_with("invalid");
-            let expected = error.message().rsplit_once(", expected ").filter(|_| quotes_value);
+            let expected =
+                if quotes_value { error.message().rsplit_once(", expected ") } else { None };
             let cause = expected.map_or(error.message().into(), |it| format!("expected {}", it.1));
             Mistake(error.span().map_or(0, |span| span.start), cause)
         })?;

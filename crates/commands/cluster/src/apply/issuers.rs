@@ -72,12 +72,13 @@ impl Rule {
 
 fn is_same(wanted: &IssuerRequest, found: &Described) -> bool {
     let given = wanted.jwks.as_ref().map(|it| read_keys(it.as_bytes()).unwrap_or_default());
-    given.as_ref() == Some(&found.keys).filter(|_| found.fetched_unix_s.is_none())
+    let stored = if found.fetched_unix_s.is_none() { Some(&found.keys) } else { None };
+    given.as_ref() == stored
         && wanted.ca == found.ca
         && wanted.audience.as_ref().is_none_or(|it| *it == found.audience)
 }
 
-/// Refuses what only a cluster with users has.
+/// Fails if the file declares issuers or trust rules, which require a cluster with users.
 pub(super) fn check_are_none(file: &Declaration) -> Result<(), Failure> {
     let trusting = file.users.iter().filter(|it| !it.value.trust.is_empty()).map(|it| it.line);
     let first = file.issuers.iter().map(|it| it.line).chain(trusting).min();
@@ -92,7 +93,7 @@ pub(super) fn compare<'a>(
     cluster: &'a Cluster,
 ) -> Result<Vec<Change<'a>>, Failure> {
     let mut changes = Vec::new();
-    // An older node has no route for issuers, and a file without any must work there.
+    // An older node has no route for issuers, but a file that declares none must still work with it.
     let issuers = match check_are_none(file) {
         Ok(()) => Vec::new(),
         Err(_) => {

@@ -12,10 +12,13 @@ use super::file::{Entry, User};
 use super::{Change, Declaration};
 
 fn word(line: &str, at: usize) -> Option<&str> {
-    line.split_whitespace().nth(at).filter(|_| !line.trim_start().starts_with('#'))
+    if line.trim_start().starts_with('#') {
+        return None;
+    }
+    line.split_whitespace().nth(at)
 }
 
-/// The lines for a user's keys. One without scopes allows everything.
+/// Returns the key file's lines for a user. A key without scopes allows everything.
 fn lines_of(name: &str, User { grants, keys, .. }: &User) -> Result<Vec<String>, &'static str> {
     let has_all = grants.iter().any(|it| it.name == ADMIN || it.to_string() == "s3");
     let scopes = grants.iter().filter(|it| it.service() == "s3" && !has_all);
@@ -44,7 +47,7 @@ pub(super) fn compare<'a>(
     let mut lines = Vec::from_iter(text.lines().map(str::to_owned));
     for Entry { name, line, value } in &file.users {
         let wanted = lines_of(name, value).map_err(|cause| file.mistake(*line, cause))?;
-        // The first key is that of `s3.env`.
+        // The first key is the one in `s3.env`, and must be kept.
         let own = lines.first().and_then(|it| word(it, 0)).unwrap_or_default().to_owned();
         let is_users = |it: &mut String| word(it, 2) == Some(name) && word(it, 0) != Some(&own);
         let found = Vec::from_iter(lines.extract_if(.., is_users));

@@ -1,5 +1,5 @@
-//! Restores znodes or etcd keys into a running cluster, so that watchers see each change. An
-//! administrator sends a load. Other users write as a client does, which loses versions and counters.
+//! Restores znodes or etcd keys into a running cluster, so that watchers see each change. An administrator
+//! uses a bulk load. Other users send ordinary client writes, which lose versions and counters.
 
 use std::fmt::Display;
 
@@ -22,7 +22,7 @@ use crate::import::{ETCD, ZOOKEEPER};
 
 const IN_FLIGHT: usize = 32;
 
-/// What a restore has done with one znode or key.
+/// The outcome of restoring one znode or key.
 #[derive(PartialEq)]
 enum Outcome {
     Written,
@@ -57,7 +57,9 @@ fn block_on(task: impl Future<Output = Result<Report, Failure>>) -> Result<Repor
 impl Restoring {
     pub(super) fn restore_keys(&self, from: &str, to: &str) -> Result<Report, Failure> {
         let store: Store = state_of(&self.repository, &self.manifest, "etcd")?;
-        let key = from.max("\0").to_owned().into();
+        // etcd's API represents the empty key as a single zero byte.
+        let key = if from.is_empty() { "\0" } else { from };
+        let key = key.to_owned().into();
         let range_end = prefix_end(from.as_bytes()).into();
         let found = store.range(&pb::RangeRequest { key, range_end, ..Default::default() });
         let found = found.map_err(|error| failed(from, error))?.kvs;
@@ -95,7 +97,8 @@ impl Restoring {
         })
     }
 
-    /// A client cannot restore the version or the counter of the znode or key `changed`.
+    /// Refuses to lose versions unless that was allowed. `changed` is a znode or key whose version or counter
+    /// ordinary client writes cannot restore.
     fn check_versions(&self, changed: Option<&str>) -> Result<(), Failure> {
         match changed {
             Some(name) if !self.discard_versions => {
@@ -144,8 +147,8 @@ impl Restoring {
 
     pub(super) fn restore_znodes(&self, from: &str, to: &str) -> Result<Report, Failure> {
         let tree: Tree = state_of(&self.repository, &self.manifest, "zookeeper")?;
-        tree.znode(from.max("/")).ok_or_else(|| not_in_backup(from))?;
-        let mut subtree = tree.subtree(from.max("/")).map_err(|it| failed(from, it))?;
+        tree.znode(root_if_empty(from)).ok_or_else(|| not_in_backup(from))?;
+        let mut subtree = tree.subtree(root_if_empty(from)).map_err(|it| failed(from, it))?;
         subtree.keep_subtree(from);
         let items = subtree.items(from, to);
         if let Some(merged) = ZOOKEEPER.merge(&self.cluster, &items, self.overwrite)? {
@@ -154,10 +157,11 @@ impl Restoring {
         let mut znodes = Vec::new();
         let mut pending = vec![from.to_owned()];
         while let Some(path) = pending.pop() {
-            let znode = tree.znode(path.as_str().max("/")).expect("a child exists");
+            let znode = tree.znode(root_if_empty(&path)).expect("a child exists");
             if znode.mode() != CreateMode::Ephemeral && path != "/zookeeper" {
                 pending.extend(znode.children().map(|name| format!("{path}/{name}")));
-                znodes.push((format!("{to}{}", &path[from.len()..]).max("/".into()), znode));
+                let target = format!("{to}{}", &path[from.len()..]);
+                znodes.push((root_if_empty(&target).to_owned(), znode));
             }
         }
         let changed = znodes.iter().find(|(_, znode)| has_counted(*znode));
@@ -245,7 +249,12 @@ impl Restoring {
     }
 }
 
-/// A parent's ACL must admit this session until its children exist.
+/// Paths are kept without their final slash, so the root is the empty path.
+fn root_if_empty(path: &str) -> &str {
+    if path.is_empty() { "/" } else { path }
+}
+
+/// The ACL with which a znode is created. It must give this session access until the znode's children exist.
 fn first_acl(znode: Znode<'_>) -> Acl {
     let is_guarded = znode.stat().num_children > 0 && znode.acl() != Acl::open().0;
     Acl([znode.acl(), &if is_guarded { Acl::creator().0 } else { Vec::new() }].concat())

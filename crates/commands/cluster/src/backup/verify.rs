@@ -29,8 +29,10 @@ pub(super) struct Verify {
 }
 
 fn whole_id(text: &str) -> Result<u64, &'static str> {
-    let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-    id.ok_or("expected all 16 digits of a backup's id")
+    match u64::from_str_radix(text, 16) {
+        Ok(id) if text.len() == 16 => Ok(id),
+        _ => Err("expected all 16 digits of a backup's id"),
+    }
 }
 
 impl Verify {

@@ -17,7 +17,10 @@ type Port = (&'static str, Option<SocketAddr>, bool, &'static str);
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("access");
     for (who, address, is_open, remedy) in ports(config) {
-        let Some(address) = address.filter(|_| is_open) else { continue };
+        if !is_open {
+            continue;
+        }
+        let Some(address) = address else { continue };
         let reach = if address.ip().is_loopback() { LOCAL_USERS } else { "the network" };
         found.warn(format!("{address} ({who}) is open to {reach} without authentication"), remedy);
     }
@@ -60,7 +63,7 @@ fn asks(tls: Option<&ClientTls>) -> bool {
 fn ports(config: &ServeConfig) -> Vec<Port> {
     let Some(own) = config.own_address() else { return Vec::new() };
     let services = &config.services;
-    let of_members = |key| own.port(key).filter(|_| !own.worker);
+    let of_members = |key| if own.worker { None } else { own.port(key) };
     let etcd = &services.etcd;
     let redis = &services.redis;
     let files = &services.files;
@@ -68,7 +71,7 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
     let member =
         std::net::ToSocketAddrs::to_socket_addrs(member).ok().and_then(|mut all| all.next());
     let has_secret = config.member_tls.is_some() || config.member_secret_file.is_some();
-    // The admin port and the metrics do not follow `owner_only`.
+    // `owner_only` does not apply to the admin port or the metrics.
     let is_exposed = |(_, address, ..): &Port| {
         !config.owner_only || address.is_some_and(|it| !it.ip().is_loopback())
     };

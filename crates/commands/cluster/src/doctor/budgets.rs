@@ -1,19 +1,21 @@
-//! Reports what the node has, and each service's share. If the node is not running, the limits of
-//! the current process count.
+//! Reports the node's resources, and each service's share of them. If the node is not running, the limits of
+//! the current process are used.
 
 use quorate_cli::terminal::bytes;
 use quorate_server::{Plan, ServeConfig};
 
 use super::{Findings, admin, running};
 
-/// The smallest node on which all services are tested together.
+/// The smallest amount of memory with which all services are tested together.
 const MEMORY_BYTES_FEW: u64 = 500_000_000;
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let pid = running(config);
     let nodes_per_host = config.budget.nodes_per_host.unwrap_or(1);
     let mut found = describe(&config.plan(pid), nodes_per_host);
-    if let Some(Ok(status)) = pid.and(config.own_address()).map(admin::status_of) {
+    if pid.is_some()
+        && let Some(Ok(status)) = config.own_address().map(admin::status_of)
+    {
         let free =
             status.capacities.iter().map(|it| format!("{} {}", it.service, bytes(it.free_bytes)));
         let free = Vec::from_iter(free).join(", ");

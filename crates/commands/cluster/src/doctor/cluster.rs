@@ -5,7 +5,7 @@ use quorate_server::health::assess_gathered;
 
 use super::{Findings, admin, running};
 
-/// Even an error is only a warning here, because the exit code says whether this host is fit.
+/// Errors are downgraded to warnings, because the exit code reports only on this host.
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("cluster");
     if running(config).is_none() {
@@ -22,7 +22,9 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     for problem in health.problems() {
         found.warn(format!("{} [{}]", problem.cause, problem.name), &problem.next);
     }
-    if let Some(tolerance) = health.tolerance.filter(|_| found.all.is_empty()) {
+    if found.all.is_empty()
+        && let Some(tolerance) = health.tolerance
+    {
         found.ok(format!("it is healthy. {tolerance}"));
     }
     found

@@ -118,9 +118,10 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
         );
         found.bad(what, "set `member_tls` or `member_secret_file`");
     }
+    let of_members = |key| if own.worker { None } else { own.port(key) };
     let plain = [
-        ("ZooKeeper clients", own.port(quorate_server::ZOOKEEPER_PORT).filter(|_| !own.worker)),
-        ("etcd clients", own.port(quorate_server::ETCD_PORT).filter(|_| !own.worker)),
+        ("ZooKeeper clients", of_members(quorate_server::ZOOKEEPER_PORT)),
+        ("etcd clients", of_members(quorate_server::ETCD_PORT)),
         ("administrators", Some(own.admin)),
     ];
     for (who, address) in plain {

@@ -36,7 +36,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, String)> {
     let member = own.member_listen.as_ref().unwrap_or(&own.member).clone();
     let mut ports = vec![("members", member), ("administrators", own.admin.to_string())];
-    let of_members = |key| own.port(key).filter(|_| !own.worker);
+    let of_members = |key| if own.worker { None } else { own.port(key) };
     let optional = [
         ("ZooKeeper clients", of_members(ZOOKEEPER_PORT)),
         ("ZooKeeper clients with TLS", of_members(ZOOKEEPER_TLS_PORT)),

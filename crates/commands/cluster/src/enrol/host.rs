@@ -1,4 +1,4 @@
-//! What `init` and `join` have in common: the node's address, and how the node is started.
+//! Code that `init` and `join` share: choosing the address of the node, and starting it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
 use std::os::unix::process::CommandExt;
@@ -203,7 +203,7 @@ fn choose_address(trie: &str, routes: &str) -> Option<Ipv4Addr> {
     if all.len() > 1 {
         all.retain(|it| routes.clone().any(|(_, network, mask)| it.to_bits() & mask == network));
     }
-    all.first().copied().filter(|_| all.len() == 1)
+    if all.len() == 1 { all.first().copied() } else { None }
 }
 
 #[cfg(test)]

@@ -44,9 +44,10 @@ impl Completeness {
 
     /// Fails if the import is incomplete, unless `--allow-incomplete` was given.
     pub(super) fn check(self, what: &str, lacks: &MissingWrites) -> Result<(), Failure> {
-        let Some((cause, help)) = lacks.0.first().filter(|_| !self.allow_incomplete) else {
+        if self.allow_incomplete {
             return Ok(());
-        };
+        }
+        let Some((cause, help)) = lacks.0.first() else { return Ok(()) };
         let cause = format!("acknowledged writes may be missing: {cause}");
         let help = format!("{help}; --allow-incomplete imports what is there. Nothing was written");
         Err(Failure::new(Kind::BadInput, what, cause, help))

@@ -106,9 +106,10 @@ fn read_database(path: &Path, prefix: &str) -> Result<(Store, Option<u64>), DbEr
     if numbers.take(2).gt(VERSION_MAX) {
         return Err(DbError::Content(format));
     }
-    // A logged transaction can depend on any key.
+    // A member's database is read in full, regardless of the prefix, because a logged transaction can depend
+    // on any key.
     let store = db::import_prefix(&mut database, if is_saved { prefix.as_bytes() } else { b"" })?;
-    Ok((store, Some(applied).filter(|_| !is_saved)))
+    Ok((store, if is_saved { None } else { Some(applied) }))
 }
 
 /// Whether a running etcd has locked the database.

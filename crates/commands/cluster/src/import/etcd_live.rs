@@ -10,7 +10,8 @@ use quorate_client::kv::{Kv, KvError, Options, Refusal, pb};
 
 use super::prefix::{Keys, range_of};
 
-/// The keys in one reply. A reply with large values is asked for again with fewer.
+/// The maximum number of keys in one reply. If large values make a reply too big, the request is retried with
+/// a lower limit.
 const PAGE_KEYS: i64 = 10_000;
 
 /// Reads from the first server that is a voter with a leader.
@@ -81,7 +82,8 @@ async fn copy(source: &Kv, prefix: &str) -> Result<Keys, KvError> {
     let later;
     (later, keys.revision) =
         pages(source, pb::RangeRequest { keys_only: true, ..range_of(prefix) }).await?;
-    // Keys with leases may expire. Their leases then end here too.
+    // A key with a lease may expire during the copy. That is not a change, because its lease will expire in
+    // this cluster too.
     let is_kept =
         |it: &KeyValue| it.lease != 0 || later.binary_search_by_key(&&it.key, |it| &it.key).is_ok();
     if later.iter().any(|it| it.mod_revision > first) || !keys.found.iter().all(is_kept) {
@@ -91,7 +93,7 @@ async fn copy(source: &Kv, prefix: &str) -> Result<Keys, KvError> {
     Ok(keys)
 }
 
-/// Reads a range at one revision, and also returns that.
+/// Reads a range at a single revision. Returns the keys and that revision.
 async fn pages(source: &Kv, range: pb::RangeRequest) -> Result<(Vec<KeyValue>, i64), KvError> {
     let mut page = pb::RangeRequest { limit: 1, ..range };
     let mut found = Vec::new();
@@ -108,9 +110,12 @@ async fn pages(source: &Kv, range: pb::RangeRequest) -> Result<(Vec<KeyValue>, i
             page.limit = PAGE_KEYS;
         }
         found.extend(reply.kvs);
-        let Some(last) = found.last().filter(|_| reply.more) else {
+        if reply.more
+            && let Some(last) = found.last()
+        {
+            page.key = [&last.key[..], &[0]].concat().into();
+        } else {
             return Ok((found, page.revision));
-        };
-        page.key = [&last.key[..], &[0]].concat().into();
+        }
     }
 }

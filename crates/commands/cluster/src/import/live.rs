@@ -36,7 +36,7 @@ impl Source {
         tls: Option<Tls>,
         auth: &[String],
     ) -> Result<Self, Failure> {
-        let unnamed = std::env::var("QUORATE_ZK_AUTH").ok().filter(|_| auth.is_empty());
+        let unnamed = if auth.is_empty() { std::env::var("QUORATE_ZK_AUTH").ok() } else { None };
         let what = format!("read the tree of {}", servers.join(","));
         let runtime = quorate_cli::process::runtime().map_err(|error| {
             Failure::new(Kind::Data, &what, error, "check the limit of open files")
@@ -67,7 +67,8 @@ impl Source {
         Ok(Self { runtime, client, what, knows_ttls: !text.starts_with("ZooKeeper 3.4.") })
     }
 
-    /// Whether the server has `extendedTypesEnabled`. It checks that first, and `/` cannot be created.
+    /// Whether the server has `extendedTypesEnabled`. The probe tries to create `/` with a TTL. The server
+    /// checks the setting first, and `/` already exists, so nothing changes.
     pub(super) fn accepts_ttls(&self) -> bool {
         let create = async { self.client.create("/", b"", CreateMode::Ttl(1), Acl::open()).await };
         self.knows_ttls
@@ -91,7 +92,8 @@ impl Drop for Source {
     }
 }
 
-/// Asks `srvr`, which ZooKeeper always allows. Fails for a server without a quorum.
+/// Identifies a server with the `srvr` command, which ZooKeeper always allows. Fails if the server has no
+/// quorum.
 async fn identify(server: &str, tls: Option<Tls>) -> io::Result<String> {
     let mut reply = Vec::new();
     let ask = async {

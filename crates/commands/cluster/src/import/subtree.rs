@@ -105,7 +105,7 @@ impl Subtree {
             tree.replace_identity(old, &identity_of(user));
         }
         let users = match cluster.members.ask(users::LIST) {
-            // The cluster has no users, so there is nothing to check the identities against.
+            // The cluster has no users, so the identities cannot be checked.
             Err(Fault::Refused(409, _)) => return Ok(()),
             users => users.map_err(|fault| explain("list the users", fault))?,
         };
@@ -113,7 +113,10 @@ impl Subtree {
             ["x509", "sasl"].contains(&&*identity.scheme)
                 && users.iter().all(|user| identity_of(&user.name) != **identity)
         };
-        let unknown = tree.identities().into_iter().find(is_unknown).filter(|_| !self.keep_acls);
+        if self.keep_acls {
+            return Ok(());
+        }
+        let unknown = tree.identities().into_iter().find(is_unknown);
         let Some(Identity { scheme, id }) = unknown else { return Ok(()) };
         let cause = format!("an ACL names {scheme}:{id}, and no user of the cluster is that");
         let help = format!("add the user, and --map-acl '{scheme}:{id}=USER'; nothing was changed");

@@ -67,7 +67,7 @@ pub(crate) fn read_recovery_secret(path: &Path) -> Result<RecoveryKey, Failure> 
     key.ok_or_else(|| failed(Kind::BadInput, "it holds something else".into()))
 }
 
-/// The secret is on disk before any backup needs it.
+/// Creates a recovery secret, and makes it durable before any backup depends on it.
 fn create_secret(path: &Path) -> io::Result<()> {
     write_privately(&absolute(path), (RecoveryKey::new_secret()? + "\n").as_bytes())
 }
@@ -94,14 +94,14 @@ impl Authority {
 fn keep(via: Address, path: &Path, may_replace: bool) -> Result<KeptAuthority, Failure> {
     let what = "keep the authority";
     let in_use = match request::ask(&via, what, api::KEPT_AUTHORITY, CHECK) {
-        // The change is refused too, and its refusal names the right grant.
+        // Ignore this error. The change will be refused too, and that refusal names the grant that is needed.
         Err(failure) if failure.is_failed_login() => None,
         setting => setting?.secret_id,
     };
     let given = path.exists().then(|| read_recovery_secret(path)).transpose()?;
     let replaced = in_use.as_deref().filter(|id| given.as_ref().is_none_or(|key| key.id() != *id));
-    // The node checks this too, but by then a useless secret would be in the file.
-    if let Some(id) = replaced.filter(|_| !may_replace) {
+    // The node checks this too, but only after a useless secret would have been written to the file.
+    if !may_replace && let Some(id) = replaced {
         let cause = format!(
             "backups already keep it, sealed to the recovery secret {id}, which is not in {}",
             path.display()

@@ -1,4 +1,4 @@
-//! `quorate backup schedule` and `quorate backup authority`: what the cluster does about backups by itself.
+//! `quorate backup schedule` and `quorate backup authority`: configure the cluster's automatic backups.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -27,7 +27,7 @@ pub(crate) use authority::{Authority, read_recovery_secret};
 
 const CHECK: &str = "quorate backup schedule show";
 const POLL: Duration = Duration::from_millis(500);
-/// How often in a row the cluster may not answer a command that waits.
+/// How many consecutive polls may fail before a waiting command gives up.
 const MISSES_MAX: u32 = 20;
 
 #[derive(Args)]
@@ -118,10 +118,11 @@ impl Schedule {
         Ok(Done::Yes)
     }
 
-    /// Prints a schedule whose next run has been asked for, or waits for that run.
+    /// Prints the schedule after a run has been requested. With `wait`, waits for that run instead.
     fn begin(&self, schedule: Option<Scheduled>, wait: bool) -> Result<Done, Failure> {
-        let Some(asked) = schedule.as_ref().filter(|_| wait) else {
-            return self.print(&schedule);
+        let asked = match &schedule {
+            Some(asked) if wait => asked,
+            _ => return self.print(&schedule),
         };
         print_message("waiting for the run; it goes on if you interrupt this command");
         let mut misses = 0;

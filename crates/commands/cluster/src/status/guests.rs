@@ -15,10 +15,10 @@ pub(crate) fn survey(rows: &[Row]) -> BTreeMap<&str, GuestSurvey<'_>> {
     GuestSurvey::all(&cluster_of(rows))
 }
 
-/// What an operator should know about a guest that has not ended.
+/// Warnings for the operator about a guest that has not ended.
 pub(crate) fn warnings(guest: &GuestSurvey<'_>) -> impl Iterator<Item = String> + use<> {
     let record = guest.record;
-    let last_exit = record.last_exit.as_ref().filter(|_| record.crashes > 0);
+    let last_exit = if record.crashes > 0 { record.last_exit.as_ref() } else { None };
     let crash = last_exit
         .map(|it| format!("restart {} of the program followed this end: {it}", record.crashes));
     let silent = guest.is_in("starting").then(|| NOT_LISTENING.into());

@@ -82,7 +82,7 @@ fn look() -> Result<Vec<Sample>, Failure> {
 }
 
 fn with_clients(row: Row) -> Sample {
-    let asked = row.admin.clone().filter(|_| row.status.is_some() && !row.is_worker);
+    let asked = if row.status.is_some() && !row.is_worker { row.admin.clone() } else { None };
     let clients = asked.and_then(|at| request::send(&at, &api::CLIENTS.read_as(), TIMEOUT).ok());
     let Clients { clients, clients_total } = clients.unwrap_or_default();
     let clients = clients.into_iter().map(|client| (client.address(), client)).collect();

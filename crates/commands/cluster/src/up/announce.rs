@@ -71,17 +71,17 @@ pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path)
         format!("The cluster serves with TLS, with its data in {}\n", directory.display());
     for node in nodes {
         text += &format!("  {}  pid {:<8}", node.id, node.pid);
-        let on_members = [("zookeeper", node.zookeeper_tls), ("etcd", node.etcd)];
-        let on_members = on_members.into_iter().filter(|_| node.role != Role::Worker);
-        let on_all = [
+        let mut ports = Vec::new();
+        if node.role != Role::Worker {
+            ports.extend([("zookeeper", node.zookeeper_tls), ("etcd", node.etcd)]);
+        }
+        ports.extend([
             ("redis", node.redis),
             ("webhdfs", node.webhdfs),
             ("s3", node.s3),
             ("admin", Some(node.admin)),
-        ];
-        text.extend(
-            on_members.chain(on_all).filter_map(|(name, at)| Some(format!("  {name} {}", at?))),
-        );
+        ]);
+        text.extend(ports.into_iter().filter_map(|(name, at)| Some(format!("  {name} {}", at?))));
         text += "\n";
     }
     let first = &nodes[0];

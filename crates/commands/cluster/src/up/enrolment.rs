@@ -46,9 +46,9 @@ impl<'a> Enrolment<'a> {
 
     fn join(&self, node: &NodeEntry) -> Result<(), Failure> {
         let role = if node.role == Role::Worker { Role::Worker } else { Role::Voter };
-        let token = match self.voters_token.clone().filter(|_| role == Role::Voter) {
-            Some(token) => token,
-            None => run(
+        let token = match &self.voters_token {
+            Some(token) if role == Role::Voter => token.clone(),
+            _ => run(
                 node,
                 quorate("invite").args(["--role", role.name(), "--cluster"]).arg(self.directory),
             )?,
@@ -136,7 +136,7 @@ impl<'a> Enrolment<'a> {
 fn quorate(verb: &str) -> Command {
     let mut command =
         Command::new(std::env::current_exe().unwrap_or_else(|_| "/proc/self/exe".into()));
-    // In its own process group, Ctrl-C does not interrupt it.
+    // Use a separate process group, so that Ctrl-C does not interrupt the command.
     command.arg(verb).stdin(Stdio::null()).process_group(0);
     command
 }

@@ -1,4 +1,5 @@
-//! What a command presents to the nodes: the files of a user's folder, or those that variables name.
+//! The credentials that a command presents to the nodes. They come from a user's folder, or from the files
+//! that environment variables name.
 
 use std::env;
 use std::ffi::OsStr;
@@ -44,7 +45,7 @@ impl Loaded {
         Self { files, credentials: Credentials::read().map(|it| &*Box::leak(Box::new(it))) }
     }
 
-    /// Gives access to those of the cluster in use.
+    /// Runs `action` on the credentials for the cluster in use.
     fn with<T>(action: impl FnOnce(&mut Self) -> T) -> T {
         static NAMED: Mutex<Option<Loaded>> = Mutex::new(None);
         static FOUND: Mutex<Option<Loaded>> = Mutex::new(None);
@@ -53,7 +54,7 @@ impl Loaded {
     }
 }
 
-/// Leaves out pipes, which can be read only once.
+/// Reads the credential files. Pipes are skipped, because they can be read only once.
 fn read_files() -> [Option<Vec<u8>>; 4] {
     let read = |name| std::fs::read(path(name).filter(|it| it.is_file())?).ok();
     [CA, CERTIFICATE, KEY, TOKEN_FILE].map(read)
@@ -65,7 +66,7 @@ impl Credentials {
         Loaded::with(|loaded| loaded.credentials.clone()).map_err(io::Error::other)
     }
 
-    /// The credentials that have replaced these in their files, if any have.
+    /// Returns the new credentials if the files have changed since these were loaded.
     pub(super) fn successor(&self) -> Option<&'static Self> {
         Loaded::with(|loaded| {
             if loaded.files != read_files() {
@@ -87,8 +88,11 @@ impl Credentials {
         };
         let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
         let token = path(TOKEN_FILE).map(|path| read_token(&path)).transpose()?;
-        let Some((certificate, key)) = own.filter(|_| folder().is_some() && token.is_some()) else {
-            return Ok(Self { tls: tls(own)?, token, token_only: None, fault: OnceLock::new() });
+        let (certificate, key) = match own {
+            Some(pair) if folder().is_some() && token.is_some() => pair,
+            _ => {
+                return Ok(Self { tls: tls(own)?, token, token_only: None, fault: OnceLock::new() });
+            }
         };
         let token_only = tls(None)?;
         Ok(match check_expiry(certificate, key).and_then(|()| tls(own)) {
@@ -102,8 +106,9 @@ impl Credentials {
         self.fault.get().map(String::as_str)
     }
 
-    /// Makes a request with the certificate. If that has expired or the server refuses it, the token
-    /// is used alone. A refusal can look like a lost connection, after which only a read is repeated.
+    /// Makes a request with the client certificate. If the certificate has expired or the server refuses it,
+    /// falls back to the token alone. A refusal can look like a lost connection, in which case only a read is
+    /// retried.
     pub(super) fn present(
         &self,
         is_read: bool,
@@ -133,7 +138,8 @@ impl Credentials {
     }
 }
 
-/// Whether the server has ended the handshake. The kind of alert depends on the certificate's fault.
+/// Whether the server has aborted the TLS handshake. The kind of alert depends on what is wrong with the
+/// certificate.
 fn is_alert(error: &io::Error) -> bool {
     matches!(
         error.get_ref().and_then(|it| it.downcast_ref()),
@@ -181,7 +187,11 @@ pub(super) fn folder() -> Option<&'static Path> {
 
 /// The name and password in the folder of `quorate login`, which has no certificate.
 pub(crate) fn session_login() -> Option<(String, String)> {
-    let name = UserFolder::owner(folder().filter(|_| path(CERTIFICATE).is_none())?)?;
+    let folder = folder()?;
+    if path(CERTIFICATE).is_some() {
+        return None;
+    }
+    let name = UserFolder::owner(folder)?;
     Some((name, read_token(&path(TOKEN_FILE)?).ok()?))
 }
 
@@ -213,7 +223,7 @@ pub(super) fn path(name: &str) -> Option<PathBuf> {
     Some(folder.join(file)).filter(|path| path.exists())
 }
 
-/// Where the file of a variable was named, for messages.
+/// Describes, for messages, whether a file came from this variable or from a user's folder.
 fn source(variable: &str) -> &str {
     if folder().is_some() { "the user's folder" } else { variable }
 }

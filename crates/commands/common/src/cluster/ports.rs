@@ -169,7 +169,7 @@ impl Layout {
     fn avoiding(shape: &Shape, is_taken: impl Fn(u16) -> bool) -> Option<Self> {
         let nodes = shape.nodes + shape.workers;
         let highest = u16::MAX - (nodes - 1);
-        let fixed = |port: &Port| shape.member_port.filter(|_| port.name == MEMBER);
+        let fixed = |port: &Port| if port.name == MEMBER { shape.member_port } else { None };
         let taken = |first: u16| (first..=first + (nodes - 1)).find(|port| is_taken(*port));
         let mut ports = Vec::new();
         let mut moves = Vec::new();
@@ -180,8 +180,11 @@ impl Layout {
         }
         for row in 0..ports.len() {
             let (port, wanted) = ports[row];
-            let Some(busy) = taken(wanted).filter(|_| fixed(port).is_none()) else { continue };
-            let public = shape.listen.filter(|_| port.is_public);
+            let Some(busy) = taken(wanted) else { continue };
+            if fixed(port).is_some() {
+                continue;
+            }
+            let public = if port.is_public { shape.listen } else { None };
             if public.is_some() || (shape.offset.is_some() && !port.always_moves) {
                 conflict.get_or_insert(public.map_or(loopback(busy), |ip| (ip, busy).into()));
                 continue;

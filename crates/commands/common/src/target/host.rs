@@ -42,7 +42,10 @@ impl Node {
         }
         let path = config.canonicalize().ok()?;
         let config: Config = toml::from_str(&quorate_bulk::text::read(&path).ok()?).ok()?;
-        let beside = path.parent().filter(|_| config.managed)?;
+        if !config.managed {
+            return None;
+        }
+        let beside = path.parent()?;
         let data = beside.join(config.data_dir);
         // The configuration may be a copy, outside the node's directory.
         let directory =
@@ -103,16 +106,20 @@ pub(super) fn find() -> Result<Option<PathBuf>, Failure> {
     let linked = Path::new(INSTALLED_CONFIG).read_link().into_iter();
     let mut configs = linked.chain(trusted.into_iter().chain(others).map(|it| it.config));
     let unusable = configs.find_map(|config| explain_unusable(&config));
-    // Another user's node does not hide a cluster without users at the usual ports.
-    unusable.filter(|_| !local_addresses().into_iter().any(answers_plainly)).map_or(Ok(None), Err)
+    // An unusable node of another user is not an error if a cluster without users answers at the default
+    // ports.
+    match unusable {
+        Some(failure) if !local_addresses().into_iter().any(answers_plainly) => Err(failure),
+        _ => Ok(None),
+    }
 }
 
-/// Says what to do about a node that the caller cannot read or does not trust.
+/// Builds the failure, with advice, for a node that the caller cannot read or does not trust.
 fn explain_unusable(config: &Path) -> Option<Failure> {
     let Some(Node { directory, .. }) = Node::of(config) else {
         let is_hidden =
             config.ends_with(NODE_CONFIG) && (config.is_relative() || is_closed(config));
-        return config.parent().filter(|_| is_hidden).map(of_another_user);
+        return if is_hidden { config.parent().map(of_another_user) } else { None };
     };
     let directory = directory.display();
     let cause =

@@ -70,8 +70,8 @@ impl Target {
 }
 
 impl<S: Default + DeserializeOwned> Survey<S> {
-    /// Asks the admin ports in turn, until one answers that reaches a majority of the voters. A node
-    /// that is cut off knows only of itself, so its answer is the last resort.
+    /// Asks the admin ports in turn, until it finds a node that can reach a majority of the voters. A
+    /// partitioned node knows only its own status, so its answer is used as a last resort.
     pub fn take(admins: &[Address]) -> Result<Self, Failure> {
         let mut errors = Vec::new();
         let mut causes = Vec::new();
@@ -141,8 +141,11 @@ impl<S> Survey<S> {
         let learners = members.values().filter(|it| !it.votes).map(|it| &it.admin);
         let mut others = learners.chain(workers.values().map(|it| &it.admin)).flatten();
         let is_other = others.any(|admin| self.via.is(admin));
-        let voters = nodes.iter().filter(|it| members.get(&it.id).is_some_and(|it| it.votes));
-        let voter = voters.filter(|_| is_other).find_map(|node| self.admin_of(node.id));
+        if !is_other {
+            return self.via.clone();
+        }
+        let mut voters = nodes.iter().filter(|it| members.get(&it.id).is_some_and(|it| it.votes));
+        let voter = voters.find_map(|node| self.admin_of(node.id));
         voter.unwrap_or_else(|| self.via.clone())
     }
 
@@ -176,8 +179,8 @@ impl<S> Survey<S> {
     }
 }
 
-/// Whether an address that a node has reported means the same on this machine. The loopback address
-/// of another host does not: it could lead to a different cluster.
+/// Whether an address that a node has reported is valid on this machine. Another host's loopback address is
+/// not, because here it could lead to a different cluster.
 pub(crate) fn is_reachable(via: &Address, reported: &str) -> bool {
     let host = host_of(reported);
     let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());

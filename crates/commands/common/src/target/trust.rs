@@ -1,5 +1,5 @@
-//! Whose nodes a command uses without being told to. A node's folder decides where requests go, and
-//! with them files, passwords and backups. So another person's node is never chosen.
+//! Decides which users' nodes a command may use by default. A node's folder determines where requests are
+//! sent, including files, passwords and backups. Another person's node is therefore never chosen.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -19,7 +19,7 @@ pub(super) struct Caller {
     sudo_user: Option<u32>,
 }
 
-/// What matters about a directory.
+/// The ownership and permissions of one directory on a path.
 struct Step {
     owner: u32,
     is_world_writable: bool,
@@ -30,7 +30,7 @@ impl Caller {
     pub(super) fn current() -> Self {
         let user = rustix::process::geteuid().as_raw();
         let sudo_user = std::env::var("SUDO_UID").ok().and_then(|it| it.parse().ok());
-        Self { user, sudo_user: sudo_user.filter(|_| user == ROOT) }
+        Self { user, sudo_user: if user == ROOT { sudo_user } else { None } }
     }
 
     fn is_own(&self, user: u32) -> bool {
@@ -63,8 +63,8 @@ impl Caller {
         steps.is_some_and(|steps| self.trusts_path(&steps, is_service_account))
     }
 
-    /// `steps` are a directory and those above it. Root also trusts a service account, in a place that
-    /// root has given to it. That excludes /tmp, and the tasks' directories inside a node's.
+    /// `steps` are a directory and its ancestors. Root also trusts a service account, but only in a directory
+    /// that root has assigned to it. That excludes /tmp, and the task directories inside a node's directory.
     fn trusts_path(&self, steps: &[Step], is_service: impl Fn(u32) -> bool) -> bool {
         let Some((own, above)) = steps.split_first().filter(|(own, _)| !own.is_world_writable)
         else {

@@ -93,7 +93,9 @@ impl Redis {
                 error: None,
             });
         }
-        if let Some(first) = clients.first_mut().filter(|_| self.fill) {
+        if self.fill
+            && let Some(first) = clients.first_mut()
+        {
             work.fill(&mut first.connection).await?;
         }
         let limit = Duration::from_secs(self.load.warmup + self.load.seconds) + TIMEOUT;

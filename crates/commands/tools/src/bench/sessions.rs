@@ -137,7 +137,8 @@ impl Sessions {
         let servers = Rc::new(Endpoints { addresses, tls });
         let census = Shared::default();
         let leader = leader(nodes)?;
-        let first = nodes.iter().position(|node| node.id == leader.id).filter(|_| self.at_leader);
+        let first =
+            if self.at_leader { nodes.iter().position(|node| node.id == leader.id) } else { None };
         let began = Instant::now();
         for number in 0..self.sessions {
             let session = Session {

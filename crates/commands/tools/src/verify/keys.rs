@@ -246,8 +246,10 @@ impl<C: Client> Worker<C> {
     }
 
     fn by<T>(&self, answer: &Result<Answer<T>, Unanswered>) -> AnsweredBy<'_> {
-        let position =
-            answer.as_ref().ok().filter(|_| C::HAS_REVISIONS).map(|answer| answer.revision);
+        let position = match answer {
+            Ok(answer) if C::HAS_REVISIONS => Some(answer.revision),
+            _ => None,
+        };
         AnsweredBy { server: Some(self.client.server()), position }
     }
 }

@@ -219,7 +219,7 @@ impl Values {
             .collect();
         // If any value is not part of a chain by now, the history contains a cycle.
         let all = happened.iter().filter(|happened| **happened).count();
-        chains.filter(|_| count == all)
+        if count == all { chains } else { None }
     }
 
     /// Finds the values that the variable must have held at some point. These are the initial

@@ -8,6 +8,7 @@
 mod html;
 mod lanes;
 mod points;
+mod promise;
 pub mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,9 @@ const TEXT_MAX: usize = 160;
 pub struct Picture {
     title: String,
     answer: String,
+    /// The weaker promise that the answer is about. Its check finds no order, so the page shows none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    promise: Option<&'static str>,
     /// False if the timestamps are only sequence numbers.
     timed: bool,
     /// The number of operations omitted.
@@ -107,6 +111,7 @@ impl Picture {
         Self {
             title: title.to_owned(),
             answer: verdict.answer.to_string(),
+            promise: None,
             timed: history.is_timed(),
             omitted: history.operations().len() - bars.len(),
             lanes,
@@ -215,6 +220,7 @@ impl<I, O> AnyHistory for History<I, O> {
     fn span(&self, id: OpId) -> (u64, Option<u64>) {
         let operation = self.operation(id);
         let is_open = !matches!(operation.outcome, Outcome::Returned(_));
-        (operation.called.0, operation.ended.filter(|_| !is_open).map(|ended| ended.0))
+        let ended = if is_open { None } else { operation.ended };
+        (operation.called.0, ended.map(|ended| ended.0))
     }
 }

@@ -129,7 +129,7 @@ impl<'h, M: Model> Describer<'h, M> {
     /// The position of an operation's response, or `None` if it was not answered.
     fn position(&self, id: OpId) -> Option<Position> {
         let operation = self.operation(id);
-        operation.position.filter(|_| operation.outcome.output().is_some())
+        if operation.outcome.output().is_some() { operation.position } else { None }
     }
 
     pub(super) fn operation(&self, id: OpId) -> &'h Operation<M::Input, M::Output> {

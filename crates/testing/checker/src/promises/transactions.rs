@@ -331,7 +331,8 @@ impl<'h> Dependencies<'h> {
         // An append that no read observed must come after all the appends that were observed.
         let list = self.lists.get(key).cloned().unwrap_or_default();
         let unseen = footprint.appends && !footprint.written.iter().any(|v| list.contains(v));
-        if let Some(last) = list.last().filter(|_| unseen)
+        if unseen
+            && let Some(last) = list.last()
             && let Some(last) = self.writers.get(&version(last)).copied()
         {
             self.before(last, node, EdgeKind::Ww);

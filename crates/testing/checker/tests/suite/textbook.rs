@@ -30,7 +30,7 @@ fn bars(line: &str) -> Vec<Bar> {
                 found.push((
                     client,
                     start,
-                    Some(column).filter(|_| *sign == '┤'),
+                    (*sign == '┤').then_some(column),
                     label.trim().to_owned(),
                 ));
                 from = (*sign == '├').then_some(column);

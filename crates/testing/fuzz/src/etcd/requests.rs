@@ -80,7 +80,8 @@ pub(super) fn txn(c: &mut Choices<'_>, store: &Store) -> pb::TxnRequest {
     txn
 }
 
-/// Fills a leaf of the index, and leaves more garbage than one command collects.
+/// A transaction with enough puts to fill a leaf of the index, and to create more garbage than one command
+/// collects.
 fn many_puts(c: &mut Choices<'_>) -> pb::TxnRequest {
     let prefix = [b'a' + c.below(3) as u8, c.below(2) as u8];
     let lease = c.option(lease).unwrap_or(0);
@@ -132,9 +133,11 @@ fn compare(c: &mut Choices<'_>, store: &Store) -> pb::Compare {
 
 /// Usually clears an alarm if there is one, because it blocks most other requests.
 pub(super) fn alarm(c: &mut Choices<'_>, store: &Store) -> pb::AlarmRequest {
-    match store.alarms().next().filter(|_| !c.one_in(8)) {
-        Some((member_id, alarm)) => pb::AlarmRequest { action: 2, member_id, alarm: alarm.into() },
-        None => {
+    match store.alarms().next() {
+        Some((member_id, alarm)) if !c.one_in(8) => {
+            pb::AlarmRequest { action: 2, member_id, alarm: alarm.into() }
+        }
+        _ => {
             let request = pb::AlarmRequest {
                 action: c.below(3) as i32,
                 member_id: c.number(),

@@ -40,8 +40,11 @@ const KINDS: [(&str, usize, Path); 24] = [
 
 pub(super) fn edit(c: &mut Choices<'_>, names: &Namespace) -> (String, Change) {
     let kind = c.kind(&KINDS.map(|(kind, weight, _)| (kind, weight)));
-    let usual = KINDS.iter().find(|it| it.0 == kind).filter(|_| !c.one_in(8));
-    let path = usual.map_or(paths::any as Path, |it| it.2)(c, names);
+    let draw_path: Path = match KINDS.iter().find(|it| it.0 == kind) {
+        Some(usual) if !c.one_in(8) => usual.2,
+        _ => paths::any,
+    };
+    let path = draw_path(c, names);
     let change = change(c, names, kind, &path);
     (path, change)
 }
@@ -158,7 +161,7 @@ fn acl_entry(c: &mut Choices<'_>) -> AclEntry {
     }
 }
 
-/// The copy may be split in two.
+/// Draws a refill, whose copy may be split into two extents.
 fn refill(c: &mut Choices<'_>, names: &Namespace) -> Change {
     let range = live_range(c, names);
     let mut copy = copy_of(c, names, range);

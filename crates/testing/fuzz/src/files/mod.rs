@@ -57,7 +57,10 @@ impl Generator for Commands {
             ("skip ids", 1),
         ];
         // An edit of many extents is sent again until it is finished, while other edits go on.
-        if let Some(step) = self.last_step.clone().filter(|_| self.is_unfinished && c.flag()) {
+        if let Some(step) = self.last_step.clone()
+            && self.is_unfinished
+            && c.flag()
+        {
             self.is_stepping = true;
             return step;
         }

@@ -124,8 +124,10 @@ where
             client.number = number;
             client.result = Some(result);
         }
-        let result = client.result.clone().filter(|_| number == client.number);
-        result.map_or(CallResult::Forgotten, CallResult::Done)
+        match client.result.clone() {
+            Some(result) if number == client.number => CallResult::Done(result),
+            _ => CallResult::Forgotten,
+        }
     }
 
     fn digest(&self) -> u64 {

@@ -288,7 +288,7 @@ fn damage_disk(
 /// Returns the server that should receive a membership change request. Returns `None` while any
 /// server has unrepaired damage, because an operator would not change the membership in that state.
 fn change_target(world: &Cluster) -> Option<NodeId> {
-    world.leader().filter(|_| !world.lacks_something())
+    if world.lacks_something() { None } else { world.leader() }
 }
 
 /// The hosts that a partition can separate.
@@ -343,7 +343,8 @@ pub(crate) struct Planned {
 }
 
 impl Planned {
-    /// Turns a crash in the next write into one at once, for a host that has no Raft group to write.
+    /// Turns a crash in the next write into an immediate crash, if the host has no Raft group and so never
+    /// writes.
     pub(crate) fn crash_at_once(&mut self, has_no_group: impl Fn(NodeId) -> bool) {
         if let Action::CrashInWrite { node } = self.action
             && has_no_group(node)

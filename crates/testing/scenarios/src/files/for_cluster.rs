@@ -33,7 +33,7 @@ const START_PPM: u32 = 40_000;
 const BODY_BYTES_MAX: u64 = 20_000;
 /// The name of a fault in a plan.
 pub(crate) const DAMAGE: &str = "damage a block of a file";
-/// What a run with that fault and enough hosts must count.
+/// The coverage counters that a run with this fault and enough hosts must reach.
 pub(crate) const COUNTS: [&str; 3] = [ENCODED, DECODED, DAMAGE];
 
 pub(crate) type Handles = Handle<Master>;
@@ -84,13 +84,15 @@ struct Files {
 }
 
 impl Files {
-    /// A master in an outage answers nothing, because its state is incomplete.
+    /// Returns a node's master, unless it is in an outage. Its state is incomplete then, so it answers no
+    /// queries.
     fn master<'a>(&self, cluster: &'a Cluster, node: NodeId) -> Option<&'a Replica<Master>> {
         cluster.replica(&self.site.masters, node).filter(|it| it.outage().is_none())
     }
 
-    /// Flips a bit in a file of a chunk that could lose two hosts, and has had no damage yet. The node reads
-    /// the file at once, because no guard could allow for damage that nobody has found.
+    /// Flips a bit in a file of a chunk that can survive the loss of two hosts and has not been damaged
+    /// before. The node reads the file at once, because the removal guard cannot account for undetected
+    /// damage.
     fn damage(&mut self, cluster: &mut Cluster, node: NodeId, random: &mut Random) -> Option<()> {
         let (file, chunk) = self.site.pick_file(cluster, node, 0, random)?;
         let row = self.site.namespace(cluster)?.chunk(chunk).filter(|it| it.sealed)?;
@@ -110,7 +112,8 @@ impl Files {
         Some(())
     }
 
-    /// Checks on the disks that every chunk is as safe as on three of the running nodes that stay, or on all.
+    /// Checks on the disks that every chunk is as safe as three replicas on running nodes that are not
+    /// leaving. With fewer such nodes, it must be as safe as one replica on each.
     fn check_replication(&self, cluster: &Cluster) -> Result<(), String> {
         let leader = cluster.leader_of(GROUP);
         let leader = leader.filter(|it| self.site.current_master(cluster, *it).is_some());
@@ -197,7 +200,8 @@ impl Workload for Files {
     ) -> Option<String> {
         let Departure { leaving, staying, .. } = departure.clone();
         let removal = Removal { leaving, staying };
-        let master = self.site.current_master(cluster, voter).and(self.master(cluster, voter));
+        let is_current = self.site.current_master(cluster, voter).is_some();
+        let master = if is_current { self.master(cluster, voter) } else { None };
         describe_loss(master.map(|it| it.service().would_lose_data(it.machine(), &removal)))
     }
 
@@ -265,7 +269,8 @@ mod tests {
         };
         assert!(loss(&run, &[1, 2, 3, 4, 5], &[6]).is_some());
         assert_eq!(loss(&run, &[4], &[1, 2, 3, 5, 6]), None);
-        // The master still hears the others, but they could be removed at the same time.
+        // The master still receives the other nodes' heartbeats, but those nodes could be removed at the same
+        // time.
         assert!(loss(&run, &[4], &[6]).is_some());
 
         edit(&mut run, TableEdit::Drain(drained, true));

@@ -109,7 +109,9 @@ impl Case {
     /// Runs until the first chunk's conversion has reached a step, and returns its stripe.
     pub(super) fn run_to(&mut self, moment: Moment) -> Result<Stripe, Failure> {
         for _ in 0..WAIT_MS_MAX {
-            if let Some(stripe) = self.stripe().filter(|_| self.has_reached(moment)) {
+            if let Some(stripe) = self.stripe()
+                && self.has_reached(moment)
+            {
                 return Ok(stripe);
             }
             self.wait(1);
@@ -204,7 +206,8 @@ fn crash_at(case: &mut Case, random: &mut Random, moment: Moment) -> Checked {
     case.check_content()
 }
 
-/// Stops a follower before the commit, and returns it with the stripe. A recovery from it would need the copies.
+/// Stops a follower before the stripe is committed, and returns the follower and the stripe. The chunk's
+/// replicas must be kept, because a recovery from that follower would need them.
 fn lag_voter(case: &mut Case) -> Result<(NodeId, Stripe), Failure> {
     case.run_to(Moment::Writing)?;
     let voter = [2, 3].map(NodeId).into_iter().find(|it| case.cluster.leader() != Some(*it));
@@ -219,7 +222,8 @@ fn lag_voter(case: &mut Case) -> Result<(NodeId, Stripe), Failure> {
     Ok((voter, stripe))
 }
 
-/// Takes a fragment's host away while the copies still exist. No other host is free, and the layout stays.
+/// Removes a fragment's host while the chunk's replicas still exist. No other host is free, and the layout
+/// does not change.
 fn lose_fragment(case: &mut Case, has_duplicate: bool) -> Checked {
     let (voter, stripe) = lag_voter(case)?;
     case.site.tune(&mut case.cluster, |config| config.code_after = Duration::from_secs(3_600));
@@ -289,7 +293,7 @@ fn forge_fragment(case: &mut Case, random: &mut Random) -> Checked {
     case.check_content()
 }
 
-/// Any two hosts may go, and three may go only if one of them has no fragment.
+/// The removal guard must allow any two hosts to leave, and three only if one of them has no fragment.
 fn ask_guard(case: &mut Case, random: &mut Random) -> Checked {
     case.run_until_tidy()?;
     let stripe = case.run_to(Moment::Deleting)?;

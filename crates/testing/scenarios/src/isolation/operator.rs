@@ -1,4 +1,4 @@
-//! An operator who skips whichever entry a replica is stuck at, and the controller's part in that.
+//! An operator who skips any entry at which a replica is stuck, and the controller's part in the skip.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,8 @@ impl Isolation {
             at,
             RegistrarRequest::Change { ticket: Ticket(0), change },
         )?;
-        // The worst moment for a corrected build is between the reports and a decision.
+        // Sometimes install a corrected build at the worst moment, which is between the reports and the
+        // decision.
         if self.random.chance_ppm(250_000) {
             let node = self.any_node();
             self.install_fix(cluster, node);
@@ -68,8 +69,10 @@ impl Isolation {
         node: NodeId,
         decide: impl FnOnce(Survey<'_>) -> Option<T>,
     ) -> Option<T> {
-        let registry =
-            cluster.replica(&self.registry, node).filter(|_| cluster.is_awake(node))?.machine();
+        if !cluster.is_awake(node) {
+            return None;
+        }
+        let registry = cluster.replica(&self.registry, node)?.machine();
         let placement = Placement { roster: cluster.roster(node), table: registry.table().clone() };
         let records = &**registry.records();
         let unix_s = cluster.now().as_nanos() / 1_000_000_000;

@@ -266,10 +266,8 @@ impl Hosts {
         if work.reduces == 0 {
             self.folder(work.id).temporary.insert(work.id, pairs);
         } else {
-            self.contents.insert(
-                work.id,
-                Some(pairs).filter(|_| !self.random.chance_ppm(program.damage_ppm)),
-            );
+            let is_damaged = self.random.chance_ppm(program.damage_ppm);
+            self.contents.insert(work.id, if is_damaged { None } else { Some(pairs) });
             self.host(node).outputs.insert(work.id);
         }
         Ok(())

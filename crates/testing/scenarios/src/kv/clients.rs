@@ -168,8 +168,10 @@ impl Clients {
             .map(|(clerk_index, ..)| clerk_index)
             .collect();
         clerks.dedup();
-        for to in clerks.into_iter().filter(|_| noticed) {
-            self.post(now, Envelope::Lost { to, member: node });
+        if noticed {
+            for to in clerks {
+                self.post(now, Envelope::Lost { to, member: node });
+            }
         }
     }
 
@@ -221,7 +223,7 @@ impl Clients {
                 self.last_call += 1;
                 let call = CallId(self.last_call);
                 self.calls.insert(call, (from, attempt, to));
-                let tag = tag.filter(|_| !self.untagged);
+                let tag = if self.untagged { None } else { tag };
                 let context = Context { tag, ..Context::default() };
                 if !cluster.request(
                     &self.group,

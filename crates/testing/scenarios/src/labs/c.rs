@@ -159,7 +159,9 @@ pub(super) fn figure8_unreliable(lab: &mut Lab) -> Checked {
             }
         }
         sleep_a_little(lab)?;
-        if let Some(leader) = leader.filter(|_| lab.random.chance_ppm(500_000)) {
+        if let Some(leader) = leader
+            && lab.random.chance_ppm(500_000)
+        {
             lab.disconnect([leader]);
             connected -= 1;
         }

@@ -37,7 +37,7 @@ pub(super) struct Run {
     store: Store,
     model: Model,
     stage: Stage,
-    /// What a restart may find: the last published checkpoint, and the later manifests.
+    /// The states that a restart may find: the last published checkpoint, and the later manifests.
     saved: Vec<Saved>,
     clone: Option<(Store, Model)>,
     /// Whether a write may have failed, and has not been repeated.
@@ -124,8 +124,8 @@ impl Run {
         }
     }
 
-    /// The cache is not trimmed while dirty pages grow in place. On a full volume, the pages of the
-    /// last change come on top.
+    /// Checks the bound on memory. It allows some slack, because the cache is not trimmed while dirty pages
+    /// grow in place. On a full volume, the pages of the last change are added to that.
     fn check_memory(&mut self) -> Result<(), Failure> {
         let statistics = self.pool.statistics();
         self.hash.mix(statistics.written_bytes ^ statistics.reads << 32);
@@ -137,7 +137,10 @@ impl Run {
 
     fn check_images(&mut self) -> Result<(), Failure> {
         let images = self.volume.lock().images.replace(Vec::new());
-        for image in images.iter().flatten().filter(|_| !self.saved.is_empty()) {
+        if self.saved.is_empty() {
+            return Ok(());
+        }
+        for image in images.iter().flatten() {
             self.saved[self.random.below(self.saved.len() as u64) as usize].check(image)?;
         }
         Ok(())

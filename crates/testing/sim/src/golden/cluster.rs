@@ -101,7 +101,7 @@ impl Node {
 /// A message that has been sent but not yet delivered.
 #[derive(Clone)]
 pub struct InFlight {
-    /// Counts the messages of the run.
+    /// The message's sequence number within the run.
     pub number: u64,
     /// The sender.
     pub from: NodeId,
@@ -218,8 +218,12 @@ impl Cluster {
     pub fn restart(&mut self, id: NodeId) {
         let incarnation = self.nodes.get(&id).map_or(Incarnation::FOUNDER, |node| node.incarnation);
         // A replacement server starts without a membership.
-        let founders = self.setting.voters.iter().filter(|_| incarnation == Incarnation::FOUNDER);
-        let mut config = Config::new(id, founders.copied());
+        let founders = if incarnation == Incarnation::FOUNDER {
+            self.setting.voters.clone()
+        } else {
+            Vec::new()
+        };
+        let mut config = Config::new(id, founders);
         config.incarnation = incarnation;
         config.timing = self.setting.timing;
         config.limits = self.setting.limits;
@@ -415,8 +419,8 @@ impl Cluster {
 
     /// Delivers one message, unless its link is cut or its receiver is down.
     pub fn arrive(&mut self, mut sent: InFlight) {
-        let receiver =
-            self.raft(sent.to).ok().filter(|_| !self.cut.contains(&(sent.from, sent.to)));
+        let is_cut = self.cut.contains(&(sent.from, sent.to));
+        let receiver = if is_cut { None } else { self.raft(sent.to).ok() };
         let lost = receiver.is_none();
         if let Some(receiver) = receiver {
             self.notify(|observer| observer.before_arrival(&mut sent, receiver));
@@ -473,7 +477,7 @@ impl Cluster {
         content: &str,
     ) -> Result<(), String> {
         let raft = self.raft(id)?;
-        let committed = raft.term_at(index).filter(|_| index <= raft.commit());
+        let committed = if index <= raft.commit() { raft.term_at(index) } else { None };
         let term = committed.ok_or("that is not committed")?;
         let last = quorate_contracts::EntryId::new(index, term);
         let meta = SnapshotMeta { last, membership: raft.membership_at(index).to_bytes() };

@@ -15,10 +15,10 @@ use quorate_raft::{Lease, Members, Request, RoleName};
 use super::event::{self, View};
 use super::{Cluster, InitialDisk, Node, Observer, Setting};
 
-/// The list of commands, for people.
+/// The help text that lists the commands.
 pub const COMMANDS: &str = include_str!("commands.txt");
 
-/// Limits that keep a mistaken script short and small.
+/// Limits that keep a faulty script from running long or using much memory.
 const SERVERS_MAX: u64 = 9;
 const NUMBER_MAX: u64 = 1_000_000;
 const WAIT_MS_MAX: u64 = 86_400_000;
@@ -87,7 +87,7 @@ impl Runner {
         }
     }
 
-    /// Refuses what a command would ignore: extra words and unknown servers.
+    /// Rejects arguments that a command would silently ignore: extra words and unknown servers.
     fn check_arguments(&self, verb: &str, rest: &[&str]) -> Done {
         let most = match verb {
             "reset" | "status" | "settle" | "heal" | "arrive" | "double" | "count" => 0,
@@ -105,7 +105,10 @@ impl Runner {
         if let Some(extra) = rest.get(most) {
             return Err(format!("{extra}: one word too many; `;` separates commands"));
         }
-        let named = rest.iter().filter(|_| verb != "propose").flat_map(|word| parse_node(word));
+        if verb == "propose" {
+            return Ok(());
+        }
+        let named = rest.iter().flat_map(|word| parse_node(word));
         named.into_iter().try_for_each(|id| self.cluster.node(id).map(drop))
     }
 

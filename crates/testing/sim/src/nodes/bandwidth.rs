@@ -28,8 +28,8 @@ pub(crate) struct Downlink {
 }
 
 impl Downlink {
-    /// Queues a message, and returns how long it waits and travels. `ordered` is its group, unless
-    /// it may overtake.
+    /// Queues a message, and returns its total queueing and transmission time. `ordered` is the message's
+    /// group, or `None` if the message may overtake others.
     pub(crate) fn transmit(
         &mut self,
         bandwidth: Bandwidth,
@@ -38,7 +38,7 @@ impl Downlink {
         bytes: usize,
     ) -> Duration {
         let router = self.routers.entry(from).or_default();
-        let own = ordered.filter(|_| !bandwidth.has_one_connection);
+        let own = if bandwidth.has_one_connection { None } else { ordered };
         let own = own.and_then(|group| router.route(now, group, bytes, || group).copied());
         self.busy_until.retain(|_, until| *until > now);
         let begins = *self.busy_until.entry((from, own)).or_insert(now);

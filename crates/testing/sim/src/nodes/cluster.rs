@@ -227,8 +227,9 @@ impl Cluster {
         let founders = options.founder_count();
         let machine = self.env.machines.get(id);
         let incarnation = machine.map_or(Incarnation::FOUNDER, |machine| machine.incarnation);
-        let known = (1..=founders).map(NodeId).filter(|_| incarnation == Incarnation::FOUNDER);
-        let mut config = Config::new(id, known);
+        // A replacement server starts without a membership.
+        let known = if incarnation == Incarnation::FOUNDER { founders } else { 0 };
+        let mut config = Config::new(id, (1..=known).map(NodeId));
         config.incarnation = incarnation;
         config.timing = options.timing;
         config.limits = options.limits;

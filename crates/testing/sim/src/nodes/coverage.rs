@@ -363,7 +363,7 @@ impl Coverage {
         if leads {
             self.reach(CoveragePoint::TransferDone);
         }
-        self.transfer_target = Some(transfer_target).filter(|_| !leads);
+        self.transfer_target = if leads { None } else { Some(transfer_target) };
     }
 
     /// Updates the counters after an election. `others` holds the terms of any other servers that

@@ -38,12 +38,12 @@ pub struct DiskFaults {
     /// The probability that a sync or rename fails. After a failure, the affected data may or may
     /// not be durable, and later syncs do not try to write it again.
     pub sync_failure_ppm: u32,
-    /// Whether that includes the rename that reuses an old segment. The log then lacks room, and
-    /// refuses writes for a moment.
+    /// Whether the rename that recycles an old segment can fail too. The log then has no space, and briefly
+    /// refuses writes.
     pub segment_reuse_fails: bool,
     /// The probability that a submitted read fails.
     pub read_failure_ppm: u32,
-    /// The probability that opening a file finds the node out of descriptors or memory.
+    /// The probability that opening a file fails because the node is out of descriptors or memory.
     pub shortage_ppm: u32,
     /// The maximum total size of all files.
     pub capacity_bytes: u64,
@@ -121,8 +121,8 @@ impl SimDisk {
         state.lanes.get(&lane)?.front().map(|(_, operation)| operation.clone())
     }
 
-    /// Runs a lane's next operation. After a shortage, the operation stays the next one, as it does
-    /// on a real disk's thread.
+    /// Runs a lane's next operation. If it fails for lack of descriptors or memory, it stays at the front of
+    /// the queue, as it does on a real disk thread.
     pub fn execute(&self, lane: Lane) -> Option<Completion> {
         let state = &mut *self.0.borrow_mut();
         let opened = state.open_file();
@@ -320,7 +320,7 @@ impl State {
     }
 
     fn create(&mut self, name: &str, bytes: u64) -> io::Result<()> {
-        let there = self.file(name).filter(|_| bytes > 0).map(|file| file.clone());
+        let there = if bytes > 0 { self.file(name).cloned() } else { None };
         self.directory.remove(name.into());
         self.take_space(bytes)?;
         self.directory.create(name.into(), there.unwrap_or_default().allocated(bytes));

@@ -20,7 +20,7 @@ use crate::{CoveragePoint, Lane, TraceEventKind, Violation};
 /// is failing to clear its deadline.
 const EVENTS_AT_ONE_INSTANT_MAX: u64 = 100_000;
 
-/// Stands for the host of a client's event.
+/// The placeholder host id for the events of clients, which run on no host.
 pub(crate) const NO_HOST: NodeId = NodeId(0);
 
 /// A scheduled event.
@@ -45,7 +45,7 @@ pub(crate) enum Event {
     Disk { node: NodeId, generation: u64, lane: Option<Lane> },
     /// A group's store completes a read or snapshot operation.
     FromDisk { node: NodeId, generation: u64, group: usize, disk_event: DiskEvent },
-    /// An event of something else than a Raft group.
+    /// An event for a component other than a Raft group.
     Other { node: NodeId, generation: Option<u64>, work: Box<dyn FnOnce(&mut Cluster)> },
     /// An event of a client, which runs on no server.
     Client(Box<dyn FnOnce(&mut Cluster)>),
@@ -112,10 +112,10 @@ impl Cluster {
 
     /// Stores a group's skips on a running server, where they survive crashes, and then tells the group.
     pub fn store_skips(&mut self, group: GroupId, node: NodeId, skips: Skips) -> Checked {
-        let is_awake = self.is_awake(node);
-        let Some(machine) = self.env.machines.get_mut(node).filter(|_| is_awake) else {
+        if !self.is_awake(node) {
             return Ok(());
-        };
+        }
+        let Some(machine) = self.env.machines.get_mut(node) else { return Ok(()) };
         match machine.skips.insert(group, skips.clone()).unwrap_or_default() == skips {
             true => Ok(()),
             false => self.notify_group(node, group, NodeEvent::Skip(skips)),

@@ -181,7 +181,7 @@ impl Environment for SimEnvironment {
         let mut arrivals = self.network.arrivals(from, to, is_request(&message));
         let now = self.now;
         if let Some(bandwidth) = self.options.bandwidth {
-            let sender = (from, Some(group).filter(|_| !message.may_overtake()));
+            let sender = (from, if message.may_overtake() { None } else { Some(group) });
             let link = self.downlinks.entry(to).or_default();
             let takes = link.transmit(bandwidth, now, sender, message.to_bytes().len());
             arrivals = arrivals

@@ -204,8 +204,10 @@ impl<S: RaftService> Probe<S, SimEnvironment> for Checks {
         let (Body::Accepted { matched, .. } | Body::Full { matched, .. }) = raft.body else {
             return;
         };
-        let term = replica.raft().term_at(matched);
-        let Some(term) = term.filter(|_| matched > LogIndex::ZERO) else { return };
+        if matched == LogIndex::ZERO {
+            return;
+        }
+        let Some(term) = replica.raft().term_at(matched) else { return };
         let entry = EntryId::new(matched, term);
         if env.machine().stores[self.nth].holds_by(entry, when) {
             return;

@@ -51,7 +51,7 @@ struct View {
     commit: LogIndex,
     applied: LogIndex,
     last: EntryId,
-    /// A failure discards the state.
+    /// How often the replica has failed. A failure discards its state.
     failures: u64,
 }
 
@@ -133,12 +133,12 @@ impl Safety {
         replica: &Replica<S>,
         record: &Record,
     ) -> Result<Option<(Term, Term)>, Violation> {
-        // A parked replica writes its entries again, which removes none.
+        // A parked replica writes its existing entries again. That does not count as a truncation.
         let end = self.views.get(replica.raft().node()).map(|view| view.last);
         let is_rewritten = record.entries.iter().any(|entry| Some(entry.id) == end);
-        let removed = match record.truncate_from.filter(|_| !is_rewritten) {
-            Some(from) => self.removes(replica.raft().node(), from)?,
-            None => None,
+        let removed = match record.truncate_from {
+            Some(from) if !is_rewritten => self.removes(replica.raft().node(), from)?,
+            _ => None,
         };
         let Some(first) = record.entries.first() else { return Ok(removed) };
         let before = LogIndex(first.id.index.0 - 1);

@@ -1,10 +1,11 @@
-//! The names of this machine's users and groups. An id without a name stands as its number.
+//! Maps between the ids and names of this machine's users and groups. An id without a name is shown as a
+//! number.
 
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Mutex;
 
-/// One of the system's account databases, with the answers that it has given.
+/// One of the system's account databases, with a cache of its lookups.
 pub(super) struct Accounts {
     database: &'static str,
     known: Mutex<BTreeMap<String, Option<(String, u32)>>>,
@@ -23,7 +24,7 @@ impl Accounts {
     }
 
     pub(super) fn id(&self, name: &str) -> Option<u32> {
-        // The greatest id tells `chown` to change nothing.
+        // The maximum id is excluded, because `chown` takes it to mean "leave unchanged".
         self.account(name).map(|(_, id)| id).or(name.parse().ok()).filter(|id| *id != u32::MAX)
     }
 
@@ -46,6 +47,9 @@ fn find(lines: &[u8], key: &str) -> Option<(String, u32)> {
         let mut fields = line.split(':');
         let name = fields.next()?;
         let id = fields.nth(1)?;
-        Some((name.to_owned(), id.parse().ok().filter(|_| name == key || id == key)?))
+        if name != key && id != key {
+            return None;
+        }
+        Some((name.to_owned(), id.parse().ok()?))
     })
 }

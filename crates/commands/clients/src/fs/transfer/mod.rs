@@ -1,6 +1,6 @@
 //! Copies trees to, from and within the cluster.
 //!
-//! As in rsync, an entry that cannot be copied is left out and named, and the rest is copied. Only a
+//! As in rsync, an entry that cannot be copied is skipped and reported, and the rest is copied. Only a
 //! failure that would also affect the next entry, such as a full disk, ends the transfer.
 //!
 //! | file | what it does |
@@ -87,7 +87,7 @@ pub(crate) struct Transfer<'a> {
     direction: &'a dyn Direction,
     options: Options,
     problems: &'a Problems,
-    /// The directories that could not be made. Their contents are passed over.
+    /// The directories that could not be created. Their contents are skipped.
     failed: Mutex<BTreeSet<String>>,
     /// What a `sync` has done: `copy` or `delete`, and the path at the destination.
     changes: Mutex<Vec<(&'static str, String)>>,
@@ -144,8 +144,8 @@ impl<'a> Transfer<'a> {
         self.direction.destination()
     }
 
-    /// Directories get their attributes last, because a new entry changes their time and needs
-    /// their permission.
+    /// Directories get their attributes last, because creating an entry changes the directory's modification
+    /// time and requires write permission on it.
     fn execute(&self, plan: &Plan) -> Result<Progress> {
         for level in &plan.levels {
             self.each(plan, level, &|item, _| {
@@ -207,8 +207,8 @@ impl<'a> Transfer<'a> {
         if self.decide("delete", path) { self.destination().delete(path) } else { Ok(()) }
     }
 
-    /// Returns what is at an item's destination, which must be of the item's kind. With `delete`,
-    /// anything else makes way.
+    /// Returns the existing entry at an item's destination. It must be of the same type as the item (file or
+    /// directory). With `delete`, an entry of the other type is deleted.
     fn occupant(&self, item: &Item) -> Result<Option<Status>> {
         let may_delete = self.options.delete && !item.is_top;
         if may_delete && self.destination().is_link(&item.to) {
@@ -246,7 +246,9 @@ impl<'a> Transfer<'a> {
 
     fn finish_directory(&self, plan: &Plan, item: &Item) -> Result<()> {
         let side = self.destination();
-        if let Some(names) = item.names.as_ref().filter(|_| self.options.delete) {
+        if self.options.delete
+            && let Some(names) = &item.names
+        {
             for name in side.names(&item.to)?.iter().filter(|name| !names.contains(*name)) {
                 self.problems.tolerate(self.delete(&join(&item.to, name)))?;
             }
@@ -270,7 +272,7 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    /// Gives a staged tree its name, and removes the staging directory that contained it.
+    /// Renames a staged tree to its final path, and removes the staging directory that contained it.
     fn publish(&self, staged: &str, to: &str) -> Result<()> {
         let side = self.destination();
         match side.rename(staged, to) {
@@ -334,7 +336,8 @@ impl<'a> Transfer<'a> {
         if self.options.plain_modes { plain } else { source.permission & 0o777 | own }
     }
 
-    /// The attributes for a copy. Unless they are its source's, it keeps those of the file that it replaces.
+    /// The attributes for a copy. Unless the source's attributes are preserved, a copy inherits those of the
+    /// file that it replaces.
     fn attributes(&self, item: &Item, old: Option<&Status>) -> Result<Attributes> {
         let mut attributes = match old {
             _ if self.options.preserve => self.direction.source().attributes(&item.source)?,

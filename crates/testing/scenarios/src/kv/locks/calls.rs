@@ -18,12 +18,13 @@ use crate::Failure;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Ticket(u64);
 
-/// What becomes of a call.
+/// The outcome of a call.
 pub(super) enum Event {
     Reply(Result<LockReply, Status>),
     Observed(LeaderResponse),
-    /// The server has dropped the call. If the call is in doubt, its key may remain: the server has
-    /// crashed, or has not learnt whether the key was written, or had no room to delete it.
+    /// The server has dropped the call. If the outcome is in doubt, the call's key may still exist. That is
+    /// the case if the server crashed, did not learn whether the key was written, or had no space to delete
+    /// it.
     Ended {
         is_in_doubt: bool,
     },
@@ -32,10 +33,10 @@ pub(super) enum Event {
 }
 
 struct Task {
-    /// A plain request has none.
+    /// The lock call, or `None` for a plain request.
     call: Option<LockCall>,
     node: NodeId,
-    /// Changes when the server crashes.
+    /// The server's process generation, which changes when it crashes.
     generation: u64,
     /// The id of the pending request, or of the open stream.
     awaited: u64,
@@ -49,7 +50,7 @@ pub(super) struct Calls {
     pub(super) group: Handle<Server>,
     tasks: BTreeMap<Ticket, Task>,
     last_id: u64,
-    /// The requests that wait for each server, which takes none while it is paused.
+    /// The requests that are queued for each server. A paused server accepts none.
     queued: BTreeMap<NodeId, VecDeque<(u64, ClientRequest)>>,
     pub(super) events: Vec<(Ticket, Event)>,
 }
@@ -170,8 +171,10 @@ impl Calls {
     }
 
     fn perform(&mut self, ticket: Ticket, action: Action) {
-        let task = self.tasks.get_mut(&ticket).filter(|_| !matches!(action, Action::Wait));
-        let Some(task) = task else { return };
+        if matches!(action, Action::Wait) {
+            return;
+        }
+        let Some(task) = self.tasks.get_mut(&ticket) else { return };
         let queue = self.queued.entry(task.node).or_default();
         let generation = task.generation;
         let mut submit = |request| queue.push_back((generation, request));

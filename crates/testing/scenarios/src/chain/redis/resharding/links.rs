@@ -10,7 +10,7 @@ use quorate_sim::Cluster;
 use super::Shard;
 use crate::chain::redis::gateways::Direction;
 
-/// What a shard's chain has for the links.
+/// The state that a shard's chain shares with the links.
 #[derive(Default)]
 pub(in crate::chain::redis) struct Wire {
     pub(in crate::chain::redis) responses: Vec<Response>,
@@ -33,7 +33,7 @@ pub(super) enum Owner {
 }
 
 struct ShardConnection {
-    /// Its owner, unless that has ended, and its id there.
+    /// The link's owner and its id at the owner, or `None` if the owner has exited.
     owner: Option<(Owner, ConnectionId)>,
     from: NodeId,
     to: NodeId,
@@ -56,7 +56,8 @@ impl Links {
         Self { random, all: BTreeMap::new(), dials: 0, inputs: BTreeMap::new() }
     }
 
-    /// Performs an action for a link, and returns one for a client. `chain_of` gives the chain of a link's number.
+    /// Performs an action if it is for a link, and returns it if it is for a client. `chain_of` maps a link's
+    /// number to its chain.
     pub(super) fn perform(
         &mut self,
         owner: Owner,
@@ -90,7 +91,7 @@ impl Links {
         None
     }
 
-    /// Closes the links of an owner that has ended. What it has sent may still arrive.
+    /// Closes the links of an owner that has exited. Data that it has already sent may still arrive.
     pub(super) fn forget(&mut self, owner: Owner) {
         self.inputs.remove(&owner);
         self.all
@@ -124,7 +125,9 @@ impl Links {
             {
                 shards[link.chain].submit(link.to, request);
             }
-            if let Some((owner, id)) = link.owner.filter(|_| !cluster.is_cut(link.to, link.from)) {
+            if let Some((owner, id)) = link.owner
+                && !cluster.is_cut(link.to, link.from)
+            {
                 self.inputs.entry(owner).or_default().extend(link.down.deliver(
                     now,
                     id,

@@ -1,5 +1,6 @@
-//! Tests changes of an instance's number of shards, on three voters and two workers. The clients of the `redis`
-//! scenario connect to routers on all nodes, and must see what they would see at one chain.
+//! Tests changes of an instance's number of shards, on three voters and two workers. The clients of the
+//! `redis` scenario connect to routers on all nodes, and must observe the same behaviour as with a single
+//! chain.
 //!
 //! An operator begins one change after the other, and cancels some. Besides the plan's faults, a mover that reaches
 //! its next step may lose its host, or be paused, or see a backup, or a total outage of one chain or of all hosts. Once the faults
@@ -55,7 +56,7 @@ const NAMES: &[&str] = &[
     "s-0-00000008", "s-1-00000008", "s-2-00000008", "s-0-00000009", "s-1-00000009", "s-2-00000009",
     "s-0-0000000a", "s-1-0000000a", "s-2-0000000a",
 ];
-/// The ids of the change after the faults begin with this one, and end before the other.
+/// The instance ids for the final change, after the faults, are `LAST_CHANGE..IDS_END`.
 const LAST_CHANGE: u32 = 8;
 const IDS_END: u32 = 0x10;
 const SWITCHED: &str = "switch to new shards";
@@ -102,7 +103,7 @@ pub(in crate::chain) fn add(
     chains.spanning = Some(Box::new(Resharding::new(random, &setting, pace)));
 }
 
-/// Has the instance created, and leaves its chains to routers and movers.
+/// Requests the creation of the instance, and reserves its chains for routers and movers.
 fn add_instance(chains: &mut Chains<Shard>) {
     let names = Names(chains.hosts.setting.names);
     for (name, shard) in names.0.iter().zip(&mut chains.clients) {
@@ -208,14 +209,16 @@ impl Resharding {
         }
         let mut ids = if self.are_faults_over { LAST_CHANGE..IDS_END } else { 2..LAST_CHANGE };
         let is_free = |id: &u32| !instances.has_used(*id) && self.names.shards_with(*id) > 0;
-        let id =
-            ids.find(is_free).filter(|_| self.change_at <= now && instance.id < LAST_CHANGE)?;
+        let id = ids.find(is_free)?;
+        if now < self.change_at || instance.id >= LAST_CHANGE {
+            return None;
+        }
         let shards = vec![Row::default(); self.names.shards_with(id)];
         let next = Instance { id, shards, replica_bytes: REPLICA_BYTES, ..instance };
         instances.begin_change(INSTANCE, next, facts).ok().map(|()| "begin a change of shards")
     }
 
-    /// Hits an attempt that has just reached a step.
+    /// Injects a fault into an attempt that has just reached a step.
     fn harm(
         &mut self,
         cluster: &mut Cluster,
