@@ -150,7 +150,7 @@ impl Signer {
         if let Some(fault) = fault {
             return Err(io::Error::other(fault));
         }
-        signer.try_out().map(|()| signer)
+        signer.check_with_test_certificates().map(|()| signer)
     }
 
     pub(super) fn fingerprint(&self) -> String {

@@ -18,11 +18,11 @@ use super::{Purpose, Signer, Term};
 
 impl Signer {
     /// Checks that a server's and a user's certificate verify, whichever CA of the chain is trusted.
-    pub(super) fn try_out(&self) -> io::Result<()> {
+    pub(super) fn check_with_test_certificates(&self) -> io::Result<()> {
         let now_s = unix_ms() / 1_000;
         for (position, der) in self.chain().iter().enumerate() {
             let (_, ca) = X509Certificate::from_der(der).map_err(io::Error::other)?;
-            if let Some(fault) = fault_of(&ca, position, now_s) {
+            if let Some(fault) = strict_client_objection(&ca, position, now_s) {
                 return Err(io::Error::other(format!(
                     "the CA {:?} {fault}",
                     ca.subject().to_string()
@@ -88,7 +88,11 @@ impl Signer {
 
 /// Returns the reason why OpenSSL, Go or Java would reject this trusted CA, if any. Our own verifier does not
 /// make these checks. `below` is the number of CAs between this one and a node's certificate.
-fn fault_of(ca: &X509Certificate<'_>, below: usize, now_s: u64) -> Option<&'static str> {
+fn strict_client_objection(
+    ca: &X509Certificate<'_>,
+    below: usize,
+    now_s: u64,
+) -> Option<&'static str> {
     let validity = ca.validity();
     let valid_s = validity.not_before.timestamp()..=validity.not_after.timestamp();
     let may_sign = ca.key_usage().ok().flatten().is_some_and(|it| it.value.key_cert_sign());

@@ -196,7 +196,7 @@ impl Reporter {
         let history = self.0.history.borrow();
         let fresh = history.samples.iter().filter(|point| point.at_ms > known);
         Some(Update {
-            status: used(json!(status), self.0.client.catalog),
+            status: keep_dashboard_fields(json!(status), self.0.client.catalog),
             incarnation: self.0.incarnation,
             points: fresh.map(|point| point_json(point, &history.names)).collect(),
             trips_us: self.0.trips_us.borrow().clone(),
@@ -308,7 +308,8 @@ impl Reporter {
         }
         let mut workers = self.0.client.workers().await;
         for worker in workers.values_mut() {
-            worker.status = worker.status.take().map(|it| used(it, self.0.client.catalog));
+            worker.status =
+                worker.status.take().map(|it| keep_dashboard_fields(it, self.0.client.catalog));
         }
         let until = Instant::now() + INTERVAL_PER_WORKER * workers.len() as u32;
         self.0.workers.replace(Some((workers.clone(), until)));
@@ -317,7 +318,7 @@ impl Reporter {
 }
 
 /// Removes the status fields that the dashboard does not use.
-fn used(mut value: Value, catalog: Catalog) -> Value {
+fn keep_dashboard_fields(mut value: Value, catalog: Catalog) -> Value {
     let is_counted = |key: &str| catalog.services().any(|it| it.dashboard_fields.contains(&key));
     let is_used = |key: &str| USED_OF_SERVICES.contains(&key) || is_counted(key);
     let is_service = |key: &str| catalog.services().any(|service| service.name == key);
@@ -423,7 +424,7 @@ mod tests {
         status.as_object_mut().unwrap().extend(clients.as_object().unwrap().clone());
         status["first"] = clients;
         status["second"] = json!({ "state": "off" });
-        let shown = used(status, CATALOG);
+        let shown = keep_dashboard_fields(status, CATALOG);
         assert!(
             USED.iter().all(|key| !shown[*key].is_null()
                 || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")

@@ -194,7 +194,7 @@ impl Survivor {
         }
         let own = self.data_dir.identity().node;
         for (id, member) in self.roster.members.iter().filter(|(id, _)| **id != own) {
-            if answers(&member.address) {
+            if accepts_connections(&member.address) {
                 let address = member.address.clone();
                 return Err(RecoverError::Answers { member: *id, address });
             }
@@ -253,7 +253,7 @@ impl Survivor {
             let record = Record { entries, ..Record::default() };
             new.persist(group, marks.next().unwrap_or_default(), record)?;
         }
-        let record = self.forged(group, found, voters, generation, jump);
+        let record = self.recovery_record(group, found, voters, generation, jump);
         let end = record.entries.last().map_or(found.last.index, |entry| entry.id.index);
         new.persist(group, marks.next().unwrap_or_default(), record)?;
         Ok(end)
@@ -308,7 +308,7 @@ impl Survivor {
 
     /// Builds the record that recovery appends to a group's log. The record starts a new term and
     /// contains that term's entries.
-    fn forged(
+    fn recovery_record(
         &self,
         group: GroupId,
         found: &Recovered,
@@ -339,7 +339,7 @@ impl Survivor {
 }
 
 /// Whether the address accepts connections.
-fn answers(address: &str) -> bool {
+fn accepts_connections(address: &str) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
     addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, TIMEOUT).is_ok())
 }

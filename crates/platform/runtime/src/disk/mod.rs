@@ -342,7 +342,7 @@ impl Worker {
                 // retry.
                 let directory = File::open(&self.directory)?;
                 fs::rename(self.directory.join(from), self.directory.join(to))?;
-                directory.sync_all().map_err(never_repeated)?;
+                directory.sync_all().map_err(non_retryable)?;
             }
             Operation::Trim { ref name, bytes } => {
                 // Ignore errors, because shrinking is optional and can fail on a full disk.
@@ -382,7 +382,7 @@ impl Worker {
 
     fn sync(&self, file: &File) -> io::Result<()> {
         let began = Instant::now();
-        file.sync_data().map_err(never_repeated)?;
+        file.sync_data().map_err(non_retryable)?;
         self.delay();
         lock(&self.gauge.syncs).add(began.elapsed());
         Ok(())
@@ -405,7 +405,7 @@ impl Worker {
             Err(error) if is_shortage(error) => {}
             Err(_) => fs::remove_file(&path).or_else(ignore_missing)?,
             Ok(()) if bytes > 0 => {
-                File::open(&self.directory)?.sync_all().map_err(never_repeated)?
+                File::open(&self.directory)?.sync_all().map_err(non_retryable)?
             }
             Ok(()) => {}
         }
@@ -429,7 +429,7 @@ impl Worker {
 
 /// Wraps the error of a sync, so that it is never retried as a shortage. The kernel may have dropped the
 /// dirty pages, so a second sync could succeed without writing them.
-fn never_repeated(error: io::Error) -> io::Error {
+fn non_retryable(error: io::Error) -> io::Error {
     if is_shortage(&error) { io::Error::other(error) } else { error }
 }
 
@@ -445,7 +445,7 @@ fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
             result => result?,
         }
         file.set_len(bytes)?;
-        file.sync_all().map_err(never_repeated)?;
+        file.sync_all().map_err(non_retryable)?;
     }
     Ok(())
 }

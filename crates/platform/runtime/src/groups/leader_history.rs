@@ -21,7 +21,7 @@ pub(crate) struct LeaderHistory {
 
 impl LeaderHistory {
     /// The number of leaders to keep.
-    const MOST: usize = 8;
+    const LEADERS_MAX: usize = 8;
 
     /// Records the current leader after the replica has processed an input.
     pub(crate) fn note(&mut self, now: Time, raft: &Raft) {
@@ -37,7 +37,7 @@ impl LeaderHistory {
         }
         self.count += 1;
         self.last.push_back((term, leader, wall_ms()));
-        if self.last.len() > Self::MOST {
+        if self.last.len() > Self::LEADERS_MAX {
             self.last.pop_front();
         }
     }

@@ -68,7 +68,7 @@ pub struct Peers {
     /// Whether the groups need a voter that the newest list removes in order to apply that list. Meanwhile,
     /// the older list stays in the data directory, so that the node still connects to that voter after a
     /// restart.
-    needs_leaver: bool,
+    needs_removed_voter: bool,
     known: KnownMembers,
     /// The members whose loss of their data directory has already been logged.
     wiped: Vec<NodeId>,
@@ -93,7 +93,7 @@ impl Peers {
             registry,
             data_dir,
             is_unsaved: false,
-            needs_leaver: false,
+            needs_removed_voter: false,
             known,
             wiped: Vec::new(),
         }
@@ -152,10 +152,10 @@ impl Peers {
         let before = self.known.roster();
         let only_removes = roster.members.keys().all(|id| before.members.contains_key(id));
         let staying = before.voters().iter().filter(|id| roster.members.contains_key(id)).count();
-        self.needs_leaver = tracker.is_member()
+        self.needs_removed_voter = tracker.is_member()
             && only_removes
-            && (self.needs_leaver || staying <= before.voters().len() / 2);
-        if !self.needs_leaver {
+            && (self.needs_removed_voter || staying <= before.voters().len() / 2);
+        if !self.needs_removed_voter {
             self.save(roster);
         }
         self.known.list(roster);
@@ -239,9 +239,9 @@ impl Peers {
 
     /// Connects to the nodes that have introduced themselves. They are ignored if the system group
     /// has a leader, because the leader sends the roster.
-    pub(crate) fn admit_newcomers(&self, is_led: bool, members: &Members) {
+    pub(crate) fn admit_newcomers(&self, has_leader: bool, members: &Members) {
         let newcomers = self.known.take_newcomers();
-        if !is_led && !newcomers.is_empty() {
+        if !has_leader && !newcomers.is_empty() {
             self.connect(newcomers, members);
         }
     }
@@ -260,12 +260,12 @@ impl Peers {
             );
         }
         self.wiped = wiped;
-        let is_due = match self.needs_leaver {
+        let is_due = match self.needs_removed_voter {
             true => convergence > Convergence::Unsettled,
             false => self.is_unsaved,
         };
         if is_due {
-            self.needs_leaver = false;
+            self.needs_removed_voter = false;
             self.save(roster);
         }
         if convergence > Convergence::Unsettled {

@@ -53,7 +53,8 @@ impl Certified {
         let name = node_name(node);
         let own = channel.peer_certificate().filter(|it| common_name(it).as_ref() == Some(&name));
         let issuer = own.and_then(|it| issuer_of(&it)).ok_or(Refused::Revoked(node))?;
-        let new = Open { keys: [name, issuer], socket: channel.share().map_err(Refused::Silent)? };
+        let new =
+            Open { keys: [name, issuer], socket: channel.share().map_err(Refused::HandshakeIo)? };
         if new.is_revoked(&self.known.records()) {
             return Err(Refused::Revoked(node));
         }

@@ -118,7 +118,7 @@ impl Secret {
 #[derive(Debug, Error)]
 pub(super) enum Refused {
     #[error("it did not complete the handshake: {0}")]
-    Silent(io::Error),
+    HandshakeIo(io::Error),
     #[error("TLS failed: {0}")]
     Tls(io::Error),
     #[error("it does not speak our protocol")]
@@ -146,7 +146,7 @@ pub(super) enum Refused {
     #[error("its message is damaged: {0}")]
     Malformed(&'static str),
     #[error("it sent nothing for {} ms", .0.as_millis())]
-    Mute(Duration),
+    IdleTimeout(Duration),
     #[error("cannot write peers.json: {0}")]
     Io(io::Error),
 }
@@ -191,7 +191,7 @@ pub(super) async fn receive_hello(
     certified: Option<&Certified>,
 ) -> Result<(NodeId, Lane), Refused> {
     let mut hello = [0; HELLO_BYTES];
-    channel.read_exact(&mut hello).await.map_err(Refused::Silent)?;
+    channel.read_exact(&mut hello).await.map_err(Refused::HandshakeIo)?;
     let (version, flags) = version(&hello)?;
     match (version, secret) {
         (PLAIN, None) => {}
@@ -210,7 +210,7 @@ pub(super) async fn receive_hello(
         Err(Refused::NewIncarnation(..)) => Rejection::OtherDirectory,
         Err(Refused::Revoked(_)) => Rejection::Revoked,
         Ok((_, Lane::LINK | Lane::GROUP)) => {
-            channel.write_all(&[0]).await.map_err(Refused::Silent)?;
+            channel.write_all(&[0]).await.map_err(Refused::HandshakeIo)?;
             return checked;
         }
         Ok((member, Lane::CONTROL)) if data_dir.is_migrated() && flags & MIGRATED == 0 => {
@@ -230,16 +230,16 @@ fn greeting() -> Vec<u8> {
 async fn require_greeting(channel: &Channel, member: NodeId) -> Result<(), Refused> {
     let expected = greeting();
     let mut found = vec![0; expected.len()];
-    channel.read_exact(&mut found).await.map_err(Refused::Silent)?;
+    channel.read_exact(&mut found).await.map_err(Refused::HandshakeIo)?;
     if found == expected { Ok(()) } else { Err(Refused::EarlierRelease(member)) }
 }
 
 async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> Result<(), Refused> {
     let mut theirs = [0; NONCE_BYTES];
-    channel.read_exact(&mut theirs).await.map_err(Refused::Silent)?;
+    channel.read_exact(&mut theirs).await.map_err(Refused::HandshakeIo)?;
     let own = nonce().map_err(Refused::Io)?;
     let answer = [&own[..], &secret.prove(Prover::Dialled, hello, &theirs, &own)].concat();
-    channel.write_all(&answer).await.map_err(Refused::Silent)?;
+    channel.write_all(&answer).await.map_err(Refused::HandshakeIo)?;
     let mut proof = [0; PROOF_BYTES];
     // A read error here indicates a wrong secret, because a peer with a different secret rejects
     // our proof and closes the connection.

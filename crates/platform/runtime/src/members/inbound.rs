@@ -174,7 +174,9 @@ impl Acceptor {
                 let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
                 // A timeout is no error here, because only the control connection is used for failure
                 // detection.
-                frames.await.or_else(|it| if let Refused::Mute(_) = it { Ok(()) } else { Err(it) })
+                frames
+                    .await
+                    .or_else(|it| if let Refused::IdleTimeout(_) = it { Ok(()) } else { Err(it) })
             }
             Ok((channel, (node, Lane::INTRODUCTION))) => {
                 Introduction::receive(&channel).await.map(|it| self.members.introduce(node, it))
@@ -205,7 +207,7 @@ impl Acceptor {
         slot: &Slot,
     ) -> Result<(Channel, (NodeId, Lane)), Refused> {
         let hello = async {
-            slot.wait_for_input(&stream).await.map_err(Refused::Silent)?;
+            slot.wait_for_input(&stream).await.map_err(Refused::HandshakeIo)?;
             let channel = match &self.auth.tls {
                 None => Channel::plain(stream),
                 Some((tls, _)) => {
@@ -223,7 +225,7 @@ impl Acceptor {
             Ok((channel, member))
         };
         let heard = tokio::time::timeout(HELLO_TIMEOUT, hello).await;
-        heard.unwrap_or_else(|_| Err(Refused::Silent(std::io::ErrorKind::TimedOut.into())))
+        heard.unwrap_or_else(|_| Err(Refused::HandshakeIo(std::io::ErrorKind::TimedOut.into())))
     }
 }
 
@@ -243,7 +245,7 @@ pub(super) async fn listen(
     let result = tokio::select! {
         result = read_frames(channel, &inbound, events, traffic) => result,
         () = inbound.over.notified() => Ok(()),
-        () = falls_silent(&inbound, silence) => Err(Refused::Mute(silence)),
+        () = wait_for_silence(&inbound, silence) => Err(Refused::IdleTimeout(silence)),
     };
     detector.abort();
     match inbound.refused.get() {
@@ -272,7 +274,7 @@ async fn report_suspicions(inbound: Rc<Inbound>, events: MemberEvents, silence: 
 /// Returns once no data has arrived for `silence`. The function counts timer ticks rather than
 /// elapsed time. If this process was paused, it therefore reads the socket before it gives up on
 /// the member.
-async fn falls_silent(inbound: &Inbound, silence: Duration) {
+async fn wait_for_silence(inbound: &Inbound, silence: Duration) {
     let mut silent = 0;
     while silent <= KEEPALIVES {
         tokio::time::sleep(silence / KEEPALIVES).await;
@@ -380,7 +382,7 @@ mod tests {
                 }
             };
             tokio::select! {
-                () = falls_silent(&inbound, Duration::from_millis(40)) => false,
+                () = wait_for_silence(&inbound, Duration::from_millis(40)) => false,
                 () = speaks => unreachable!(),
                 () = tokio::time::sleep(Duration::from_millis(within)) => true,
             }

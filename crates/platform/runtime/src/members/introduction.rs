@@ -51,7 +51,7 @@ impl Introduction {
     pub(super) async fn receive(channel: &Channel) -> Result<Self, Refused> {
         let read = async |buffer: &mut [u8]| {
             let read = tokio::time::timeout(HELLO_TIMEOUT, channel.read_exact(buffer)).await;
-            read.map_err(io::Error::from).flatten().map_err(Refused::Silent)
+            read.map_err(io::Error::from).flatten().map_err(Refused::HandshakeIo)
         };
         let mut head = [0; HEAD_BYTES];
         read(&mut head).await?;

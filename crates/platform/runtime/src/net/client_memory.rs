@@ -14,7 +14,7 @@ use crate::budget::{Meter, Taken};
 use crate::threads::sync::{Mutex, lock};
 
 /// How often a client that waits for memory checks for stalled clients to evict.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// A fixed amount of memory. Clones share it.
@@ -158,7 +158,7 @@ impl ClientMemory {
         let mut in_order = Box::pin(self.0.free.clone().acquire_many_owned(bytes));
         while Instant::now() < end && lock(&self.0.awaited).evictions == evictions {
             self.evict_stalled();
-            if let Ok(permits) = timeout(LOOK_EVERY, in_order.as_mut()).await {
+            if let Ok(permits) = timeout(STALL_CHECK_INTERVAL, in_order.as_mut()).await {
                 return permits.ok();
             }
         }
@@ -168,7 +168,7 @@ impl ClientMemory {
         drop(in_order);
         while Instant::now() < end {
             self.evict_stalled();
-            sleep(LOOK_EVERY).await;
+            sleep(STALL_CHECK_INTERVAL).await;
             if let Ok(permits) = self.0.free.clone().try_acquire_many_owned(bytes) {
                 return Some(permits);
             }
@@ -191,7 +191,7 @@ impl ClientMemory {
 
     fn evict_stalled(&self) {
         let mut awaited = lock(&self.0.awaited);
-        if awaited.sampled_at.is_some_and(|at| at.elapsed() < LOOK_EVERY) {
+        if awaited.sampled_at.is_some_and(|at| at.elapsed() < STALL_CHECK_INTERVAL) {
             return;
         }
         awaited.sampled_at = Some(Instant::now());

@@ -159,11 +159,11 @@ impl Outbox {
     /// Runs `call` once all bytes queued so far are sent, unless the connection is dropped first.
     pub fn on_sent(&self, call: impl FnOnce() + 'static) {
         *self.on_sent.borrow_mut() = Some(OnSent { left: self.backlog(), call: Box::new(call) });
-        self.left(0);
+        self.record_sent(0);
     }
 
     /// Records that this many bytes have been sent.
-    fn left(&self, bytes: usize) {
+    fn record_sent(&self, bytes: usize) {
         let mut on_sent = self.on_sent.borrow_mut();
         if let Some(waiting) = on_sent.as_mut() {
             waiting.left = waiting.left.saturating_sub(bytes);
@@ -235,7 +235,7 @@ impl Outbox {
             match attempt {
                 Ok(written) => {
                     buffer.advance(written);
-                    self.left(written);
+                    self.record_sent(written);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break Ok(false),
                 Err(error) => break Err(error),

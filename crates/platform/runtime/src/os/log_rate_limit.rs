@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// How long to suppress a message after it has been logged.
-const QUIET: Duration = Duration::from_secs(60);
+const SUPPRESS_FOR: Duration = Duration::from_secs(60);
 /// The maximum number of (address, reason) pairs to track. Once the limit is reached, new pairs are
 /// not logged until old ones expire.
 const KNOWN_MAX: usize = 1_000;
@@ -33,12 +33,12 @@ impl<Kind: Eq + Hash> LogRateLimit<Kind> {
     /// Records a refusal. If it should be logged, returns the number of suppressed repeats.
     pub(crate) fn admit(&mut self, now: Instant, peer: IpAddr, kind: Kind) -> Option<u64> {
         let key = (peer, kind);
-        if let Some(logged) = self.0.get_mut(&key).filter(|logged| now < logged.at + QUIET) {
+        if let Some(logged) = self.0.get_mut(&key).filter(|logged| now < logged.at + SUPPRESS_FOR) {
             logged.suppressed += 1;
             return None;
         }
         if !self.0.contains_key(&key) && self.0.len() >= KNOWN_MAX {
-            self.0.retain(|_, logged| now < logged.at + QUIET);
+            self.0.retain(|_, logged| now < logged.at + SUPPRESS_FOR);
             if self.0.len() >= KNOWN_MAX {
                 return None;
             }

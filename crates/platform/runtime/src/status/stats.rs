@@ -67,7 +67,7 @@ impl Stats {
         let rate = |count: fn(&NodeStatus<S>) -> u64| {
             count(now).saturating_sub(count(before)) as f64 / seconds
         };
-        let answers = since(&waits(now), &waits(before));
+        let answers = since(&latency_histogram(now), &latency_histogram(before));
         let syncs = since(&now.syncs_us, &before.syncs_us);
         stats.requests_per_s = total(&answers) as f64 / seconds;
         stats.p50_us = percentile(&answers, 50);
@@ -89,7 +89,7 @@ pub fn seconds_between<S>(now: &NodeStatus<S>, before: &NodeStatus<S>) -> Option
 }
 
 /// The combined latency histogram of all services.
-fn waits(status: &NodeStatus<impl ServiceStatuses>) -> Vec<(u64, u64)> {
+fn latency_histogram(status: &NodeStatus<impl ServiceStatuses>) -> Vec<(u64, u64)> {
     let mut together: BTreeMap<u64, u64> = BTreeMap::new();
     for (end, count) in status.all_clients().flat_map(|(_, clients)| &clients.answers_us) {
         *together.entry(*end).or_default() += count;

@@ -21,7 +21,7 @@ pub(super) struct Lenient {
     pub(super) peer: Peer,
     pub(super) authorities: Vec<CertificateDer<'static>>,
     /// The CAs' revocation lists.
-    pub(super) taken_back: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) otherwise: Arc<dyn ClientCertVerifier>,
 }
@@ -45,8 +45,8 @@ impl ClientCertVerifier for Lenient {
         }
         if version1::is_version1(end_entity) {
             let authorities = &self.authorities;
-            let taken_back = &self.taken_back;
-            version1::verify(end_entity, authorities, taken_back, self.algorithms, now)?;
+            let crls = &self.crls;
+            version1::verify(end_entity, authorities, crls, self.algorithms, now)?;
             return Ok(ClientCertVerified::assertion());
         }
         self.otherwise.verify_client_cert(end_entity, intermediates, now)

@@ -290,23 +290,23 @@ fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
 }
 
 fn verifier(ca: &Path, crl: Option<&Path>, optional: bool) -> Result<Lenient, TlsError> {
-    let taken_back = crl.map(taken_back).transpose()?.unwrap_or_default();
+    let crls = crl.map(read_crls).transpose()?.unwrap_or_default();
     // Check only the client's own certificate for revocation, because a revocation list covers only
     // certificates that its CA signed directly.
     let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?, provider())
-        .with_crls(taken_back.clone())
+        .with_crls(crls.clone())
         .only_check_end_entity_revocation()
         .allow_unknown_revocation_status();
     let builder = if optional { builder.allow_unauthenticated() } else { builder };
     let otherwise = builder.build().map_err(|error| bad_authority(ca, error))?;
     let authorities = certificates(ca)?;
     let algorithms = provider().signature_verification_algorithms;
-    Ok(Lenient { peer: Peer::Other, authorities, taken_back, algorithms, otherwise })
+    Ok(Lenient { peer: Peer::Other, authorities, crls, algorithms, otherwise })
 }
 
 /// Reads revocation lists from a file. A PEM file may contain several lists, whereas a DER file
 /// contains one.
-fn taken_back(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+fn read_crls(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
     let bytes = read(path)?;
     let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
@@ -374,14 +374,14 @@ pub(crate) mod tests {
         }
 
         /// Writes a revocation list that revokes the certificate with this serial number.
-        pub(crate) fn list_of_taken_back(&self, serial: &[u8]) -> PathBuf {
+        pub(crate) fn write_crl(&self, serial: &[u8]) -> PathBuf {
             let file = self.directory.path().join("taken-back");
             std::fs::write(&file, self.take_back(serial).der()).unwrap();
             file
         }
 
         fn take_back(&self, serial: &[u8]) -> rcgen::CertificateRevocationList {
-            let taken_back = rcgen::RevokedCertParams {
+            let revoked = rcgen::RevokedCertParams {
                 serial_number: serial.to_vec().into(),
                 revocation_time: rcgen::date_time_ymd(2026, 1, 1),
                 reason_code: None,
@@ -392,7 +392,7 @@ pub(crate) mod tests {
                 next_update: rcgen::date_time_ymd(2046, 1, 1),
                 crl_number: vec![1].into(),
                 issuing_distribution_point: None,
-                revoked_certs: vec![taken_back],
+                revoked_certs: vec![revoked],
                 key_identifier_method: rcgen::KeyIdMethod::Sha256,
             };
             params.signed_by(&self.issuer).unwrap()

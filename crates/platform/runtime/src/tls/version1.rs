@@ -46,7 +46,7 @@ pub(super) fn has_key(certificate: &CertificateDer<'_>, key: &SubjectPublicKeyIn
 pub(super) fn verify(
     certificate: &CertificateDer<'_>,
     authorities: &[CertificateDer<'_>],
-    taken_back: &[CertificateRevocationListDer<'_>],
+    crls: &[CertificateRevocationListDer<'_>],
     algorithms: WebPkiSupportedAlgorithms,
     now: UnixTime,
 ) -> Result<(), Error> {
@@ -69,7 +69,7 @@ pub(super) fn verify(
         Some(now) if now <= parsed.validity().not_after => {}
         _ => return Err(CertificateError::Expired.into()),
     }
-    if taken_back.iter().any(|list| is_taken_back(&parsed, list)) {
+    if crls.iter().any(|list| is_revoked(&parsed, list)) {
         return Err(CertificateError::Revoked.into());
     }
     Ok(())
@@ -118,10 +118,7 @@ fn has_signed(
 
 /// Whether the certificate has been revoked. A revocation list covers only certificates that its CA
 /// signed directly.
-fn is_taken_back(
-    certificate: &X509Certificate<'_>,
-    list: &CertificateRevocationListDer<'_>,
-) -> bool {
+fn is_revoked(certificate: &X509Certificate<'_>, list: &CertificateRevocationListDer<'_>) -> bool {
     let Ok((_, list)) = CertificateRevocationList::from_der(list) else { return true };
     let serials = list.iter_revoked_certificates().map(|one| one.raw_serial());
     list.issuer().as_raw() == certificate.issuer().as_raw()
@@ -267,7 +264,7 @@ pub(super) mod tests {
         assert_eq!(judge(None, 0), Err(CertificateError::NotValidYet.into()));
         assert_eq!(judge(None, 3_000 * 366 * 86_400), Err(CertificateError::Expired.into()));
         let (_, parsed) = X509Certificate::from_der(&certificate).expect("it is one");
-        let list = authority.list_of_taken_back(parsed.raw_serial());
+        let list = authority.write_crl(parsed.raw_serial());
         assert_eq!(judge(Some(&list), now), Err(CertificateError::Revoked.into()));
 
         let mut forged = certificate.to_vec();

@@ -37,7 +37,7 @@ pub(crate) use exporter::{Exporter, Span, collector};
 
 /// The maximum number of writes to track at once. If there are more, the oldest write is no longer
 /// traced.
-const FOLLOWED_MAX: usize = 16_384;
+const TRACKED_WRITES_MAX: usize = 16_384;
 
 /// Nanoseconds since the Unix epoch.
 pub(crate) type UnixNanos = u64;
@@ -56,7 +56,7 @@ pub(crate) struct Tracer {
     /// A seed that makes trace ids unique. It is derived from the cluster id and the group.
     seed: u64,
     /// The sampling threshold.
-    chosen: u64,
+    sampling_threshold: u64,
     exporter: Exporter,
     /// The time at which this round's client requests arrived. It is `None` if there were no
     /// requests, for example when the node makes a proposal of its own.
@@ -105,7 +105,7 @@ impl Tracer {
             group,
             node,
             seed,
-            chosen: (share * u64::MAX as f64) as u64,
+            sampling_threshold: (share * u64::MAX as f64) as u64,
             exporter,
             received: None,
             proposed: BTreeMap::new(),
@@ -127,7 +127,7 @@ impl Tracer {
     pub(crate) fn forwarded(&mut self, proposals: &[Bytes]) {
         for proposal in proposals {
             let Some(id) = self.traced(proposal) else { continue };
-            if self.proposed.len() >= FOLLOWED_MAX {
+            if self.proposed.len() >= TRACKED_WRITES_MAX {
                 self.proposed.pop_first();
             }
             // If a proposal is resent after a leader change, keep its original start time.
@@ -151,7 +151,7 @@ impl Tracer {
 
     fn follow(&mut self, mark: WriteMark, entry: &Entry) {
         let Some(id) = self.traced(&entry.data) else { return };
-        if self.logged.len() >= FOLLOWED_MAX {
+        if self.logged.len() >= TRACKED_WRITES_MAX {
             self.logged.pop_front();
         }
         let proposed = self.proposed.remove(&id);
@@ -217,7 +217,7 @@ impl Tracer {
     fn traced(&self, data: &Bytes) -> Option<WriteId> {
         let proposal = Proposal::from_data(data.clone())?;
         let id = (proposal.origin(), proposal.id());
-        (self.numbers(id).next_u64() <= self.chosen).then_some(id)
+        (self.numbers(id).next_u64() <= self.sampling_threshold).then_some(id)
     }
 
     /// Returns a random number generator for a write, seeded identically on every member. The first

@@ -33,7 +33,7 @@ pub(super) struct Queue {
     sums: BTreeMap<Failure, Sum>,
     /// The total number of dropped events. The next field counts those that no line has reported yet.
     pub(super) dropped: u64,
-    unmentioned: u64,
+    unreported_drops: u64,
 }
 
 /// Lines that are written together.
@@ -43,7 +43,7 @@ pub(super) struct Batch {
     /// The number of events that the lines represent.
     events: u64,
     /// The number of dropped events that the lines report.
-    mentioned: u64,
+    reported_drops: u64,
 }
 
 impl Queue {
@@ -84,7 +84,7 @@ impl Queue {
 
     pub(super) fn count_dropped(&mut self, events: u64) {
         self.dropped += events;
-        self.unmentioned += events;
+        self.unreported_drops += events;
     }
 
     /// Writes one line for each aggregate of failed logins whose period has ended by `due_ms`.
@@ -110,14 +110,14 @@ impl Queue {
     pub(super) fn take(&mut self, now_ms: u64) -> Batch {
         self.end_sums(now_ms, now_ms);
         let mut batch = std::mem::take(&mut self.batch);
-        batch.mentioned = std::mem::take(&mut self.unmentioned);
-        if batch.mentioned > 0 {
+        batch.reported_drops = std::mem::take(&mut self.unreported_drops);
+        if batch.reported_drops > 0 {
             let mut gap = Access {
                 unix_ms: now_ms,
                 service: super::search::GAP_SERVICE.into(),
                 action: "dropped".into(),
                 outcome: Outcome::Failed,
-                count: batch.mentioned,
+                count: batch.reported_drops,
                 ..Access::default()
             };
             gap.write_to(&mut batch.bytes);
@@ -128,8 +128,8 @@ impl Queue {
     /// Counts the events of a batch that could not be written as dropped. Returns whether this starts a new
     /// gap in the log.
     pub(super) fn give_up(&mut self, batch: &Batch) -> bool {
-        self.unmentioned += batch.mentioned;
+        self.unreported_drops += batch.reported_drops;
         self.count_dropped(batch.events);
-        batch.mentioned == 0
+        batch.reported_drops == 0
     }
 }

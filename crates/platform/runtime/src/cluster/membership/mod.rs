@@ -24,7 +24,7 @@ use crate::members::KnownMembers;
 use crate::status::{GroupStatus, NodeStatus};
 use crate::threads::event_loop::RequestQueue;
 use crate::threads::tasks::LocalFuture;
-use own_address::{OwnAddress, Unknown, names_everywhere};
+use own_address::{OwnAddress, Unknown, assigns_wildcard_address};
 
 pub use own_address::AskAddress;
 
@@ -91,7 +91,7 @@ impl MembershipHandle {
         let Progress { roster, convergence, mut heard, .. } = self.now().await?;
         heard.insert(self.own.configured.id);
         change.may_begin(&roster, convergence, &heard)?;
-        if names_everywhere(&change.edit, &roster.members) {
+        if assigns_wildcard_address(&change.edit, &roster.members) {
             return Err(NotChanged::NoAddress);
         }
         change.edit.applied_to(&roster.members).ok_or(NotChanged::InvalidMembership)?;

@@ -32,7 +32,7 @@ impl OwnAddress {
     /// reachable one. Returns `None` if the address is not a wildcard.
     pub(crate) async fn correct(&self, roster: &Roster) -> Option<Result<List, Unknown>> {
         let id = self.configured.id;
-        let listed = roster.members.get(&id).filter(|own| is_everywhere(&own.address))?;
+        let listed = roster.members.get(&id).filter(|own| is_wildcard_address(&own.address))?;
         let Some(address) = self.find(roster).await else { return Some(Err(Unknown)) };
         tracing::info!(address, "address at which the other members reach this node");
         let own =
@@ -43,7 +43,7 @@ impl OwnAddress {
     }
 
     async fn find(&self, roster: &Roster) -> Option<String> {
-        if !is_everywhere(&self.configured.member) {
+        if !is_wildcard_address(&self.configured.member) {
             return Some(self.configured.member.clone());
         }
         let own = self.configured.id;
@@ -54,7 +54,7 @@ impl OwnAddress {
             .map(|member| (self.ask)(*member))
             .collect();
         for answer in asked {
-            if let Some(address) = answer.await.filter(|address| !is_everywhere(address)) {
+            if let Some(address) = answer.await.filter(|address| !is_wildcard_address(address)) {
                 return Some(address);
             }
         }
@@ -68,10 +68,10 @@ pub(crate) struct Unknown;
 
 /// Whether an edit gives a member a wildcard address. As in ZooKeeper, new observers are exempt
 /// from this check, because no member depends on an observer.
-pub(crate) fn names_everywhere(edit: &Edit, before: &List) -> bool {
+pub(crate) fn assigns_wildcard_address(edit: &Edit, before: &List) -> bool {
     let matters = |(id, member): (&NodeId, &Member)| {
         let moves = || before.get(id).is_some_and(|known| known.address != member.address);
-        is_everywhere(&member.address) && (member.votes || moves())
+        is_wildcard_address(&member.address) && (member.votes || moves())
     };
     match edit {
         Edit::Merge { joining: list, .. } | Edit::Replace(list) => list.iter().any(matters),
@@ -84,7 +84,7 @@ pub(crate) fn names_everywhere(edit: &Edit, before: &List) -> bool {
 }
 
 /// Whether this is a wildcard address, such as `0.0.0.0:7400` or `[::]:7400`.
-fn is_everywhere(address: &str) -> bool {
+fn is_wildcard_address(address: &str) -> bool {
     address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified())
 }
 
@@ -109,7 +109,7 @@ mod tests {
             (member(1, "0.0.0.0:2888", false), true),
         ] {
             let edit = Edit::Merge { joining: List::from([joins]), leaving: [].into() };
-            assert_eq!(names_everywhere(&edit, &before), expected, "{edit:?}");
+            assert_eq!(assigns_wildcard_address(&edit, &before), expected, "{edit:?}");
         }
     }
 }

@@ -44,7 +44,7 @@ impl LoadEstimate {
     /// The number of rounds that the average covers.
     const ROUNDS: usize = 4;
     /// The average number of replies per round at which the loop counts as busy.
-    const LARGE: usize = 4;
+    const BUSY_REPLIES_PER_ROUND: usize = 4;
 
     /// Adds a round with this many replies.
     pub fn count(&mut self, replies: usize) {
@@ -53,7 +53,7 @@ impl LoadEstimate {
 
     /// Whether many clients are active, so that the loop counts as busy.
     pub fn is_large(&self) -> bool {
-        self.replies >= Self::ROUNDS * Self::LARGE
+        self.replies >= Self::ROUNDS * Self::BUSY_REPLIES_PER_ROUND
     }
 }
 

@@ -13,7 +13,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// The longest pause. Pauses are capped because the node must keep responding to other members.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// After contention is detected, the CPU is treated as contended for this long.
-const MEMORY: Duration = Duration::from_millis(50);
+const CONTENTION_WINDOW: Duration = Duration::from_millis(50);
 
 /// Paces the steps of background work.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Pace {
     /// (`worked`), the thread had to wait for a CPU.
     fn length(&mut self, now: Instant, took: Duration, worked: Duration) -> Duration {
         if took > worked + worked / 4 + PAUSE {
-            self.contended_until = now + MEMORY;
+            self.contended_until = now + CONTENTION_WINDOW;
         }
         let is_crowded = now < self.contended_until;
         let pause = if is_crowded { worked * PAUSE_FACTOR } else { PAUSE };

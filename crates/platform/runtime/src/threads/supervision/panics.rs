@@ -16,7 +16,7 @@ use super::spawn_temporary_thread;
 use crate::threads::sync::lock;
 
 /// Each location is logged at most once in this time, so that a client cannot flood the log.
-const QUIET: Duration = Duration::from_secs(60);
+const SUPPRESS_FOR: Duration = Duration::from_secs(60);
 const MESSAGE_BYTES_MAX: usize = 4_096;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
@@ -104,7 +104,9 @@ struct Locations(BTreeMap<String, (Instant, u64)>);
 impl Locations {
     /// Records a panic. If it should be logged, returns the number of suppressed repeats.
     fn admit(&mut self, now: Instant, location: &str) -> Option<u64> {
-        if let Some((_, suppressed)) = self.0.get_mut(location).filter(|it| now < it.0 + QUIET) {
+        if let Some((_, suppressed)) =
+            self.0.get_mut(location).filter(|it| now < it.0 + SUPPRESS_FOR)
+        {
             *suppressed += 1;
             return None;
         }
