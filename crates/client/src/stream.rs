@@ -85,7 +85,7 @@ impl Stream {
     }
 
     /// Whether buffered data remains to be sent.
-    pub(crate) fn holds_back(&self) -> bool {
+    pub(crate) fn has_unflushed_output(&self) -> bool {
         matches!(self, Self::Tls(stream) if stream.get_ref().1.wants_write())
     }
 }

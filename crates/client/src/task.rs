@@ -299,7 +299,7 @@ impl ServerConnection {
             Self::Dialing(dialing) => Woken::Dialed(dialing.await),
             Self::Up { stream, unsent, .. } => tokio::select! {
                 _ = stream.readable() => Woken::Readable,
-                _ = stream.writable(), if !unsent.is_empty() || stream.holds_back() => Woken::Writable,
+                _ = stream.writable(), if !unsent.is_empty() || stream.has_unflushed_output() => Woken::Writable,
             },
         }
     }

@@ -108,7 +108,7 @@ impl Watches {
     }
 
     /// Builds the packets that restore all watches on another server.
-    pub(crate) fn set_again(&self, seen: Zxid) -> Vec<Bytes> {
+    pub(crate) fn set_watches_packets(&self, seen: Zxid) -> Vec<Bytes> {
         let mut packets = Vec::new();
         let mut some: BTreeMap<Table, Vec<&str>> = BTreeMap::new();
         let mut bytes = 0;
@@ -172,7 +172,7 @@ mod tests {
             watches.add(Table::Data, &format!("/{}{i:04}", "long-name-".repeat(10)), WatchId(i));
         }
         watches.add(Table::Children, "/c", WatchId(9_000));
-        let packets = watches.set_again(Zxid(7));
+        let packets = watches.set_watches_packets(Zxid(7));
         assert!(packets.len() > 1 && packets.iter().all(|packet| packet.len() < 200_000));
         let mut data = 0;
         for packet in &packets {

@@ -93,7 +93,7 @@ impl FileSaver<'_> {
 
     /// Stores the ranges that the repository lacks in rounds, so that few are in memory.
     fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Fault> {
-        self.backup.look_for_itself(names)?;
+        self.backup.check_not_inside_cluster(names)?;
         let before = self.stored_before(names).map_err(Fault::Unreadable)?;
         let live = |(chunk, _)| joined(names.live_extents(chunk, 0));
         let parts = names.chunks_from(ChunkId(0)).flat_map(live).flat_map(|it| before.find(it));

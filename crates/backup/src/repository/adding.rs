@@ -99,7 +99,7 @@ impl NewBackup<'_> {
     /// Detects whether the repository is inside the cluster that is being backed up. It looks for this
     /// backup's announcement among the cluster's files, which works even if a proxy hides the S3 server's
     /// address.
-    pub(crate) fn look_for_itself(&self, names: &Namespace) -> Result<(), Fault> {
+    pub(crate) fn check_not_inside_cluster(&self, names: &Namespace) -> Result<(), Fault> {
         if let Some(place) = self.repository.address().strip_prefix("s3://") {
             let path = format!("/{place}/{}", key_of(RUNNING, self.id));
             self.is_inside_cluster.store(names.subtree(&path).is_ok(), Relaxed);

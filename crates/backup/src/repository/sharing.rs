@@ -108,7 +108,7 @@ impl Repository {
         let freed =
             (!is_running).then(|| self.carry_out(&notice, &unlisted, unused)).transpose()?;
         self.remove_notice(&notice).map_err(Unwritable)?;
-        self.clear_remains().map_err(Unwritable)?;
+        self.remove_crash_leftovers().map_err(Unwritable)?;
         Ok(freed)
     }
 
@@ -144,7 +144,7 @@ impl Repository {
     }
 
     /// Removes the announcements and notices of commands that have crashed.
-    fn clear_remains(&self) -> io::Result<()> {
+    fn remove_crash_leftovers(&self) -> io::Result<()> {
         for it in self.objects_in(RUNNING)?.iter().filter(|it| self.age_ms(it) >= RUNNING_FOR_MS) {
             self.store.delete(&it.key)?;
         }

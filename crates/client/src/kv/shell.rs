@@ -183,7 +183,7 @@ impl Servers {
             match called.await {
                 Err(CallError::NotSent(cause)) => last_error = cause,
                 Err(CallError::Lost(_)) => return Err(KvError::Unknown),
-                Err(CallError::Refused(status)) if leaves_open(&status) => {
+                Err(CallError::Refused(status)) if is_outcome_unknown(&status) => {
                     return Err(KvError::Unknown);
                 }
                 done => return done.map_err(KvError::from),
@@ -375,7 +375,10 @@ async fn attempt(servers: &Servers, to: NodeId, message: ClerkMessage) -> Attemp
             servers.note(None);
             let opening = matches!(*request, Request::OpenClient(_));
             let unknown = opening && status.code == Code::Unimplemented;
-            (Err(if unknown { Refusal::CallsNotCounted } else { meaning(&status) }), false)
+            (
+                Err(if unknown { Refusal::CallsNotCounted } else { refusal_from_status(&status) }),
+                false,
+            )
         }
         // It is safe to retry whether or not the call took effect, because the retry uses the same
         // sequence number.
@@ -389,13 +392,13 @@ async fn attempt(servers: &Servers, to: NodeId, message: ClerkMessage) -> Attemp
 
 /// Whether a write that failed with this status may have taken effect. A write rejected because of
 /// overload had no effect, since it never reached the log.
-fn leaves_open(status: &Status) -> bool {
+fn is_outcome_unknown(status: &Status) -> bool {
     let open = [Code::Unavailable, Code::DeadlineExceeded, Code::Canceled, Code::Unknown];
     open.contains(&status.code) && status.refusal() != Some(Refusal::TooManyRequests)
 }
 
 /// Converts a gRPC status to a service error.
-fn meaning(status: &Status) -> Refusal {
+fn refusal_from_status(status: &Status) -> Refusal {
     status.refusal().unwrap_or(match status.code {
         Code::ResourceExhausted => Refusal::RequestTooLarge,
         Code::PermissionDenied => Refusal::PermissionDenied,
@@ -413,9 +416,9 @@ mod tests {
     /// KV-9: etcd uses the same status code for unknown outcomes and for writes rejected under load.
     #[test]
     fn a_rejected_write_does_not_have_an_unknown_outcome() {
-        assert!(!leaves_open(&Refusal::TooManyRequests.into()));
-        assert!(!leaves_open(&Refusal::LeaseNotFound.into()));
-        assert!(leaves_open(&Refusal::Timeout.into()));
-        assert!(leaves_open(&Status::new(Code::Unknown, "why")));
+        assert!(!is_outcome_unknown(&Refusal::TooManyRequests.into()));
+        assert!(!is_outcome_unknown(&Refusal::LeaseNotFound.into()));
+        assert!(is_outcome_unknown(&Refusal::Timeout.into()));
+        assert!(is_outcome_unknown(&Status::new(Code::Unknown, "why")));
     }
 }

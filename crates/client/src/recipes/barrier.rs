@@ -3,7 +3,10 @@
 
 use quorate_zookeeper::command::CreateMode;
 
-use super::{Place, caught_up, children, created, drawn, known, made, removed, until_gone, woken};
+use super::{
+    Place, children, create_if_missing, delete_if_exists, ensure_path, random_id,
+    retry_until_known, sync_reads, wait_for_change, wait_for_event,
+};
 use crate::client::Client;
 use crate::failure::Failure;
 
@@ -22,20 +25,22 @@ impl Barrier {
 
     /// Closes the barrier if it is open.
     pub async fn close(&self) -> Result<(), Failure> {
-        made(&self.client, &self.path).await
+        ensure_path(&self.client, &self.path).await
     }
 
     /// Opens the barrier and releases all waiters.
     pub async fn open(&self) -> Result<(), Failure> {
-        removed(&self.client, &self.path).await
+        delete_if_exists(&self.client, &self.path).await
     }
 
     /// Waits until the barrier is open. The check reflects every [`close`](Self::close) that
     /// completed before this call, including those made by other clients.
     pub async fn wait(&self) -> Result<(), Failure> {
-        caught_up(&self.client, &self.path).await?;
-        while let (Some(_), watch) = known(|| self.client.exists_and_watch(&self.path)).await? {
-            woken(watch).await?;
+        sync_reads(&self.client, &self.path).await?;
+        while let (Some(_), watch) =
+            retry_until_known(|| self.client.exists_and_watch(&self.path)).await?
+        {
+            wait_for_event(watch).await?;
         }
         Ok(())
     }
@@ -88,13 +93,13 @@ impl DoubleBarrier {
     /// Creates a handle for the barrier under `root`, which synchronizes `size` clients. Each
     /// client needs its own handle.
     pub fn new(client: &Client, root: &str, size: usize) -> Self {
-        let own = format!("{MEMBER}{:016x}", drawn());
+        let own = format!("{MEMBER}{:016x}", random_id());
         Self { client: client.clone(), root: root.to_owned(), size, own, place: None }
     }
 
     /// Enters the barrier and waits for all clients to arrive.
     pub async fn enter(&mut self) -> Result<(), Failure> {
-        made(&self.client, &self.root).await?;
+        ensure_path(&self.client, &self.root).await?;
         let ready = self.path(READY);
         let own = self.path(&self.own);
         let mut there = self.client.exists_and_watch(&ready).await;
@@ -103,15 +108,15 @@ impl DoubleBarrier {
         }
         let (mut stat, mut watch) = there?;
         // The name is unique, so if the znode exists, an earlier attempt created it.
-        created(&self.client, &own, CreateMode::Ephemeral).await?;
+        create_if_missing(&self.client, &own, CreateMode::Ephemeral).await?;
         self.place = Some(Place::new(&self.client, own));
         let names = children(&self.client, &self.root).await?;
         if names.iter().filter(|name| name.starts_with(MEMBER)).count() >= self.size {
-            return made(&self.client, &ready).await;
+            return ensure_path(&self.client, &ready).await;
         }
         while stat.is_none() {
-            woken(watch).await?;
-            (stat, watch) = known(|| self.client.exists_and_watch(&ready)).await?;
+            wait_for_event(watch).await?;
+            (stat, watch) = retry_until_known(|| self.client.exists_and_watch(&ready)).await?;
         }
         Ok(())
     }
@@ -124,7 +129,7 @@ impl DoubleBarrier {
                 Leaving::Done => return Ok(()),
                 Leaving::Own => {
                     // Delete the ready znode, so that the barrier is closed for the next round.
-                    removed(&self.client, &self.path(READY)).await?;
+                    delete_if_exists(&self.client, &self.path(READY)).await?;
                     self.leave_own().await?;
                     continue;
                 }
@@ -134,7 +139,7 @@ impl DoubleBarrier {
                 }
                 Leaving::After(name) => name,
             };
-            until_gone(&self.client, &self.path(&awaited)).await?;
+            wait_for_change(&self.client, &self.path(&awaited)).await?;
         }
     }
 

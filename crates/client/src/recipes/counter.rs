@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::back_off::BackOff;
 use super::witness::Witness;
-use super::{drawn, known};
+use super::{random_id, retry_until_known};
 use crate::call::Multi;
 use crate::client::Client;
 use crate::failure::Failure;
@@ -53,7 +53,7 @@ impl Counter {
     /// Opens the counter at `path`. A new counter starts at 0.
     pub async fn open(client: &Client, path: &str) -> Result<Self, Failure> {
         let witness = Witness::new(client, path).await?;
-        let back_off = BackOff::new(drawn());
+        let back_off = BackOff::new(random_id());
         Ok(Self { client: client.clone(), path: path.to_owned(), witness, back_off })
     }
 
@@ -85,7 +85,7 @@ impl Counter {
     }
 
     async fn read(&self) -> Result<(i64, i32), CounterError> {
-        let (data, stat) = known(|| self.client.get_data(&self.path)).await?;
+        let (data, stat) = retry_until_known(|| self.client.get_data(&self.path)).await?;
         let text = std::str::from_utf8(&data).ok();
         let value = if data.is_empty() { Some(0) } else { text.and_then(|text| text.parse().ok()) };
         let value = value.ok_or_else(|| CounterError::NoNumber { path: self.path.clone() })?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
-use super::{PAUSE, Place, caught_up, known, made, woken};
+use super::{PAUSE, Place, ensure_path, retry_until_known, sync_reads, wait_for_event};
 use crate::call::Acl;
 use crate::client::{Client, Watch};
 use crate::failure::Failure;
@@ -32,7 +32,7 @@ pub struct Members {
 impl Group {
     /// Opens the group under `root`, creating `root` if necessary.
     pub async fn open(client: &Client, root: &str) -> Result<Self, Failure> {
-        made(client, root).await?;
+        ensure_path(client, root).await?;
         Ok(Self { client: client.clone(), root: root.to_owned() })
     }
 
@@ -54,15 +54,16 @@ impl Group {
     /// Whether this session owns the znode. This happens when an earlier create succeeded but its
     /// reply was lost.
     async fn is_own(&self, path: &str) -> Result<bool, Failure> {
-        let stat = known(|| self.client.exists(path)).await?;
+        let stat = retry_until_known(|| self.client.exists(path)).await?;
         let session = self.client.session().map(|session| session.0);
         Ok(stat.is_some_and(|stat| Some(stat.ephemeral_owner) == session))
     }
 
     /// Returns the current members.
     pub async fn members(&self) -> Result<Members, Failure> {
-        caught_up(&self.client, &self.root).await?;
-        let (names, _, watch) = known(|| self.client.children_and_watch(&self.root)).await?;
+        sync_reads(&self.client, &self.root).await?;
+        let (names, _, watch) =
+            retry_until_known(|| self.client.children_and_watch(&self.root)).await?;
         Ok(Members { names: names.into_iter().collect(), watch })
     }
 }
@@ -77,6 +78,6 @@ impl Member {
 impl Members {
     /// Waits until a member joins or leaves.
     pub async fn changed(self) -> Result<(), Failure> {
-        woken(self.watch).await
+        wait_for_event(self.watch).await
     }
 }

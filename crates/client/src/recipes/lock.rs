@@ -3,8 +3,11 @@
 use quorate_zookeeper::command::{CreateMode, ErrorCode, Zxid};
 use tokio::sync::oneshot;
 
-use super::lock_queue::{Mark, Turn, in_line, turn};
-use super::{Held, PAUSE, Place, caught_up, children, drawn, known, made, until_gone};
+use super::lock_queue::{Mark, Turn, queue_order, turn};
+use super::{
+    Held, PAUSE, Place, children, ensure_path, random_id, retry_until_known, sync_reads,
+    wait_for_change,
+};
 use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::{Failure, Refusal};
@@ -47,7 +50,7 @@ impl Lock {
     async fn acquire_with(&self, sharing: Sharing, data: &[u8]) -> Result<Held, Failure> {
         let (place, token) = self.enqueue(sharing, data).await?;
         while let Turn::After(predecessor) = self.turn_of(&place).await? {
-            until_gone(&self.client, &format!("{}/{predecessor}", self.root)).await?;
+            wait_for_change(&self.client, &format!("{}/{predecessor}", self.root)).await?;
         }
         Ok(Held { place, token })
     }
@@ -63,10 +66,10 @@ impl Lock {
 
     /// The number of holders and waiters.
     pub async fn contenders(&self) -> Result<usize, Failure> {
-        caught_up(&self.client, &self.root).await?;
+        sync_reads(&self.client, &self.root).await?;
         match children(&self.client, &self.root).await {
             Err(failure) if failure.is(ErrorCode::NoNode) => Ok(0),
-            names => Ok(in_line(&names?).len()),
+            names => Ok(queue_order(&names?).len()),
         }
     }
 
@@ -82,14 +85,14 @@ impl Lock {
     }
 
     async fn make_place(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
-        let mark = Mark::new(sharing, drawn());
+        let mark = Mark::new(sharing, random_id());
         let prefix = format!("{}/{mark}", self.root);
         loop {
             let mode = CreateMode::EphemeralSequential;
             match self.client.create(&prefix, data, mode, Acl::open()).await {
                 Ok((path, stat)) => return Ok((Place::new(&self.client, path), stat.czxid)),
                 Err(failure) if failure.is(ErrorCode::NoNode) => {
-                    made(&self.client, &self.root).await?
+                    ensure_path(&self.client, &self.root).await?
                 }
                 Err(Failure::Unknown(_)) => {
                     if let Some(found) = self.find(&mark).await? {
@@ -106,11 +109,11 @@ impl Lock {
     /// succeeded. The result is reliable because the sync runs after the session has reconnected.
     /// By then, requests from the old connection can no longer take effect.
     async fn find(&self, mark: &Mark) -> Result<Option<(Place, Zxid)>, Failure> {
-        caught_up(&self.client, &self.root).await?;
+        sync_reads(&self.client, &self.root).await?;
         let names = children(&self.client, &self.root).await?;
         let Some(name) = mark.find(&names) else { return Ok(None) };
         let place = Place::new(&self.client, format!("{}/{name}", self.root));
-        let stat = known(|| self.client.exists(&place.path)).await?;
+        let stat = retry_until_known(|| self.client.exists(&place.path)).await?;
         Ok(stat.map(|stat| (place, stat.czxid)))
     }
 
@@ -143,16 +146,16 @@ impl Election {
 
     /// Returns the current leader's name and fencing token, if there is a leader.
     pub async fn leader(&self) -> Result<Option<(Vec<u8>, Zxid)>, Failure> {
-        caught_up(&self.lock.client, &self.lock.root).await?;
+        sync_reads(&self.lock.client, &self.lock.root).await?;
         loop {
             let names = match children(&self.lock.client, &self.lock.root).await {
                 Err(failure) if failure.is(ErrorCode::NoNode) => return Ok(None),
                 names => names?,
             };
-            let line = in_line(&names);
+            let line = queue_order(&names);
             let Some(first) = line.first() else { return Ok(None) };
             let path = format!("{}/{first}", self.lock.root);
-            match known(|| self.lock.client.get_data(&path)).await {
+            match retry_until_known(|| self.lock.client.get_data(&path)).await {
                 // The leader's znode was deleted after it was listed, so try again.
                 Err(failure) if failure.is(ErrorCode::NoNode) => {}
                 read => return read.map(|(data, stat)| Some((data.to_vec(), stat.czxid))),

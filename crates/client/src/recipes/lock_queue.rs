@@ -29,12 +29,12 @@ pub(super) enum Turn {
 pub(super) struct Mark(String);
 
 impl Mark {
-    pub(super) fn new(sharing: Sharing, drawn: u64) -> Self {
+    pub(super) fn new(sharing: Sharing, id: u64) -> Self {
         let word = match sharing {
             Sharing::Shared => READ,
             Sharing::Alone => WRITE,
         };
-        Self(format!("{word}{drawn:016x}-"))
+        Self(format!("{word}{id:016x}-"))
     }
 
     /// Finds the name that starts with this mark.
@@ -67,7 +67,7 @@ pub(super) fn turn(names: &[String], own: &str) -> Turn {
 }
 
 /// The contenders in queue order.
-pub(super) fn in_line(names: &[String]) -> Vec<&str> {
+pub(super) fn queue_order(names: &[String]) -> Vec<&str> {
     let mut line: Vec<&str> =
         names.iter().map(String::as_str).filter(|name| is_contender(name)).collect();
     line.sort_by_key(|name| sequence(name));
@@ -119,7 +119,7 @@ mod tests {
         ] {
             assert_eq!(turn(&names, own), expected, "{own}");
         }
-        assert_eq!(in_line(&names)[0], "write-3f-0000000004");
+        assert_eq!(queue_order(&names)[0], "write-3f-0000000004");
     }
 
     /// Readers share the lock if no writer is ahead of them.

@@ -108,7 +108,7 @@ impl Place {
 
     async fn leave(mut self) -> Result<(), Failure> {
         self.left = true;
-        removed(&self.client, &self.path).await
+        delete_if_exists(&self.client, &self.path).await
     }
 }
 
@@ -123,7 +123,7 @@ impl Drop for Place {
 }
 
 /// Retries an idempotent request until its outcome is known.
-async fn known<T>(mut ask: impl FnMut() -> Pending<T>) -> Result<T, Failure> {
+async fn retry_until_known<T>(mut ask: impl FnMut() -> Pending<T>) -> Result<T, Failure> {
     loop {
         match ask().await {
             Err(Failure::Unknown(_)) => tokio::time::sleep(PAUSE).await,
@@ -133,45 +133,45 @@ async fn known<T>(mut ask: impl FnMut() -> Pending<T>) -> Result<T, Failure> {
 }
 
 /// Ensures that later reads see all writes that have completed so far.
-async fn caught_up(client: &Client, path: &str) -> Result<(), Failure> {
-    known(|| client.sync(path)).await
+async fn sync_reads(client: &Client, path: &str) -> Result<(), Failure> {
+    retry_until_known(|| client.sync(path)).await
 }
 
 /// Deletes a znode, and succeeds if it is already gone. The caller must be the only client that
 /// creates this znode.
-async fn removed(client: &Client, path: &str) -> Result<(), Failure> {
-    unless(ErrorCode::NoNode, known(|| client.delete(path, -1)).await)
+async fn delete_if_exists(client: &Client, path: &str) -> Result<(), Failure> {
+    ignore_error(ErrorCode::NoNode, retry_until_known(|| client.delete(path, -1)).await)
 }
 
 /// Creates a persistent znode and its ancestors if they do not already exist.
-async fn made(client: &Client, path: &str) -> Result<(), Failure> {
+async fn ensure_path(client: &Client, path: &str) -> Result<(), Failure> {
     for (end, _) in path.match_indices('/').skip(1).chain([(path.len(), "")]) {
-        created(client, &path[..end], CreateMode::Persistent).await?;
+        create_if_missing(client, &path[..end], CreateMode::Persistent).await?;
     }
     Ok(())
 }
 
 /// Creates an empty znode, unless it exists.
-async fn created(client: &Client, path: &str, mode: CreateMode) -> Result<(), Failure> {
+async fn create_if_missing(client: &Client, path: &str, mode: CreateMode) -> Result<(), Failure> {
     let create = || client.create(path, b"", mode, Acl::open());
-    unless(ErrorCode::NodeExists, known(create).await.map(drop))
+    ignore_error(ErrorCode::NodeExists, retry_until_known(create).await.map(drop))
 }
 
 /// The names of a znode's children.
 async fn children(client: &Client, path: &str) -> Result<Vec<String>, Failure> {
-    known(|| client.children(path)).await.map(|(names, _)| names)
+    retry_until_known(|| client.children(path)).await.map(|(names, _)| names)
 }
 
 /// Waits until a znode changes or is deleted. Returns at once if it does not exist.
-async fn until_gone(client: &Client, path: &str) -> Result<(), Failure> {
-    match known(|| client.exists_and_watch(path)).await? {
-        (Some(_), watch) => woken(watch).await,
+async fn wait_for_change(client: &Client, path: &str) -> Result<(), Failure> {
+    match retry_until_known(|| client.exists_and_watch(path)).await? {
+        (Some(_), watch) => wait_for_event(watch).await,
         (None, _) => Ok(()),
     }
 }
 
 /// Treats the given error code as success.
-fn unless(code: ErrorCode, outcome: Result<(), Failure>) -> Result<(), Failure> {
+fn ignore_error(code: ErrorCode, outcome: Result<(), Failure>) -> Result<(), Failure> {
     match outcome {
         Err(failure) if failure.is(code) => Ok(()),
         outcome => outcome,
@@ -179,7 +179,7 @@ fn unless(code: ErrorCode, outcome: Result<(), Failure>) -> Result<(), Failure> 
 }
 
 /// Waits for a watch to fire. Fails if the session ends.
-async fn woken(watch: Watch) -> Result<(), Failure> {
+async fn wait_for_event(watch: Watch) -> Result<(), Failure> {
     match watch.fired().await.kind {
         EventKind::SessionOver => Err(Failure::Refused(Refusal::SessionExpired)),
         _ => Ok(()),
@@ -187,6 +187,6 @@ async fn woken(watch: Watch) -> Result<(), Failure> {
 }
 
 /// Returns a random number for use as a unique id.
-fn drawn() -> u64 {
+fn random_id() -> u64 {
     std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), PAUSE)
 }

@@ -5,7 +5,7 @@ use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
 use super::lock_queue::sequence;
 use super::witness::Witness;
-use super::{caught_up, known, woken};
+use super::{retry_until_known, sync_reads, wait_for_event};
 use crate::call::{Acl, Multi};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -50,20 +50,21 @@ impl Queue {
             if let Some(item) = self.poll().await? {
                 return Ok(item);
             }
-            let (names, _, watch) = known(|| self.client.children_and_watch(&self.root)).await?;
+            let (names, _, watch) =
+                retry_until_known(|| self.client.children_and_watch(&self.root)).await?;
             if items(&names).is_empty() {
-                woken(watch).await?;
+                wait_for_event(watch).await?;
             }
         }
     }
 
     /// Removes and returns the first item, or returns `None` if the queue is empty.
     pub async fn poll(&mut self) -> Result<Option<QueueItem>, Failure> {
-        caught_up(&self.client, &self.root).await?;
-        let (names, _) = known(|| self.client.children(&self.root)).await?;
+        sync_reads(&self.client, &self.root).await?;
+        let (names, _) = retry_until_known(|| self.client.children(&self.root)).await?;
         for (number, name) in items(&names) {
             let path = format!("{}/{name}", self.root);
-            let data = match known(|| self.client.get_data(&path)).await {
+            let data = match retry_until_known(|| self.client.get_data(&path)).await {
                 Ok((data, _)) => data,
                 Err(failure) if failure.is(ErrorCode::NoNode) => continue,
                 Err(failure) => return Err(failure),

@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
-use super::{caught_up, created, known, made, removed, unless, woken};
+use super::{
+    create_if_missing, delete_if_exists, ensure_path, ignore_error, retry_until_known, sync_reads,
+    wait_for_event,
+};
 use crate::call::Acl;
 use crate::client::{Client, Watch};
 use crate::failure::Failure;
@@ -39,7 +42,7 @@ pub struct Configuration {
 impl ReadyConfig {
     /// Opens the configuration under `root`, creating `root` if necessary.
     pub async fn open(client: &Client, root: &str) -> Result<Self, Failure> {
-        made(client, root).await?;
+        ensure_path(client, root).await?;
         Ok(Self { client: client.clone(), root: root.to_owned() })
     }
 
@@ -48,8 +51,8 @@ impl ReadyConfig {
     pub async fn publish(&self, files: &BTreeMap<String, Vec<u8>>) -> Result<(), Failure> {
         // Wait until the ready znode is deleted before sending any writes. Otherwise, a reconnect
         // could lose the delete and still send the queued writes.
-        removed(&self.client, &self.path(READY)).await?;
-        let (there, _) = known(|| self.client.children(&self.root)).await?;
+        delete_if_exists(&self.client, &self.path(READY)).await?;
+        let (there, _) = retry_until_known(|| self.client.children(&self.root)).await?;
         let mut sets = Vec::new();
         let mut deletes = Vec::new();
         for (name, data) in files {
@@ -69,19 +72,20 @@ impl ReadyConfig {
             set.await?;
         }
         for delete in deletes {
-            unless(ErrorCode::NoNode, delete.await)?;
+            ignore_error(ErrorCode::NoNode, delete.await)?;
         }
-        created(&self.client, &self.path(READY), CreateMode::Persistent).await
+        create_if_missing(&self.client, &self.path(READY), CreateMode::Persistent).await
     }
 
     /// Waits until a version is available and reads it. The result is at least as recent as any
     /// version published before the call.
     pub async fn read(&self) -> Result<Configuration, Failure> {
-        caught_up(&self.client, &self.root).await?;
+        sync_reads(&self.client, &self.root).await?;
         loop {
-            let (there, watch) = known(|| self.client.exists_and_watch(&self.path(READY))).await?;
+            let (there, watch) =
+                retry_until_known(|| self.client.exists_and_watch(&self.path(READY))).await?;
             if there.is_none() {
-                woken(watch).await?;
+                wait_for_event(watch).await?;
                 continue;
             }
             let mut version = Configuration { files: BTreeMap::new(), watch };
@@ -93,7 +97,7 @@ impl ReadyConfig {
 
     /// Reads the files. Returns false if a listed file has disappeared.
     async fn read_files(&self, files: &mut BTreeMap<String, Bytes>) -> Result<bool, Failure> {
-        let (names, _) = known(|| self.client.children(&self.root)).await?;
+        let (names, _) = retry_until_known(|| self.client.children(&self.root)).await?;
         let names = names.into_iter().filter(|name| name != READY);
         let reads: Vec<_> =
             names.map(|name| (self.client.get_data(&self.path(&name)), name)).collect();
@@ -116,6 +120,6 @@ impl ReadyConfig {
 impl Configuration {
     /// Waits until the writer starts replacing this version.
     pub async fn changed(self) -> Result<(), Failure> {
-        woken(self.watch).await
+        wait_for_event(self.watch).await
     }
 }

@@ -7,7 +7,7 @@
 
 use quorate_zookeeper::command::{CreateMode, ErrorCode};
 
-use super::{Held, PAUSE, Place, drawn, known, until_gone};
+use super::{Held, PAUSE, Place, random_id, retry_until_known, wait_for_change};
 use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::Failure;
@@ -37,7 +37,7 @@ impl SimpleLock {
     /// Tries to create the znode with `name` in its data (test-and-set, ZK-14). If another client
     /// already owns the znode, returns that client's name.
     pub async fn choose(&self, name: &[u8]) -> Result<Choice, Failure> {
-        let data = [name, &drawn().to_be_bytes()[..]].concat();
+        let data = [name, &random_id().to_be_bytes()[..]].concat();
         loop {
             match self.client.create(&self.path, &data, CreateMode::Ephemeral, Acl::open()).await {
                 Ok((path, stat)) => {
@@ -63,13 +63,13 @@ impl SimpleLock {
             if let Choice::Won(held) = self.choose(b"").await? {
                 return Ok(held);
             }
-            until_gone(&self.client, &self.path).await?;
+            wait_for_change(&self.client, &self.path).await?;
         }
     }
 
     /// Determines the owner. Returns `None` if the znode has been deleted.
     async fn owner_of(&self, own: &[u8]) -> Result<Option<Choice>, Failure> {
-        match known(|| self.client.get_data(&self.path)).await {
+        match retry_until_known(|| self.client.get_data(&self.path)).await {
             Ok((data, stat)) if data == own => {
                 let place = Place::new(&self.client, self.path.clone());
                 Ok(Some(Choice::Won(Held { place, token: stat.czxid })))

@@ -3,7 +3,7 @@
 
 use quorate_zookeeper::command::CreateMode;
 
-use super::{Place, caught_up, created, drawn, known, made};
+use super::{Place, create_if_missing, ensure_path, random_id, retry_until_known, sync_reads};
 use crate::call::Multi;
 use crate::client::Client;
 use crate::failure::Failure;
@@ -22,10 +22,10 @@ pub(super) const NAME: &str = "witness-";
 impl Witness {
     /// Creates a witness under `root`, creating `root` if necessary.
     pub(super) async fn new(client: &Client, root: &str) -> Result<Self, Failure> {
-        made(client, root).await?;
-        let path = format!("{root}/{NAME}{:016x}", drawn());
+        ensure_path(client, root).await?;
+        let path = format!("{root}/{NAME}{:016x}", random_id());
         // No other client uses this name, so if the znode exists, an earlier attempt created it.
-        created(client, &path, CreateMode::Ephemeral).await?;
+        create_if_missing(client, &path, CreateMode::Ephemeral).await?;
         Ok(Self { place: Place::new(client, path), version: 0 })
     }
 
@@ -41,8 +41,8 @@ impl Witness {
                 Ok(Ok(_)) => true,
                 Ok(Err(refused)) => return Ok(Err(refused)),
                 Err(Failure::Unknown(_)) => {
-                    caught_up(client, path).await?;
-                    known(|| client.get_data(path)).await?.1.version > self.version
+                    sync_reads(client, path).await?;
+                    retry_until_known(|| client.get_data(path)).await?.1.version > self.version
                 }
                 Err(failure) => return Err(failure),
             };

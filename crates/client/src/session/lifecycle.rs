@@ -83,7 +83,7 @@ impl Session {
             self.auth_in_flight.push_back(None);
             self.send(now, call.packet_with(xid::AUTH), out);
         }
-        for packet in self.watches.set_again(self.seen) {
+        for packet in self.watches.set_watches_packets(self.seen) {
             self.send(now, packet, out);
         }
         self.send_queue(now, out);
