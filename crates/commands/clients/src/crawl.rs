@@ -145,7 +145,7 @@ impl Crawl {
             pages.summary()
         ));
         self.remarks(summary).for_each(|remark| print_message(&remark));
-        let is_cut = self.is_cut_by_default(summary);
+        let is_cut = self.hit_default_limit(summary);
         if is_cut {
             print_message(
                 "incomplete: a default limit has left pages out; to accept it, pass its option",
@@ -155,7 +155,7 @@ impl Crawl {
     }
 
     /// Whether the crawl skipped pages because of a default limit, rather than one that the user set.
-    fn is_cut_by_default(&self, summary: Summary) -> bool {
+    fn hit_default_limit(&self, summary: Summary) -> bool {
         (summary.is_cut_by_pages && self.pages.is_none())
             || (summary.is_cut_by_depth && self.depth.is_none())
             || (summary.too_large > 0 && self.page_bytes.is_none())

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 const LINES_DEFAULT: usize = 100;
 /// An empty span. It marks a node whose log needs no further searching.
-const NOTHING: Span = Span { start: 0, end: Some(0) };
+const EMPTY_SPAN: Span = Span { start: 0, end: Some(0) };
 
 /// Show who did what: the requests to S3, WebHDFS and the admin port, and all logins. Exits with 1 if a node's lines are missing
 #[derive(Args)]
@@ -106,26 +106,26 @@ impl Logs {
         self.silent.clear();
         loop {
             for (node, answer) in self.ask(&search)? {
-                if search.spans.get(&node) == Some(&NOTHING) {
+                if search.spans.get(&node) == Some(&EMPTY_SPAN) {
                     continue;
                 }
                 let Some(mut found) = answer else {
                     // Discard this node's lines. The next search reads all of them again.
                     by_node.remove(&node);
                     self.silent.insert(node);
-                    search.spans.insert(node, NOTHING);
+                    search.spans.insert(node, EMPTY_SPAN);
                     continue;
                 };
                 let (lines, rest) = (std::mem::take(&mut found.lines), found.rest);
                 let all = &mut by_node.entry(node).or_insert(found).lines;
                 all.extend(lines);
                 let needs_more = filter.limit.is_none_or(|limit| all.len() < limit);
-                let span = if needs_more { rest.unwrap_or(NOTHING) } else { NOTHING };
+                let span = if needs_more { rest.unwrap_or(EMPTY_SPAN) } else { EMPTY_SPAN };
                 search.spans.insert(node, span);
             }
             // A node that has left the cluster is not in the answer.
             search.spans.retain(|node, _| by_node.contains_key(node) || self.silent.contains(node));
-            if search.spans.values().all(|span| *span == NOTHING) {
+            if search.spans.values().all(|span| *span == EMPTY_SPAN) {
                 break;
             }
         }

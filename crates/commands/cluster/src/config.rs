@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 type Values = BTreeMap<String, Value>;
 
 /// How long to wait for the nodes to apply a change, and how often to poll them.
-const TAKE_UP_WAIT: Duration = Duration::from_secs(10);
-const TAKE_UP_POLL: Duration = Duration::from_millis(100);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CHECK: &str = "quorate config get";
 const LIST_KEYS: &str =
     "`quorate config get` lists the keys; all others belong in each node's file";
@@ -106,7 +106,7 @@ impl Config {
     /// Waits for the reachable nodes to apply a stored change, and returns a message about any remaining
     /// steps.
     fn await_nodes(&self, keys: &[&Key], stored: &Values) -> String {
-        let deadline = Instant::now() + TAKE_UP_WAIT;
+        let deadline = Instant::now() + APPLY_TIMEOUT;
         loop {
             let Ok(survey) = admin_addresses().and_then(|it| <Survey>::take(&it)) else {
                 return "stored; `quorate config get` shows what the nodes run with".to_owned();
@@ -116,7 +116,7 @@ impl Config {
             if is_final || Instant::now() >= deadline {
                 return text;
             }
-            std::thread::sleep(TAKE_UP_POLL);
+            std::thread::sleep(APPLY_POLL_INTERVAL);
         }
     }
 

@@ -23,7 +23,7 @@ impl Dashboard {
     pub fn run(self) -> Result<Done, Failure> {
         let via = <Survey>::take(&admin_addresses()?)?.via;
         let site = format!("{}://{via}", if admin::speaks_tls() { "https" } else { "http" });
-        if !admin::can_prove_itself() {
+        if !admin::has_credentials() {
             print_result(&format!("{site}/"));
             return Ok(Done::Yes);
         }

@@ -190,7 +190,7 @@ impl Up {
                 playground.begin()?;
                 print_result(&format!("Playground: {}", playground.url));
             }
-            watch_over(&directory, &mut children, &mut playground, &stop)?;
+            monitor_nodes(&directory, &mut children, &mut playground, &stop)?;
         }
         stop_all(&directory, children)?;
         Ok(Done::Yes)
@@ -589,7 +589,7 @@ fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
     let guarded = base.admin_access.as_ref().is_some_and(|access| !access.anyone_may_look);
     let missing = match () {
         () if base.admin_tls.is_some() && !admin::speaks_tls() => "QUORATE_ADMIN_CA is not set",
-        () if guarded && !admin::can_prove_itself() => "QUORATE_ADMIN_TOKEN_FILE is not set",
+        () if guarded && !admin::has_credentials() => "QUORATE_ADMIN_TOKEN_FILE is not set",
         () => return Ok(()),
     };
     let help = "see `quorate help credentials` for TLS and tokens";
@@ -611,7 +611,7 @@ static IS_SUPERVISED: LazyLock<bool> = LazyLock::new(|| parent_id() == 1);
 
 /// Monitors the nodes and reports any that exit, until a shutdown is requested. Under a supervisor,
 /// it fails once no node is left.
-fn watch_over(
+fn monitor_nodes(
     directory: &Path,
     children: &mut Children,
     playground: &mut Option<Playground>,

@@ -71,7 +71,7 @@ pub fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
 }
 
 /// Whether a token or a client certificate is configured.
-pub fn can_prove_itself() -> bool {
+pub fn has_credentials() -> bool {
     path(TOKEN_FILE).is_some() || path(CERTIFICATE).is_some()
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn smallest<'h, M: Model>(
         let call = prefix.call(*place);
         (*place != stuck, call.is_open(), Reverse(call.ret.min(end)), Reverse(call.call))
     });
-    if let Some(core) = question.two_or_three(stuck, &candidates) {
+    if let Some(core) = question.find_small_core(stuck, &candidates) {
         return Some(core);
     }
     if !question.fails(&candidates) {
@@ -71,7 +71,7 @@ impl<'h, M: Model> Question<'_, 'h, M> {
     /// Looks for a contradiction among at most three operations. It first tries `stuck` alone, and
     /// then pairs it with each nearby operation. Finally, it extends each pair with a write of the
     /// value that `stuck` observed.
-    fn two_or_three(&mut self, stuck: Place, candidates: &[Place]) -> Option<Vec<Place>> {
+    fn find_small_core(&mut self, stuck: Place, candidates: &[Place]) -> Option<Vec<Place>> {
         let seen = match self.access(stuck, true) {
             Access::Reads(value) | Access::Swaps(value, _) => value,
             _ => return None,

@@ -246,7 +246,7 @@ impl<W: Workload> Simulation<W> {
         self.cluster.stop_faults();
         self.workload.stop_faults(&mut self.cluster);
         self.wait(self.phases.recovery, self.phases.tick.max(RECOVERY_STEP), |it| {
-            let all_vote = !it.restores_voters || plan::everybody_votes(&mut it.cluster)?;
+            let all_vote = !it.restores_voters || plan::make_all_voters(&mut it.cluster)?;
             let awaited = it.workload.recover(&mut it.cluster)?;
             if awaited.is_some() || all_vote {
                 return Ok(awaited);

@@ -13,7 +13,7 @@ use super::VERSION;
 const HEADER: &str = "#!/bin/sh\n# Written by `quorate hadoop install`.\n";
 /// These variables are saved in the generated scripts. Tokens are left out, because other users can
 /// read the scripts.
-const REMEMBERED: [&str; 3] = ["QUORATE_FILES", "QUORATE_JOBS", ALIASES_VARIABLE];
+const SAVED_VARIABLES: [&str; 3] = ["QUORATE_FILES", "QUORATE_JOBS", ALIASES_VARIABLE];
 
 pub(super) fn run(directory: &str) -> u8 {
     match install(Path::new(directory)) {
@@ -59,7 +59,7 @@ fn install(directory: &Path) -> io::Result<PathBuf> {
 }
 
 fn script(home: &Path) -> io::Result<String> {
-    let remembered = REMEMBERED.iter().filter_map(|&name| Some((name, env::var(name).ok()?)));
+    let remembered = SAVED_VARIABLES.iter().filter_map(|&name| Some((name, env::var(name).ok()?)));
     let remembered = remembered.chain(target::absolute_name().map(|name| (target::VARIABLE, name)));
     let mut script = HEADER.to_owned();
     for (name, value) in remembered.chain([("HADOOP_HOME", home.display().to_string())]) {

@@ -42,7 +42,7 @@ impl<'a> Prepared<'a> {
             plan::check_absent(places, &output)?;
             request.job.output.path = files::resolve(&format!(".output-{}", plan::token()), user);
         }
-        fit_level(&mut options, || coordinator.has(Feature::SixthRelease))?;
+        adapt_to_level(&mut options, || coordinator.has(Feature::SixthRelease))?;
         let spec = plan::prepare_with(request, options, user, places.host())?;
         Ok(Self { places, spec, output })
     }
@@ -82,7 +82,7 @@ impl<'a> Prepared<'a> {
 
 /// Adapts the options to a cluster below level 15, whose workers do not support all of them. `--quoting` is
 /// refused, and flaws in the input cause warnings instead of failing the job.
-fn fit_level(options: &mut Options, has_level_15: impl Fn() -> bool) -> Result<(), Error> {
+fn adapt_to_level(options: &mut Options, has_level_15: impl Fn() -> bool) -> Result<(), Error> {
     let has_quoting = options.csv.as_ref().is_some_and(|csv| csv.quoting.is_some());
     if (!has_quoting && options.refused_flaws.is_empty()) || has_level_15() {
         return Ok(());
@@ -133,11 +133,11 @@ mod tests {
         quoted.csv.insert(Csv::default()).quoting = Some(Quoting::None);
 
         let mut upgraded = quoted.clone();
-        fit_level(&mut upgraded, || true).unwrap();
+        adapt_to_level(&mut upgraded, || true).unwrap();
         assert_eq!(upgraded, quoted);
-        let refusal = fit_level(&mut quoted, || false).unwrap_err().to_string();
+        let refusal = adapt_to_level(&mut quoted, || false).unwrap_err().to_string();
         assert!(refusal.contains("--quoting needs cluster level 15"), "{refusal}");
-        fit_level(&mut options, || false).unwrap();
+        adapt_to_level(&mut options, || false).unwrap();
         assert_eq!(options, Options::default());
     }
 }

@@ -79,7 +79,7 @@ fn is_same(wanted: &IssuerRequest, found: &Described) -> bool {
 }
 
 /// Fails if the file declares issuers or trust rules, which require a cluster with users.
-pub(super) fn check_are_none(file: &Declaration) -> Result<(), Failure> {
+pub(super) fn check_no_issuers(file: &Declaration) -> Result<(), Failure> {
     let trusting = file.users.iter().filter(|it| !it.value.trust.is_empty()).map(|it| it.line);
     let first = file.issuers.iter().map(|it| it.line).chain(trusting).min();
     first.map_or(Ok(()), |line| {
@@ -94,7 +94,7 @@ pub(super) fn compare<'a>(
 ) -> Result<Vec<Change<'a>>, Failure> {
     let mut changes = Vec::new();
     // An older node has no route for issuers, but a file that declares none must still work with it.
-    let issuers = match check_are_none(file) {
+    let issuers = match check_no_issuers(file) {
         Ok(()) => Vec::new(),
         Err(_) => {
             cluster.members.ask(api::PROVIDERS).map_err(|it| explain("list the issuers", it))?

@@ -89,7 +89,7 @@ impl Declaration {
         });
         match has_users {
             true => changes.extend(issuers::compare(self, &cluster)?),
-            false => issuers::check_are_none(self)?,
+            false => issuers::check_no_issuers(self)?,
         }
         let texts = Vec::from_iter(changes.iter().map(|it| it.text.clone()));
         let announce = |text: &str| {

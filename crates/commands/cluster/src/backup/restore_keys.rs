@@ -164,7 +164,7 @@ impl Restoring {
                 znodes.push((root_if_empty(&target).to_owned(), znode));
             }
         }
-        let changed = znodes.iter().find(|(_, znode)| has_counted(*znode));
+        let changed = znodes.iter().find(|(_, znode)| has_advanced_counters(*znode));
         self.check_versions(changed.map(|(path, _)| path.as_str()))?;
         block_on(async {
             let client = self.connect().await?;
@@ -261,7 +261,7 @@ fn first_acl(znode: Znode<'_>) -> Acl {
 }
 
 /// Whether the znode's version or counter is higher than that of a new one with the same children.
-fn has_counted(znode: Znode<'_>) -> bool {
+fn has_advanced_counters(znode: Znode<'_>) -> bool {
     let stat = znode.stat();
     stat.version != 0 || stat.cversion != stat.num_children
 }

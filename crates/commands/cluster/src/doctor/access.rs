@@ -135,12 +135,12 @@ fn ports(config: &ServeConfig) -> Vec<Port> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::would_be;
+    use super::super::planned_configs;
     use super::*;
 
     #[test]
     fn every_port_without_authentication_is_named() {
-        let mut config = would_be(std::path::Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(std::path::Path::new("/nonexistent")).unwrap().remove(0);
         config.services.redis.listen = Some("127.0.0.1:6379".parse().unwrap());
         let open = |config: &ServeConfig| {
             let named = ports(config).into_iter().filter(|port| port.1.is_some() && port.2);

@@ -39,14 +39,14 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
         found.warn(format!("the other members' clocks were not compared: {why}"), remedy);
     }
     if let Ok(identity) = DataDir::identity_of(&config.data_dir) {
-        found.all.extend(strangers(&format!("{:x}", identity.cluster.0), &nodes).all);
+        found.all.extend(check_cluster_ids(&format!("{:x}", identity.cluster.0), &nodes).all);
     }
     found
 }
 
 /// Reports nodes that have a different cluster id. This happens if every node was formatted without
 /// `--cluster`.
-fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
+fn check_cluster_ids(own: &str, nodes: &[NodeStatus]) -> Findings {
     let mut found = Findings::about("members");
     let with_cluster_id = nodes.iter().filter(|node| !node.cluster.is_empty());
     for NodeStatus { id, cluster, .. } in with_cluster_id.filter(|node| node.cluster != own) {
@@ -102,14 +102,14 @@ mod tests {
 
     use quorate_contracts::NodeId;
 
-    use super::super::{Severity, would_be};
+    use super::super::{Severity, planned_configs};
     use super::*;
 
     /// A member that requires TLS or a token is not reported as down.
     #[test]
     fn members_that_drop_the_connection_are_reported_as_requiring_auth_or_tls() {
         let port = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(Path::new("/nonexistent")).unwrap().remove(0);
         for member in &mut config.members {
             member.admin = port.local_addr().unwrap();
         }
@@ -128,7 +128,7 @@ mod tests {
             cluster: cluster.to_string(),
             ..NodeStatus::default()
         };
-        let found = strangers("5f3a", &[node(2, "5f3a"), node(3, "7b"), node(4, "")]).all;
+        let found = check_cluster_ids("5f3a", &[node(2, "5f3a"), node(3, "7b"), node(4, "")]).all;
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(
             found[0].severity == Severity::Error && found[0].cause.starts_with("node 3"),

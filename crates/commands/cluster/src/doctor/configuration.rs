@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate_cli::data_dir::{IF_MANAGED_DATA_IS_GONE, IF_RESTORED};
 use quorate_server::{CATALOG, DataDir, DataDirError, EtcdJwt, ServeConfig};
 
-use super::{AS_THE_NODE, Findings};
+use super::{Findings, IF_ACCESS_DENIED};
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("configuration");
@@ -42,9 +42,9 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     let signing = config.services.etcd.jwt.iter().filter_map(|jwt| jwt.private_key.as_ref());
     let keys = tables.iter().map(|table| &table.key);
     let secrets = keys.chain(&config.member_secret_file).chain(signing);
-    secrets.for_each(|path| secrecy(&mut found, path));
+    secrets.for_each(|path| check_secret_file(&mut found, path));
     let tokens = config.admin_access.as_ref().and_then(|access| access.tokens.as_ref());
-    tokens.into_iter().for_each(|path| secrecy(&mut found, path));
+    tokens.into_iter().for_each(|path| check_secret_file(&mut found, path));
     found
 }
 
@@ -78,7 +78,7 @@ fn data_directory(found: &mut Findings, config: &ServeConfig) {
             found.bad(error.to_string(), remedy);
         }
         Err(error @ DataDirError::Restored { .. }) => found.bad(error.to_string(), IF_RESTORED),
-        Err(error @ DataDirError::Io { .. }) => found.bad(error.to_string(), AS_THE_NODE),
+        Err(error @ DataDirError::Io { .. }) => found.bad(error.to_string(), IF_ACCESS_DENIED),
         Err(error @ DataDirError::Version { .. }) => {
             found.bad(error.to_string(), "use a build that reads this format");
         }
@@ -128,7 +128,7 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
         let Some(address) = address.filter(|address| !address.ip().is_loopback()) else { continue };
         let lack = match who {
             "etcd clients" if config.services.etcd.needs_tls() => None,
-            "administrators" => lack_of_administrators(config),
+            "administrators" => missing_admin_protection(config),
             _ => Some("without TLS"),
         };
         let Some(lack) = lack else { continue };
@@ -144,7 +144,7 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
 }
 
 /// Returns the security measure that the admin port would still need if it were exposed, if any.
-fn lack_of_administrators(config: &ServeConfig) -> Option<&'static str> {
+fn missing_admin_protection(config: &ServeConfig) -> Option<&'static str> {
     let Some(tls) = &config.admin_tls else { return Some("without TLS") };
     let asks = config.admin_asks_for_credentials() || tls.client_certificate.is_needed();
     if asks { None } else { Some("without authentication") }
@@ -159,7 +159,7 @@ fn reaches_out(address: &str) -> bool {
 }
 
 /// Reports a secret file that other users can read.
-fn secrecy(found: &mut Findings, path: &Path) {
+fn check_secret_file(found: &mut Findings, path: &Path) {
     let Ok(metadata) = path.metadata() else { return };
     let mode = metadata.permissions().mode() & 0o777;
     if mode & 0o007 != 0 {
@@ -174,7 +174,7 @@ mod tests {
     use quorate_contracts::{ClusterId, NodeId};
     use quorate_server::{ClientCertificate, ClientTls};
 
-    use super::super::would_be;
+    use super::super::planned_configs;
     use super::*;
 
     fn messages(config: &ServeConfig) -> Vec<String> {
@@ -202,7 +202,7 @@ mod tests {
     /// A port with TLS but no authentication is reported as lacking authentication.
     #[test]
     fn an_exposed_port_without_tls_or_authentication_is_reported() {
-        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(Path::new("/nonexistent")).unwrap().remove(0);
         config.members[0].admin = "10.0.0.1:8080".parse().unwrap();
         let open = "10.0.0.1:8080 is open to administrators beyond loopback";
         assert_eq!(messages(&config), [format!("{open} without TLS")]);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_server::ServeConfig;
 
-use super::{AS_THE_NODE, Findings};
+use super::{Findings, IF_ACCESS_DENIED};
 
 /// The number of writes in the latency test. This is enough to compute a percentile, yet takes only
 /// seconds on a slow disk.
@@ -77,7 +77,7 @@ fn remedy(error: &io::Error, directory: &Path) -> String {
             directory.display()
         ),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room".to_string(),
-        _ => AS_THE_NODE.to_string(),
+        _ => IF_ACCESS_DENIED.to_string(),
     }
 }
 

@@ -72,7 +72,7 @@ pub struct Doctor {
 }
 
 /// The advice for files that the current user cannot access.
-const AS_THE_NODE: &str = "run this as the node's user (`sudo -u quorate quorate doctor ...`); if you did, make that user the owner of the directory";
+const IF_ACCESS_DENIED: &str = "run this as the node's user (`sudo -u quorate quorate doctor ...`); if you did, make that user the owner of the directory";
 
 /// The result of one check, under the name of its topic. One that has passed is `Severity::Advice`.
 type Finding = health::Finding<&'static str>;
@@ -132,9 +132,9 @@ impl Doctor {
                 let nodes = ClusterFile::read(directory)?.nodes;
                 nodes.iter().map(|node| read_config(&node_config(directory, node.id))).collect()
             }
-            (.., Some(directory)) => would_be(directory),
+            (.., Some(directory)) => planned_configs(directory),
             (.., None) => match discover::configs()? {
-                found if found.is_empty() => would_be(Path::new(DEFAULT_DIRECTORY)),
+                found if found.is_empty() => planned_configs(Path::new(DEFAULT_DIRECTORY)),
                 found => Ok(found),
             },
         }
@@ -142,7 +142,7 @@ impl Doctor {
 }
 
 /// Returns the configurations of the nodes that `quorate up` would start in this directory.
-fn would_be(directory: &Path) -> Result<Vec<ServeConfig>, Failure> {
+fn planned_configs(directory: &Path) -> Result<Vec<ServeConfig>, Failure> {
     let layout = Layout::choose(&Shape { nodes: 3, ..Shape::default() }).ok_or_else(|| {
         Failure::new(Kind::Usage, "plan a local cluster", "no ports are free", "pass --config")
     })?;
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn a_local_cluster_that_trusts_local_users_gets_one_warning_about_its_open_ports() {
         for (owner_only, warnings) in [(true, 0), (false, 1)] {
-            let mut configs = would_be(Path::new("/nonexistent")).unwrap();
+            let mut configs = planned_configs(Path::new("/nonexistent")).unwrap();
             configs.iter_mut().for_each(|config| config.owner_only = owner_only);
             let findings = configs.iter().flat_map(|config| access::examine(config).all).collect();
             let text = in_words(&without_repetition(findings));
@@ -259,7 +259,7 @@ mod tests {
     fn configuration_mistakes_are_reported() {
         let scratch = tempfile::tempdir().unwrap();
         let directory = scratch.path().join("missing");
-        let config = would_be(&directory).unwrap().remove(0);
+        let config = planned_configs(&directory).unwrap().remove(0);
         let found = configuration::examine(&config);
         assert_eq!(severity_of(&found, "does not exist yet"), Some(Severity::Advice), "{found:?}");
         let mut twice = config.clone();
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_worker_is_no_voter_and_has_no_ports_for_zookeeper() {
-        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(Path::new("/nonexistent")).unwrap().remove(0);
         let own = MemberAddress { id: NodeId(4), worker: true, ..config.members[0].clone() };
         config.members.push(own);
         config.node = NodeId(4);
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn a_port_already_in_use_is_reported() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(Path::new("/nonexistent")).unwrap().remove(0);
         config.members[0]
             .clients
             .insert("zookeeper".into(), taken.local_addr().unwrap().to_string());
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_missing_certificate_is_named() {
-        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(Path::new("/nonexistent")).unwrap().remove(0);
         let file = |name: &str| PathBuf::from("/nonexistent").join(name);
         config.member_tls = Some(quorate_server::MemberTls {
             certificate: file("member.pem"),
@@ -320,7 +320,7 @@ mod tests {
     /// refuse to start.
     #[test]
     fn a_missing_client_ca_is_reported() {
-        let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
+        let mut config = planned_configs(Path::new("/nonexistent")).unwrap().remove(0);
         let file = |name: &str| {
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/harness/tls").join(name)
         };

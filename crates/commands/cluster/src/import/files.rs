@@ -152,14 +152,14 @@ fn decompressed(name: &str, file: Vec<u8>) -> io::Result<Vec<u8>> {
             flate2::read::MultiGzDecoder::new(&file[..]).read_to_end(&mut content)?;
             Ok(content)
         }
-        Some("snappy") => unsnapped(&file),
+        Some("snappy") => decode_snappy(&file),
         _ => Ok(file),
     }
 }
 
 /// Decodes the snappy-java stream format, which consists of a 16-byte header followed by
 /// length-prefixed blocks.
-fn unsnapped(mut stream: &[u8]) -> io::Result<Vec<u8>> {
+fn decode_snappy(mut stream: &[u8]) -> io::Result<Vec<u8>> {
     const HEADER_BYTES: usize = 16;
     let bad = || io::Error::new(io::ErrorKind::InvalidData, "not a snappy stream");
     if !stream.starts_with(b"\x82SNAPPY\0") {

@@ -11,7 +11,7 @@ use super::complete::{Completeness, MissingWrites};
 use super::redis_sync::{ask, unreachable};
 
 /// Other products that speak Redis' protocol, each with a field that only its `INFO` has.
-const IMITATIONS: [(&str, &str); 4] = [
+const COMPATIBLE_PRODUCTS: [(&str, &str); 4] = [
     ("Dragonfly", "dragonfly_version"),
     ("Garnet", "garnet_version"),
     ("KeyDB", "mvcc_depth"),
@@ -127,7 +127,8 @@ impl Server {
     fn check_product(&self, follows: bool) -> Result<(), Failure> {
         let by_file = "stop its writers, let it save an RDB file, and import that with --from";
         let major = self.field("redis_version").split('.').next().and_then(|it| it.parse().ok());
-        let imitation = IMITATIONS.iter().find(|(_, field)| self.info.contains_key(*field));
+        let imitation =
+            COMPATIBLE_PRODUCTS.iter().find(|(_, field)| self.info.contains_key(*field));
         let is_quorate = self.info.contains_key("quorate_version");
         let product = self.product();
         if let Some((name, _)) = imitation {

@@ -18,7 +18,7 @@ use quorate_server::{DataDir, NewNode, NodeStatus, OFFSET_MAX};
 use super::enrolment::Enrolment;
 use super::{
     Children, Late, POLL, TIMEOUT, Up, announce, become_ready, did_not_start, handle_signals,
-    migrate, start, stop_all, watch_over,
+    migrate, monitor_nodes, start, stop_all,
 };
 use crate::apply::Declaration;
 use crate::serve::read_config;
@@ -69,7 +69,7 @@ pub(super) fn run(
         become_ready(directory, declaration)?;
         print_result(&announce::secure_text(directory, &cluster, &directory.join(ADMIN_FOLDER)));
         note.into_iter().for_each(print_message);
-        watch_over(directory, &mut children, &mut None, &stop)?;
+        monitor_nodes(directory, &mut children, &mut None, &stop)?;
     }
     stop_all(directory, children)?;
     Ok(Done::Yes)

@@ -23,14 +23,14 @@ pub fn with_all_members<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec
     let lists =
         rows.iter().filter_map(|row| Some((rank(row.status.as_ref()?), row.admin.clone()?)));
     match lists.max_by_key(|(rank, _)| *rank).map(|(_, admin)| ask_cluster(admin)) {
-        Some(Ok(cluster)) => put_right(rows, cluster),
+        Some(Ok(cluster)) => reconcile(rows, cluster),
         _ => rows,
     }
 }
 
 /// Adds a row for each member and worker that does not have one. A node that was removed from the cluster is
 /// listed only if it is still running.
-fn put_right<S: Default>(
+fn reconcile<S: Default>(
     mut rows: Vec<Row<S>>,
     mut cluster: ClusterStatus<NodeStatus<S>>,
 ) -> Vec<Row<S>> {
@@ -96,7 +96,7 @@ mod tests {
             ..ClusterStatus::default()
         };
         let rows =
-            put_right(vec![row(1, true), row(2, false), row(3, true), row(6, false)], cluster);
+            reconcile(vec![row(1, true), row(2, false), row(3, true), row(6, false)], cluster);
         let summarize = |row: &Row<()>| (row.id.unwrap().0, row.status.is_some(), row.removed);
         let expected = [(1, true, true), (3, true, false), (4, true, false), (5, false, false)];
         let (workers, members): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_worker);

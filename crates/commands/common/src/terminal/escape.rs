@@ -11,14 +11,14 @@ use std::fmt::Write;
 const COLOURS: [&str; 6] = ["\x1b[0m", "\x1b[1m", "\x1b[2m", "\x1b[31m", "\x1b[32m", "\x1b[33m"];
 
 /// Whether a character moves the cursor, starts an escape sequence or reorders the line.
-fn acts(character: char) -> bool {
+fn is_terminal_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 fn push(out: &mut String, character: char) {
     match character {
         '\n' | '\r' | '\t' => out.extend(character.escape_default()),
-        _ if acts(character) => _ = write!(out, "\\u{:04x}", u32::from(character)),
+        _ if is_terminal_control(character) => _ = write!(out, "\\u{:04x}", u32::from(character)),
         _ => out.push(character),
     }
 }
@@ -36,7 +36,8 @@ pub fn printable(text: impl AsRef<[u8]>) -> String {
 /// Escapes output, except for its line ends and tabs. With `colours`, the codes of
 /// [`Tone`](super::Tone) also stay.
 pub fn harmless(text: &str, colours: bool) -> Cow<'_, str> {
-    let is_harmful = |character| acts(character) && !matches!(character, '\n' | '\t');
+    let is_harmful =
+        |character| is_terminal_control(character) && !matches!(character, '\n' | '\t');
     if !text.contains(is_harmful) {
         return text.into();
     }

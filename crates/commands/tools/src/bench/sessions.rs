@@ -258,7 +258,7 @@ impl Session {
                     census.served += 1;
                     census.gaps.extend(lost.map(|lost| lost.elapsed()));
                 }
-                let closed = self.be_idle(connection).await;
+                let closed = self.ping_until_done(connection).await;
                 let mut census = self.census.borrow_mut();
                 census.served -= 1;
                 if closed {
@@ -296,7 +296,7 @@ impl Session {
     }
 
     /// Pings until the connection is lost or the run ends. Returns whether the run has ended.
-    async fn be_idle(&mut self, mut connection: Connection) -> bool {
+    async fn ping_until_done(&mut self, mut connection: Connection) -> bool {
         let third = Duration::from_millis(u64::from(self.timeout_ms) / 3);
         loop {
             let wait = third.min(Duration::from_millis(1_000 + self.random.below(1_000)));

@@ -147,7 +147,7 @@ impl<C: Client> Worker<C> {
                 0..30 => self.read(key, false).await,
                 30..45 => self.read(key, C::HAS_REVISIONS).await,
                 45..65 => self.write(key).await,
-                80.. if C::HAS_TRANSACTIONS => self.move_something().await,
+                80.. if C::HAS_TRANSACTIONS => self.run_transaction().await,
                 _ => self.swap(key).await,
             };
             if refused {
@@ -205,7 +205,7 @@ impl<C: Client> Worker<C> {
     }
 
     /// Runs a transaction that reads two keys and writes to zero, one or both of them.
-    async fn move_something(&mut self) -> bool {
+    async fn run_transaction(&mut self) -> bool {
         let from = self.random.below(ACCOUNTS);
         let to = (from + 1 + self.random.below(ACCOUNTS - 1)) % ACCOUNTS;
         let keys = [self.account(from), self.account(to)];

@@ -30,10 +30,10 @@ pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken>
     for id in history.ids().filter(positioned) {
         clients.entry(describer.operation(id).client).or_default().push(id);
     }
-    let back = clients.values().filter_map(|ids| describer.goes_back(ids));
+    let back = clients.values().filter_map(|ids| describer.find_regression(ids));
     let keys = split(model, history);
     let shows = keys.iter().filter_map(|(key, ids)| {
-        describer.shows_another_state(ids).map(|broken| Broken { key: key.clone(), ..broken })
+        describer.find_inconsistent_read(ids).map(|broken| Broken { key: key.clone(), ..broken })
     });
     back.chain(shows).collect()
 }
@@ -45,7 +45,7 @@ pub(super) struct Describer<'h, M: Model> {
 
 impl<'h, M: Model> Describer<'h, M> {
     /// Finds a response that has a lower position than an earlier response to the same client.
-    fn goes_back(&self, ids: &[OpId]) -> Option<Broken> {
+    fn find_regression(&self, ids: &[OpId]) -> Option<Broken> {
         let mut underway: BinaryHeap<Reverse<(_, OpId)>> = BinaryHeap::new();
         let mut newest: Option<(Position, OpId)> = None;
         for id in ids {
@@ -75,7 +75,7 @@ impl<'h, M: Model> Describer<'h, M> {
 
     /// Looks for a read that did not return the key's value at the reported position. Also looks
     /// for two changes that have the same position.
-    fn shows_another_state(&self, ids: &[OpId]) -> Option<Broken> {
+    fn find_inconsistent_read(&self, ids: &[OpId]) -> Option<Broken> {
         let initial = self.model.initial_value()?;
         let mut changes: BTreeMap<Position, (OpId, &Value)> = BTreeMap::new();
         // Track unanswered writes separately, because their positions are unknown.

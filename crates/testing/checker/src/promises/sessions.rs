@@ -208,7 +208,7 @@ impl<'h, M: Model> Key<'h, M> {
         for events in clients.values() {
             let mut known = Known::default();
             for event in events {
-                for (before, first) in known.matter_for(self, event, promise) {
+                for (before, first) in known.constraints_for(self, event, promise) {
                     let after = event.saw.or(event.wrote).unwrap_or(before);
                     if after != before {
                         found.push((before, after, first, event.id));
@@ -275,7 +275,7 @@ struct Known {
 impl Known {
     /// Returns the previously seen values that constrain this event. The event must not read or
     /// write a value that is older than any of them.
-    fn matter_for<M: Model>(
+    fn constraints_for<M: Model>(
         &self,
         key: &Key<'_, M>,
         event: &Event,

@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_micros(100);
 /// The number of calls over which each measurement is averaged.
 const CALLS: u32 = 200;
 /// The number of runs over which the failover time is averaged.
-const DEATHS: u32 = 20;
+const FAILOVER_RUNS: u32 = 20;
 /// The number of write bursts. Each burst consists of 1,000 writes.
 const BURSTS: u32 = 20;
 /// A timeout that exceeds any outage.
@@ -215,10 +215,10 @@ impl<C: Protocol> Client<C> {
         let mut rows = client.latencies();
         rows.extend(client.pipeline());
         for dies in [Victim::Leader, Victim::LeadersProcess, Victim::Another] {
-            let worlds = (seed..).take(DEATHS as usize).map(&carrier);
+            let worlds = (seed..).take(FAILOVER_RUNS as usize).map(&carrier);
             let stops: Vec<_> = worlds.map(|world| Self::new(world).death(dies)).collect();
-            let writes = stops.iter().map(|(writes, _)| *writes).sum::<Duration>() / DEATHS;
-            let reads = stops.iter().map(|(_, reads)| *reads).sum::<Duration>() / DEATHS;
+            let writes = stops.iter().map(|(writes, _)| *writes).sum::<Duration>() / FAILOVER_RUNS;
+            let reads = stops.iter().map(|(_, reads)| *reads).sum::<Duration>() / FAILOVER_RUNS;
             let what = match dies {
                 Victim::Leader => "the leader's or head's machine dies",
                 Victim::LeadersProcess => "only its process dies",

@@ -103,7 +103,7 @@ impl<C: ChainClients> Chains<C> {
 
     /// Whether all replicas have applied the same entries, and no replica's service is still busy with a
     /// write.
-    fn is_level(&self, chain: usize) -> bool {
+    fn have_replicas_converged(&self, chain: usize) -> bool {
         let first = self.hosts.replicas(chain).next().map(|(_, it)| it.status().last);
         self.hosts.replicas(chain).all(|(_, replica)| {
             let Status { applied, last, .. } = replica.status();
@@ -219,7 +219,7 @@ impl<C: ChainClients> Workload for Chains<C> {
             self.clients.iter_mut().for_each(|clients| clients.set_stopped(true));
         }
         for chain in self.existing() {
-            if !self.clients[chain].are_idle() || !self.is_level(chain) {
+            if !self.clients[chain].are_idle() || !self.have_replicas_converged(chain) {
                 return Ok(Some(self.unmet("every call is answered", chain)));
             }
             let digests = self.hosts.replicas(chain).map(|(_, it)| it.machine().digest());

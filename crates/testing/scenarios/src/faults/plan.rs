@@ -188,7 +188,7 @@ impl Action {
             Self::Heal => world.heal(),
             Self::Worker { node, fault } => fault.inject(world, *node),
             Self::DataPath { .. } => {}
-            Self::Disk { node, slow } => world.make_disk(*node, profile.disk(*slow)),
+            Self::Disk { node, slow } => world.set_disk_latency(*node, profile.disk(*slow)),
             Self::Rot { node, pick } => {
                 damage_disk(world, profile, *node, |world| world.rot_log(*node, *pick));
             }
@@ -244,7 +244,7 @@ fn replace_disk(world: &mut Cluster, node: NodeId) {
 
 /// Requests the next membership change that is needed to make every server a voter in every group.
 /// Non-members are first added as learners. Returns true once all servers are voters.
-pub(crate) fn everybody_votes(world: &mut Cluster) -> Result<bool, Violation> {
+pub(crate) fn make_all_voters(world: &mut Cluster) -> Result<bool, Violation> {
     let mut all = true;
     for group in world.group_ids() {
         all &= everybody_votes_in(group, world)?;
@@ -288,7 +288,7 @@ fn damage_disk(
 /// Returns the server that should receive a membership change request. Returns `None` while any
 /// server has unrepaired damage, because an operator would not change the membership in that state.
 fn change_target(world: &Cluster) -> Option<NodeId> {
-    if world.lacks_something() { None } else { world.leader() }
+    if world.has_unrepaired_damage() { None } else { world.leader() }
 }
 
 /// The hosts that a partition can separate.

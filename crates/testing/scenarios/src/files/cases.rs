@@ -424,13 +424,15 @@ fn a_disk_runs_four_writes_at_a_time_and_reads_pass_them() {
 #[test]
 fn full_and_failed_disks_refuse_a_write_and_keep_the_old_content() {
     let too_few = Error::TooFewServers { needed: 2, found: 1 };
-    for (is_full, fuse, error) in [(true, None, Error::NoSpace), (false, Some(0), too_few)] {
+    for (is_full, writes_until_failure, error) in
+        [(true, None, Error::NoSpace), (false, Some(0), too_few)]
+    {
         let mut case = Case::new(3);
         case.put("/a", 10_000);
         for node in [1, 2] {
             let volume = &mut case.site.host(NodeId(node)).volumes[0];
             volume.is_full = is_full;
-            volume.fuse = fuse;
+            volume.writes_until_failure = writes_until_failure;
         }
         assert_eq!(case.write(1, "/a", create(true), 500_000), Ending::Failed(error));
         assert!(case.has("/a", 10_000));
@@ -472,17 +474,17 @@ fn only_the_leaders_limit_on_the_namespace_counts() {
 /// GFS-6: the disk fails at each step of a copy in turn, including the sync after the rename.
 #[test]
 fn a_copy_to_a_failing_disk_leaves_no_file_behind() {
-    for fuse in 0..8 {
+    for writes_until_failure in 0..8 {
         let mut case = Case::new(4);
         case.put("/a", 10_000);
         let holders = audit::holders(&case.site, case.committed()[0]);
         let spare = (1..=4).map(NodeId).find(|node| !holders.contains(node)).unwrap();
-        case.site.host(spare).volumes[0].fuse = Some(fuse);
+        case.site.host(spare).volumes[0].writes_until_failure = Some(writes_until_failure);
         case.site.request(N1, 0, |ticket| Request::Drain(ticket, holders[1], true));
         case.wait(5_000);
         case.put("/a", 0);
         case.wait(5_000);
-        case.site.host(spare).volumes[0].fuse = None;
+        case.site.host(spare).volumes[0].writes_until_failure = None;
         case.run_until_idle();
     }
 }
@@ -491,12 +493,12 @@ fn a_copy_to_a_failing_disk_leaves_no_file_behind() {
 fn the_chunks_of_a_failed_disk_move_to_another_disk() {
     let mut case = Case::with(&[2, 1, 1], &quick_config());
     case.put("/a", 800_000);
-    case.site.host(N1).volumes[0].fuse = Some(0);
+    case.site.host(N1).volumes[0].writes_until_failure = Some(0);
     case.put("/b", 400_000);
     case.wait(5_000);
     let health = case.health();
     assert_eq!((health.servers[0].disks[1].used, health.census.under_replicated), (1_200_000, 0));
-    case.site.host(N1).volumes[0].fuse = None;
+    case.site.host(N1).volumes[0].writes_until_failure = None;
     ["/a", "/b"].into_iter().for_each(|path| case.put(path, 0));
     case.run_until_idle();
 }

@@ -457,7 +457,7 @@ impl Deployment {
                 self.send_facts(cluster, node)?;
             }
             Event::Round => {}
-            Event::Disk(id) if host.holds_up(id) => {
+            Event::Disk(id) if host.is_job_hanging(id) => {
                 self.post(cluster, now + Duration::from_millis(50), node, event);
             }
             Event::Disk(id) => {

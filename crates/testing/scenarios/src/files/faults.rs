@@ -64,7 +64,7 @@ impl Deployment {
             }
             DataFault::Wipe => {}
             DataFault::Fill => host.volumes[disk].is_full = true,
-            DataFault::Break => host.volumes[disk].fuse = Some(random.below(10)),
+            DataFault::Break => host.volumes[disk].writes_until_failure = Some(random.below(10)),
             DataFault::Starve => host.volumes[disk].descriptors = Some(random.below(10)),
             DataFault::Hang => {
                 let hang = [Hang::Writes, Hang::Everything][random.below(2) as usize];
@@ -131,7 +131,7 @@ impl Deployment {
         }
         for volume in &mut host.volumes {
             volume.is_full = false;
-            volume.fuse = None;
+            volume.writes_until_failure = None;
             volume.descriptors = None;
             volume.is_unmounted = false;
             volume.hang = None;

@@ -72,10 +72,10 @@ impl Host {
         self.round_at = None;
         for job in std::mem::take(&mut self.jobs).into_values() {
             let volume = &mut self.volumes[job.disk()];
-            let fuse = volume.fuse;
-            volume.fuse = fuse.or(Some(random.below(7)));
+            let writes_until_failure = volume.writes_until_failure;
+            volume.writes_until_failure = writes_until_failure.or(Some(random.below(7)));
             job.run(volume);
-            volume.fuse = fuse;
+            volume.writes_until_failure = writes_until_failure;
         }
         if random.chance_ppm(800_000) {
             self.volumes.iter_mut().for_each(|volume| volume.lose_power(random));
@@ -83,9 +83,9 @@ impl Host {
     }
 
     /// Whether a running job's disk hangs.
-    pub(super) fn holds_up(&self, job: u64) -> bool {
+    pub(super) fn is_job_hanging(&self, job: u64) -> bool {
         let job = &self.jobs[&job];
-        self.volumes[job.disk()].holds_up(job)
+        self.volumes[job.disk()].is_job_hanging(job)
     }
 
     pub(super) fn has_durably(&self, chunk: ChunkId, length: u32) -> bool {
@@ -98,7 +98,7 @@ impl Host {
     /// machine's disks.
     pub(super) fn unreadable(&mut self, mut ranges: Vec<Extent>) -> Vec<Extent> {
         for volume in &mut self.volumes {
-            let fuse = volume.fuse.replace(0);
+            let writes_until_failure = volume.writes_until_failure.replace(0);
             let descriptors = volume.descriptors.take();
             let is_unmounted = std::mem::take(&mut volume.is_unmounted);
             let mut node = DataNode::new(NodeId(1), Config::default(), 1, 0);
@@ -107,7 +107,7 @@ impl Host {
                 let read = Input::Read(Transfer(range.chunk.0), vec![*range], u32::MAX);
                 !step_alone(&mut node, volume, read)
             });
-            volume.fuse = fuse;
+            volume.writes_until_failure = writes_until_failure;
             volume.descriptors = descriptors;
             volume.is_unmounted = is_unmounted;
         }

@@ -26,7 +26,7 @@ pub(super) struct SimVolume {
     /// The disk jobs that hang while this is set.
     pub(super) hang: Option<Hang>,
     /// If set, the number of modifications that will still succeed before the disk starts to fail.
-    pub(super) fuse: Option<u64>,
+    pub(super) writes_until_failure: Option<u64>,
     /// If set, the number of operations that will still succeed before the process runs out of
     /// descriptors.
     pub(super) descriptors: Option<u64>,
@@ -37,7 +37,7 @@ impl SimVolume {
         self.directory.files().map(|(name, _)| name)
     }
 
-    pub(super) fn holds_up(&self, job: &DiskJob) -> bool {
+    pub(super) fn is_job_hanging(&self, job: &DiskJob) -> bool {
         self.hang.is_some_and(|hang| hang == Hang::Everything || !job.is_read())
     }
 
@@ -79,7 +79,7 @@ impl SimVolume {
 
     fn change(&mut self) -> io::Result<()> {
         self.open()?;
-        if let Some(left) = &mut self.fuse {
+        if let Some(left) = &mut self.writes_until_failure {
             *left = left.checked_sub(1).ok_or_else(|| io::Error::other("input/output error"))?;
         }
         Ok(())

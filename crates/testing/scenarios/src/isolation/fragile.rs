@@ -65,7 +65,7 @@ impl Bugs {
 
     /// Panics if a panic is scheduled for this place, and marks the component as poisoned. The panic hook
     /// does not run.
-    fn strike(&self, place: Place, has_panicked: &Cell<bool>) {
+    fn maybe_panic(&self, place: Place, has_panicked: &Cell<bool>) {
         self.check(!has_panicked.get(), "what has panicked is not used", &format!("{place:?}"));
         if self.next_panic.get() == Some(place) {
             self.next_panic.set(None);
@@ -89,7 +89,7 @@ impl StateMachine for Fragile {
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Infallible>) -> bool {
         let is_new = self.ledger.apply(at, command, events);
-        self.bugs.strike(Place::Apply, &self.has_panicked);
+        self.bugs.maybe_panic(Place::Apply, &self.has_panicked);
         if command == POISON.to_be_bytes() && !self.bugs.is_fixed.get() {
             self.has_panicked.set(true);
             resume_unwind(Box::new("a bug that always strikes"));
@@ -118,7 +118,7 @@ impl StateMachine for Fragile {
         let has_panicked = self.has_panicked.clone();
         let mut slices = 0..digest % 3;
         Box::new(move || {
-            bugs.strike(Place::Digest, &has_panicked);
+            bugs.maybe_panic(Place::Digest, &has_panicked);
             slices.next().is_none().then_some(digest)
         })
     }
@@ -130,7 +130,7 @@ impl Snapshottable for Fragile {
     }
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
-        self.bugs.strike(Place::Snapshot, &self.has_panicked);
+        self.bugs.maybe_panic(Place::Snapshot, &self.has_panicked);
         self.ledger.snapshot_slice(bytes, out)
     }
 
@@ -139,7 +139,7 @@ impl Snapshottable for Fragile {
         from: &mut dyn Read,
         bytes: usize,
     ) -> Result<Progress, BadSnapshot> {
-        self.bugs.strike(Place::Restore, &self.has_panicked);
+        self.bugs.maybe_panic(Place::Restore, &self.has_panicked);
         self.ledger.restore_slice(from, bytes)
     }
 
@@ -178,7 +178,7 @@ impl Service for FragileClerk {
         _: Option<&[u8]>,
         _: &Fragile,
     ) -> Proposal {
-        self.bugs.strike(Place::Append, &self.has_panicked);
+        self.bugs.maybe_panic(Place::Append, &self.has_panicked);
         proposal
     }
 
@@ -205,7 +205,7 @@ impl Service for FragileClerk {
             "no client sees time go back",
             "the ledger shrank",
         );
-        bugs.strike(Place::Service, &self.has_panicked);
+        bugs.maybe_panic(Place::Service, &self.has_panicked);
         let mut outputs = Vec::new();
         self.clerk.step(now, for_clerk(input), &machine.ledger, &mut outputs);
         out.extend(outputs.into_iter().map(|output| match output {

@@ -394,7 +394,7 @@ impl Lab {
         while self.world.now() < end {
             self.partition_now_and_then();
             for (clerk_index, own) in own.iter_mut().enumerate() {
-                self.go_on(clerk_index, own, round)?;
+                self.start_next_call(clerk_index, own, round)?;
             }
             self.pass(CLIENT_TICK)?;
         }
@@ -405,17 +405,17 @@ impl Lab {
             {
                 self.pass(CLIENT_TICK)?;
             }
-            self.took(clerk_index, own)?;
+            self.check_reply(clerk_index, own)?;
         }
         Ok(())
     }
 
     /// Starts a client's next call once its previous one is answered.
-    fn go_on(&mut self, clerk_index: ClerkIndex, own: &mut Own, round: u32) -> Checked {
+    fn start_next_call(&mut self, clerk_index: ClerkIndex, own: &mut Own, round: u32) -> Checked {
         if own.waits_for.is_some_and(|id| !self.is_answered(id)) {
             return Ok(());
         }
-        self.took(clerk_index, own)?;
+        self.check_reply(clerk_index, own)?;
         let random_keys = self.row.faults.random_keys;
         let number = if random_keys {
             self.random.below(self.row.clients as u64)
@@ -444,7 +444,7 @@ impl Lab {
     }
 
     /// Consumes a reply. If no other client writes to the key, this also checks the returned value.
-    fn took(&mut self, clerk_index: ClerkIndex, own: &mut Own) -> Checked {
+    fn check_reply(&mut self, clerk_index: ClerkIndex, own: &mut Own) -> Checked {
         let Some(id) = own.waits_for else { return Ok(()) };
         let Some(response) = self.answers.remove(&id) else {
             return Err(Failure::liveness(

@@ -120,17 +120,17 @@ pub(super) fn unreliable_agree(lab: &mut Lab) -> Checked {
         for value in (0..4).map(|j| 100 * i + j).chain([i]) {
             agreements.push(One::new(lab, Command { value, padding: 0 }, 1, true));
         }
-        go_on(lab, &mut agreements, |all| all.last().is_none_or(One::is_done))?;
+        run_agreements(lab, &mut agreements, |all| all.last().is_none_or(One::is_done))?;
     }
     lab.world.make_network(NetworkOptions::LABRPC);
-    go_on(lab, &mut agreements, |all| all.iter().all(One::is_done))?;
+    run_agreements(lab, &mut agreements, |all| all.iter().all(One::is_done))?;
     lab.one(100, 5, true)?;
     Ok(())
 }
 
 /// Runs agreements concurrently until `enough` returns true. Completed agreements are removed from
 /// `all`.
-fn go_on(lab: &mut Lab, all: &mut Vec<One>, enough: impl Fn(&[One]) -> bool) -> Checked {
+fn run_agreements(lab: &mut Lab, all: &mut Vec<One>, enough: impl Fn(&[One]) -> bool) -> Checked {
     while !enough(all) {
         let mut actors: Vec<&mut dyn Actor> =
             all.iter_mut().map(|one| one as &mut dyn Actor).collect();

@@ -182,7 +182,7 @@ impl Connections {
     }
 
     /// Closes the connections of servers that have crashed or left the cluster, and notifies their clients.
-    pub(super) fn notice_deaths(&mut self, cluster: &mut Cluster) {
+    pub(super) fn close_dead_connections(&mut self, cluster: &mut Cluster) {
         let members = cluster.listed_members();
         let is_dead = |c: &Connection| {
             !members.contains(&c.server) || cluster.generation(c.server) != c.generation

@@ -183,7 +183,7 @@ impl History {
     }
 
     /// Runs the checks that need the complete history.
-    pub(super) fn adds_up(&self, checker_steps: u64) -> Result<(), Failure> {
+    pub(super) fn check_complete_history(&self, checker_steps: u64) -> Result<(), Failure> {
         for Read { client, path, mzxid, zxid } in &self.reads {
             if let Some(missed) = self.written_between(path, *mzxid, *zxid) {
                 let what = format!(
@@ -230,7 +230,7 @@ mod tests {
         let mut history = History::default();
         history.read(A, "/a", 3, 9, "old").expect("nothing is known yet");
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
-        assert!(property(history.adds_up(CHECKER_STEPS)).starts_with("ZK-7"));
+        assert!(property(history.check_complete_history(CHECKER_STEPS)).starts_with("ZK-7"));
     }
 
     #[test]
@@ -238,9 +238,9 @@ mod tests {
         let mut history = History::default();
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
         history.watch_ended(A, "/a", Watch { set_at: 3, seen: 6 });
-        history.adds_up(CHECKER_STEPS).expect("told before anything newer was seen");
+        history.check_complete_history(CHECKER_STEPS).expect("told before anything newer was seen");
         history.watch_ended(A, "/a", Watch { set_at: 3, seen: 7 });
-        assert!(property(history.adds_up(CHECKER_STEPS)).starts_with("ZK-12"));
+        assert!(property(history.check_complete_history(CHECKER_STEPS)).starts_with("ZK-12"));
     }
 
     #[test]

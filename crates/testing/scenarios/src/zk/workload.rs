@@ -208,7 +208,7 @@ impl Workload for ZkWorkload {
             self.connections.reply(cluster, reply);
         }
         while self.hosts.pop().is_some() {
-            self.connections.notice_deaths(cluster);
+            self.connections.close_dead_connections(cluster);
         }
         while let Some((id, arrived)) = self.connections.arrive(cluster)? {
             self.arrived(cluster, id, arrived)?;
@@ -241,7 +241,7 @@ impl Workload for ZkWorkload {
         self.check_watches_fired()?;
         self.counter_adds_up(tree)?;
         self.history.check_kept(tree)?;
-        self.history.adds_up(self.checker_steps)
+        self.history.check_complete_history(self.checker_steps)
     }
 
     fn history(&self) -> Option<String> {

@@ -207,7 +207,7 @@ impl Cluster {
         if self.env.options.wall_clock {
             self.env.queue.push(self.env.now, Event::Clock { node: id, generation });
         }
-        self.begin_looking(id);
+        self.begin_peer_checks(id);
         self.begin_keepalives(id);
         self.schedule_wake(id);
     }
@@ -566,7 +566,7 @@ impl Cluster {
     }
 
     /// Sets a server's disk latency.
-    pub fn make_disk(&mut self, id: NodeId, options: StoreOptions) {
+    pub fn set_disk_latency(&mut self, id: NodeId, options: StoreOptions) {
         if let Some(machine) = self.env.machines.get_mut(id) {
             machine.stores.iter_mut().for_each(|store| store.options = options);
         }
@@ -625,11 +625,11 @@ impl Cluster {
     pub fn stop_faults(&mut self) {
         for machine in self.env.machines.values_mut() {
             machine.doomed = false;
-            machine.dies_in_write = None;
+            machine.crash_in_write_at = None;
         }
         self.heal();
         self.make_network(NetworkOptions::default());
-        self.ids().into_iter().for_each(|id| self.make_disk(id, StoreOptions::default()));
+        self.ids().into_iter().for_each(|id| self.set_disk_latency(id, StoreOptions::default()));
         self.make_disks_fail(DiskFaults::default());
     }
 

@@ -121,7 +121,7 @@ impl Cluster {
         situation: CoveragePoint,
         damage: impl FnOnce(&mut DiskStore) -> bool,
     ) -> bool {
-        if self.is_up(id) || self.lacks_something() {
+        if self.is_up(id) || self.has_unrepaired_damage() {
             return false;
         }
         let disk = self.env.machines.get_mut(id).and_then(|machine| machine.disk.as_mut());
@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Whether any server may have unrepaired damage.
-    pub fn lacks_something(&self) -> bool {
+    pub fn has_unrepaired_damage(&self) -> bool {
         self.env.machines.iter().any(|(id, machine)| {
             let node = self.nodes.get(id).and_then(Option::as_ref);
             let whole = node.is_some_and(|node| node.groups().all(|group| group.raft().is_whole()));

@@ -123,7 +123,7 @@ impl SimEnvironment {
                 queue.push(now + latency, event);
                 if lane == Lane::Log && std::mem::take(&mut machine.doomed) {
                     let at = now + latency / 2;
-                    machine.dies_in_write = Some(at);
+                    machine.crash_in_write_at = Some(at);
                     queue.push(at, Event::Die { node: id, generation });
                 }
             }

@@ -124,7 +124,7 @@ impl Cluster {
 
     /// Runs all events due by `until`.
     pub fn run_until(&mut self, until: Time) -> Checked {
-        while self.happen_next(until)? {}
+        while self.run_next_event(until)? {}
         self.env.now = self.env.now.max(until);
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     /// Runs the next event if it is due by `until`.
-    pub(crate) fn happen_next(&mut self, until: Time) -> Result<bool, Violation> {
+    pub(crate) fn run_next_event(&mut self, until: Time) -> Result<bool, Violation> {
         self.no_violation()?;
         let Some((at, event)) = self.env.queue.pop_until(until) else { return Ok(false) };
         if at > self.env.now {
@@ -202,7 +202,7 @@ impl Cluster {
             Event::CheckPeers { .. } => self.check_peers(node),
             Event::Keepalive { step, .. } => self.keepalive(node, step),
             Event::Die { .. } => {
-                if target.dies_in_write == Some(now) {
+                if target.crash_in_write_at == Some(now) {
                     self.crash(node, false);
                 }
                 Ok(())
@@ -334,7 +334,7 @@ impl SimEnvironment {
             queue.push(*now + latency, Event::Synced { node: id, generation, group });
             if std::mem::take(&mut machine.doomed) {
                 let at = *now + latency / 2;
-                machine.dies_in_write = Some(at);
+                machine.crash_in_write_at = Some(at);
                 queue.push(at, Event::Die { node: id, generation });
             }
         }

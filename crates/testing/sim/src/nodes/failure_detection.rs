@@ -15,7 +15,7 @@ use crate::nodes::cluster::Cluster;
 use crate::nodes::drive::{Checked, Event};
 
 /// How many times a connection is checked within one timeout period.
-const LOOKS: u32 = 4;
+const CHECKS_PER_TIMEOUT: u32 = 4;
 
 impl Cluster {
     /// Resets the connection between two servers and notifies both.
@@ -27,11 +27,11 @@ impl Cluster {
     }
 
     /// Starts periodic connection checks on a newly started server.
-    pub(crate) fn begin_looking(&mut self, id: NodeId) {
+    pub(crate) fn begin_peer_checks(&mut self, id: NodeId) {
         if let Some(machine) = self.env.machines.get_mut(id)
             && self.env.options.timing.hibernate_after.is_some()
         {
-            machine.lines.clear();
+            machine.missed_checks.clear();
             self.env
                 .queue
                 .push(self.env.now, Event::CheckPeers { node: id, generation: machine.generation });
@@ -41,23 +41,23 @@ impl Cluster {
     /// Detects members that have stopped responding. As in `runtime`, the timeout is measured in
     /// checks rather than elapsed time, so a long local pause counts as only one missed check.
     pub(crate) fn check_peers(&mut self, id: NodeId) -> Checked {
-        let every = self.env.options.timing.election_min / LOOKS;
-        let heard: BTreeMap<NodeId, bool> = self.others_heard_by(id);
+        let every = self.env.options.timing.election_min / CHECKS_PER_TIMEOUT;
+        let heard: BTreeMap<NodeId, bool> = self.peer_reachability(id);
         let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
         let event = Event::CheckPeers { node: id, generation: machine.generation };
         self.env.queue.push(self.env.now + every, event);
         let mut lost = Vec::new();
         for (member, heard) in heard {
-            match machine.lines.get_mut(&member) {
+            match machine.missed_checks.get_mut(&member) {
                 _ if heard => {
-                    machine.lines.insert(member, 0);
+                    machine.missed_checks.insert(member, 0);
                 }
-                Some(silent) if *silent == LOOKS => lost.push(member),
+                Some(silent) if *silent == CHECKS_PER_TIMEOUT => lost.push(member),
                 Some(silent) => *silent += 1,
                 None => {}
             }
         }
-        machine.lines.retain(|member, _| !lost.contains(member));
+        machine.missed_checks.retain(|member, _| !lost.contains(member));
         for member in lost {
             self.env.reach(CoveragePoint::FellSilent);
             self.notify_groups(id, || NodeEvent::MemberLost(member))?;
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// For each peer, whether its keep-alives would reach this server.
-    fn others_heard_by(&self, id: NodeId) -> BTreeMap<NodeId, bool> {
+    fn peer_reachability(&self, id: NodeId) -> BTreeMap<NodeId, bool> {
         let others = self.env.machines.iter().filter(|(other, it)| *other != id && !it.is_worker);
         let heard = others.map(|(other, machine)| {
             let is_alive = machine.is_awake(self.env.now);

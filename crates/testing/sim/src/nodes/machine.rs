@@ -55,7 +55,7 @@ pub(crate) struct Machine {
     pub(crate) wake_at: Option<Time>,
     /// For each member that this server has heard from, the number of consecutive checks that found
     /// the member silent.
-    pub(crate) lines: BTreeMap<NodeId, u32>,
+    pub(crate) missed_checks: BTreeMap<NodeId, u32>,
     /// The adaptive failure detector for each member that this server has heard from.
     pub(crate) detectors: BTreeMap<NodeId, Detector>,
     /// The end of the current pause (SIGSTOP).
@@ -63,7 +63,7 @@ pub(crate) struct Machine {
     /// Whether the server will crash during its next write.
     pub(crate) doomed: bool,
     /// The time at which the mid-write crash will happen. It is set once the write starts.
-    pub(crate) dies_in_write: Option<Time>,
+    pub(crate) crash_in_write_at: Option<Time>,
 }
 
 impl Machine {
@@ -101,11 +101,11 @@ impl Machine {
             generation: 0,
             due: None,
             wake_at: None,
-            lines: BTreeMap::new(),
+            missed_checks: BTreeMap::new(),
             detectors: BTreeMap::new(),
             paused_until: Time::ZERO,
             doomed: false,
-            dies_in_write: None,
+            crash_in_write_at: None,
         }
     }
 

@@ -118,7 +118,7 @@ impl Cluster {
     /// until `until`. The caller must empty all its mailboxes before it calls again, or injects a fault.
     pub fn run_until_mail(&mut self, until: Time) -> Result<bool, Violation> {
         self.deliver_roster_replies()?;
-        while !self.groups.has_mail.get() && self.happen_next(until)? {}
+        while !self.groups.has_mail.get() && self.run_next_event(until)? {}
         if self.groups.has_mail.take() {
             return Ok(true);
         }

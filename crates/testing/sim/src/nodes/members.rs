@@ -18,7 +18,7 @@ use crate::nodes::group::Handle;
 use crate::{HostEvent, Violation};
 
 /// The ticket for membership changes that the servers initiate themselves.
-const UNASKED: Ticket = Ticket(u64::MAX);
+const INTERNAL_TICKET: Ticket = Ticket(u64::MAX);
 
 type OnOutcome = Box<dyn FnOnce(&mut Cluster, Result<Roster, NotChanged>)>;
 
@@ -208,7 +208,7 @@ impl Cluster {
                 RegistrarReply::AddedGroups(initial_members) => {
                     self.act(id, |node, now, env| node.begin(now, &initial_members, env))?;
                 }
-                RegistrarReply::Changed { ticket: UNASKED, .. } => {}
+                RegistrarReply::Changed { ticket: INTERNAL_TICKET, .. } => {}
                 RegistrarReply::Changed { ticket, outcome } => {
                     let listed = self.listed.as_mut().expect("the system group has replied");
                     match listed.waiting.remove(&ticket) {
@@ -252,7 +252,7 @@ impl Cluster {
         match (&self.listed, change) {
             (Some(listed), Some(change)) => {
                 let group = listed.group.clone();
-                let request = RegistrarRequest::Change { ticket: UNASKED, change };
+                let request = RegistrarRequest::Change { ticket: INTERNAL_TICKET, change };
                 self.request(&group, id, request).map(drop)
             }
             _ => Ok(()),

@@ -9,14 +9,14 @@ use std::collections::{BinaryHeap, VecDeque};
 use quorate_contracts::Time;
 
 /// An event's due time and sequence number.
-type Turn = (Time, u64);
+type EventKey = (Time, u64);
 
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
     /// Events that were already due when they were scheduled. They need no sorting.
-    soon: VecDeque<(Turn, E)>,
+    soon: VecDeque<(EventKey, E)>,
     /// The keys of all other events, each with its index in `events`.
-    later: BinaryHeap<Reverse<(Turn, usize)>>,
+    later: BinaryHeap<Reverse<(EventKey, usize)>>,
     events: Vec<Option<E>>,
     free: Vec<usize>,
     scheduled: u64,

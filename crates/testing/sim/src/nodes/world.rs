@@ -80,7 +80,7 @@ impl<S: RaftService + 'static> World<S> {
 
     /// Like [`run_until`](Cluster::run_until), but stops at the first reply so that clients can react to it.
     pub fn run_until_reply(&mut self, until: Time) -> Checked {
-        while !self.group.has_replies() && self.cluster.happen_next(until)? {}
+        while !self.group.has_replies() && self.cluster.run_next_event(until)? {}
         if !self.group.has_replies() {
             self.cluster.env.now = self.cluster.env.now.max(until);
         }

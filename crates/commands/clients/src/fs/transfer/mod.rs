@@ -209,7 +209,7 @@ impl<'a> Transfer<'a> {
 
     /// Returns the existing entry at an item's destination. It must be of the same type as the item (file or
     /// directory). With `delete`, an entry of the other type is deleted.
-    fn occupant(&self, item: &Item) -> Result<Option<Status>> {
+    fn existing_entry(&self, item: &Item) -> Result<Option<Status>> {
         let may_delete = self.options.delete && !item.is_top;
         if may_delete && self.destination().is_link(&item.to) {
             return self.delete(&item.to).map(|()| None);
@@ -226,7 +226,7 @@ impl<'a> Transfer<'a> {
     fn make_directory(&self, item: &Item) -> Result<()> {
         let side = self.destination();
         let Options { preserve, dry_run, .. } = self.options;
-        match self.occupant(item)? {
+        match self.existing_entry(item)? {
             Some(found) if preserve && !dry_run && found.permission & 0o700 != 0o700 => side.apply(
                 &item.to,
                 &Attributes { mode: Some(found.permission | 0o700), ..Attributes::default() },
@@ -284,7 +284,7 @@ impl<'a> Transfer<'a> {
     fn copy(&self, item: &Item, progress: &Progress) -> Result<()> {
         let existing = if item.is_staged { Existing::Skip } else { self.options.existing };
         let file = &item.source;
-        let found = self.occupant(item)?;
+        let found = self.existing_entry(item)?;
         let is_same = |it: &Status| (it.length, it.modified_ms) == (file.length, file.modified_ms);
         match (&found, existing) {
             (Some(_), Existing::Refuse) => return Err(exists(&item.to)),
