@@ -61,30 +61,47 @@ def get_rate(store: Store, prefix: str) -> float:
     return LARGE * READ_OBJECTS / MB / sum(float(it.split()[1]) for it in lines)
 
 
-class Bench:
-    def __init__(self, options: argparse.Namespace, cluster: Cluster, minio: Store) -> None:
-        self.options, self.cluster, self.minio = options, cluster, minio
-        self.drives = sorted(Path(f"/proc/{minio.pids[0]}/cwd").resolve().glob("data/drive*"))
+@contextlib.contextmanager
+def seven_hosts(binary: Path) -> Iterator[tuple[Cluster, Store]]:
+    """Five voters and two workers, which is enough for the layout 4+2."""
+    with Cluster(5, 2, binary=binary, hosts=False, on_disk=True, compare_digests=False, prepare=production.listen_on_loopback) as cluster:
+        wait_for_replicas(cluster)
         cluster.add_user(USER, *production.GRANTS)
-        self.store = s3_systems.of(cluster)
-        for store in self.store, minio:
-            run(*CURL, *store.credentials.signature_flags(), "-X", "PUT", store.url(""))
+        store = s3_systems.of(cluster)
+        run(*CURL, *store.credentials.signature_flags(), "-X", "PUT", store.url(""))
+        yield cluster, store
 
-    @contextlib.contextmanager
-    def coding(self) -> Iterator[None]:
-        """Chunks that are written afterwards stay copies."""
-        self.cluster.quorate("config set files.code_after_ms 0")
-        yield
-        self.cluster.quorate("config unset files.code_after_ms")
 
-    def convert_all(self) -> None:
-        with self.coding():
-            # An idle chunk is closed after a minute.
-            wait_until("no copies", lambda: (it := space(self.cluster))["used_bytes"] < 1.55 * it["stored_bytes"], 180)
-            wait_for_layout(self.cluster, "4+2", 1.55)
+@contextlib.contextmanager
+def minio_with_two_parities(options: argparse.Namespace) -> Iterator[Store]:
+    os.environ["PARITY"] = "2"
+    with s3_systems.rival(options, "MinIO") as store:
+        run(*CURL, *store.credentials.signature_flags(), "-X", "PUT", store.url(""))
+        yield store
+
+
+@contextlib.contextmanager
+def coding(cluster: Cluster) -> Iterator[None]:
+    """Chunks that are written afterwards stay copies."""
+    cluster.quorate("config set files.code_after_ms 0")
+    yield
+    cluster.quorate("config unset files.code_after_ms")
+
+
+def convert_all(cluster: Cluster) -> None:
+    with coding(cluster):
+        # An idle chunk is closed after a minute.
+        wait_until("no copies", lambda: (it := space(cluster))["used_bytes"] < 1.55 * it["stored_bytes"], 180)
+        wait_for_layout(cluster, "4+2", 1.55)
+
+
+class Bench:
+    def __init__(self, options: argparse.Namespace, cluster: Cluster, store: Store, minio: Store) -> None:
+        self.options, self.cluster, self.store, self.minio = options, cluster, store, minio
+        self.drives = sorted(Path(f"/proc/{minio.pids[0]}/cwd").resolve().glob("data/drive*"))
 
     def convert_backlog(self, meanwhile: Callable[[], object] = lambda: time.sleep(0.5)) -> None:
-        with self.coding():
+        with coding(self.cluster):
             while space(self.cluster)["coding_bytes"]:
                 meanwhile()
 
@@ -106,15 +123,13 @@ class Bench:
             before = self.used()
             for store in self.store, self.minio:
                 put(store, str(size), size, count)
-            self.convert_all()
+            convert_all(self.cluster)
             chunks, theirs = ((new - old) / size / count for old, new in zip(before, self.used(), strict=True))
             row(f"bytes on disk for each byte, objects of {title}", f"**{chunks:.2f}**", f"{theirs:.2f}")
 
     def reads(self, title: str) -> None:
-        rounds = [[get_rate(self.store, str(LARGE)), get_rate(self.store, "copied"), get_rate(self.minio, str(LARGE))] for _ in range(1 + self.options.rounds)][1:]
-        coded, _, theirs = map(statistics.median, zip(*rounds, strict=True))
-        row(f"GET of 64 MiB{title}, MB/s", f"{coded:.0f}", f"{theirs:.0f}")
-        row("the same against copied data", summary([coded / copied for coded, copied, _ in rounds]))
+        rounds = [get_rate(self.store, str(LARGE)) / get_rate(self.store, "copied") for _ in range(1 + self.options.rounds)]
+        row(f"GET of 64 MiB{title}, against copied data", summary(rounds[1:]))
 
     def short_range(self) -> None:
         def read_bytes() -> list[float]:
@@ -128,10 +143,6 @@ class Bench:
 
     @contextlib.contextmanager
     def two_away(self) -> Iterator[None]:
-        """A file in the place of a drive keeps MinIO from healing it."""
-        for drive in self.drives[:2]:
-            drive.rename(drive.with_suffix(".away"))
-            drive.touch()
         self.cluster.quorate("config set files.dead_after_ms 1h")
         with faults.killed(*self.cluster.workers):
             yield
@@ -174,11 +185,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--megabytes", type=int, default=1024, help="how much is converted at once")
     options = parser.parse_args()
-    os.environ["PARITY"] = "2"
-    hosts = Cluster(5, 2, binary=options.quorate.resolve(), hosts=False, on_disk=True, compare_digests=False, prepare=production.listen_on_loopback)
-    with s3_systems.rival(options, "MinIO") as minio, hosts as cluster, tempfile.TemporaryDirectory() as place:
-        wait_for_replicas(cluster)
-        bench = Bench(options, cluster, minio)
+    with minio_with_two_parities(options) as minio, seven_hosts(options.quorate.resolve()) as (cluster, store), tempfile.TemporaryDirectory() as place:
+        bench = Bench(options, cluster, store, minio)
         print(f"| | Quorate | {minio.version} |\n| --- | --: | --: |")
         bench.bytes_on_disk()
         put(bench.store, "copied", LARGE, READ_OBJECTS)

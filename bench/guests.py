@@ -1,5 +1,5 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
-"""What fault tolerance costs a guest (VM-9). Prints the tables of docs/performance/guests.md.
+"""What fault tolerance costs a guest (VM-9). Prints the tables of docs/performance/costs.md.
 
     guests.py --quorate target/release/quorate [--size 1.0] [--rounds 5]
 

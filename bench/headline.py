@@ -3,33 +3,40 @@
 
     headline.py --quorate target/release/quorate --out FOLDER [--old BINARY] [PART...]
 
-It prints a table and changes no page; `bench/figures.py --only headline` does. Each part is saved as FOLDER/PART.json, so the same command
+It prints a table and changes no page; bench/figures.py does. Each part is saved as FOLDER/PART.json, so the same command
 resumes a run. To measure a part again, delete its file.
 """
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from tests.harness import verdict
 
-from . import headline_report, headline_sides, jobs_compare, prerequisites, production, report, setups
+from . import headline_report, headline_sides, production, setups
 from .generators import Sample
 from .headline_rows import HEADLINE, PARTS, Row
 from .headline_sides import Options, Side
-from .side_by_side import alternate
 
 # In a row with snapshots, a rival's turn has this many runs of the generator.
 RIVAL_RUNS = 3
 PART_SECONDS_MAX = 3600
+
+
+def alternate(turns: Sequence[Callable[[], Sample]], rounds: int) -> list[list[Sample]]:
+    """Every second round runs in reverse. The results are always in the order of `turns`."""
+    steps = itertools.islice(itertools.cycle((1, -1)), rounds)
+    return [[turn() for turn in turns[::step]][::step] for step in steps]
 
 
 def turn(side: Side, row: Row, options: Options) -> Sample:
@@ -48,7 +55,8 @@ def turn(side: Side, row: Row, options: Options) -> Sample:
     else:
         for _ in range(RIVAL_RUNS if row.snapshot and options.snapshot_seconds else 1):
             add(load())
-    print(f"  {row.title}, {side.version}: {report.brief(total)}", file=sys.stderr)
+    figures = ", ".join(f"{name} {headline_report.rounded(value)}" for name, value in total.items())
+    print(f"  {row.title}, {side.version}: {figures}", file=sys.stderr)
     assert total["count"], "no request has succeeded"
     assert not (side.cluster and total["errors"]), "Quorate has failed requests"
     return total
@@ -62,7 +70,7 @@ def rates(sides: list[Side], part: str, options: Options) -> dict[str, list[list
     for row in PARTS[part].rows:
         for side in sides:
             # A first run is slow, so the second sets the number of requests. A job has a fixed size.
-            for _ in range(1 if options.cold or part in jobs_compare.INPUTS else 2):
+            for _ in range(1 if options.cold or row.is_job else 2):
                 side.loads[row.name](1)
         found[row.name] = alternate([partial(turn, side, row, options) for side in sides], options.rounds)
     return found
@@ -81,11 +89,10 @@ def measure(part: str, options: Options) -> None:
         unfinished.write_text(json.dumps(saved(part, options) | more, indent=1) + "\n")
         unfinished.rename(options.out / f"{part}.json")
 
-    binaries = [options.quorate] if part == "listing" and not options.old else [options.quorate, options.old]
     with contextlib.ExitStack() as stack:
-        sides = [stack.enter_context(headline_sides.SIDES[part](options, binary)) for binary in binaries]
+        sides = [stack.enter_context(headline_sides.SIDES[part](options, binary)) for binary in (options.quorate, options.old)]
         if "rows" not in saved(part, options):
-            sizes = {name: getattr(options, name) for name in ("seconds", "snapshot_seconds", "cold", "files", "file_mib", "job_mb")}
+            sizes = {name: getattr(options, name) for name in ("seconds", "snapshot_seconds", "cold", "file_mib", "job_mb")}
             save(versions=[side.version for side in sides], options=sizes, rows=rates(sides, part, options))
         os.sync()
         pauses = [side.pause for side in sides if side.pause and not options.old]
@@ -105,7 +112,7 @@ def run_part(part: str, options: Options) -> None:
 
 def arguments() -> Options:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", default=list(HEADLINE), help=f"{', '.join(PARTS)} (default: all but the last three)")
+    parser.add_argument("parts", nargs="*", default=list(HEADLINE), help=f"{', '.join(PARTS)} (default: all but the last)")
     parser.add_argument("--quorate", type=os.path.abspath, required=True)
     parser.add_argument("--out", type=lambda it: Path(it).resolve(), required=True, help="the folder of the results; use a new one for another build")
     parser.add_argument("--old", type=os.path.abspath, help="this build takes the rivals' place, and nothing is killed")
@@ -113,10 +120,9 @@ def arguments() -> Options:
     parser.add_argument("--seconds", type=int, default=3, help="one run of a generator (default 3)")
     parser.add_argument("--snapshot-seconds", type=int, default=90, help="a turn of small writes ends after this long even without a snapshot (default 90)")
     parser.add_argument("--cold", action="store_true", help="skip the long warm-ups, to try the harness")
-    parser.add_argument("--files", type=int, default=100_000, help="the objects in the listing's large bucket")
     parser.add_argument("--file-mib", type=int, default=256)
     parser.add_argument("--job-mb", type=int, default=500)
-    parser.add_argument("--dir", type=os.path.abspath, default=prerequisites.temporary_folder_on_disk(), help="where the servers keep their data")
+    parser.add_argument("--dir", type=os.path.abspath, default=setups.temporary_folder_on_disk(), help="where the servers keep their data")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     parser.set_defaults(rivals=Path(__file__).resolve().with_name("rivals"))
     options = parser.parse_args()

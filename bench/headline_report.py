@@ -5,7 +5,7 @@ from statistics import median
 from typing import Any
 
 from .generators import Sample
-from .headline_rows import FEW_OBJECTS, PARTS, Row
+from .headline_rows import MB_S, PARTS, Row
 
 # What headline.py has saved, by part.
 Results = dict[str, Any]
@@ -38,8 +38,7 @@ def ratios(rounds: Rounds) -> list[float]:
 
 
 def all_rows(results: Results) -> Iterator[tuple[str, Row, Rounds]]:
-    """Skips a row that is newer than the results."""
-    return ((part, row, seen["rows"][row.name]) for part, seen in results.items() for row in PARTS[part].rows if row.name in seen["rows"])
+    return ((part, row, seen["rows"][row.name]) for part, seen in results.items() for row in PARTS[part].rows)
 
 
 def summary(results: Results, last_row: list[str]) -> str:
@@ -56,12 +55,18 @@ def summary(results: Results, last_row: list[str]) -> str:
     return table(["load", "Quorate", "rival", "speed, Quorate / rival", "pause in writes at `kill -9`"], [*body, last_row], "---")
 
 
+def cpu_time(row: Row, rounds: Rounds, side: int) -> str:
+    """The servers' CPU time for one request or one MB."""
+    seconds = median((it[side]["servers_cpu"] + it[side]["generator_cpu"] * row.is_job) / it[side]["count"] for it in rounds)
+    return f"{rounded(seconds * 1e3)} ms/MB" if row.unit == MB_S else f"{rounded(seconds * 1e6)} µs"
+
+
 def ranges(results: Results, names: tuple[str, str]) -> str:
     def cells(row: Row, rounds: Rounds) -> list[str]:
-        other = [rounded(median(rates(rounds, 1))) + row.unit, ratio_with_range(ratios(rounds))] if len(rounds[0]) > 1 else ["-", "-"]
-        return [row.title, rounded(median(rates(rounds, 0))) + row.unit, *other]
+        speeds = (rounded(median(rates(rounds, side))) + row.unit for side in (0, 1))
+        return [row.title, *speeds, ratio_with_range(ratios(rounds)), *(cpu_time(row, rounds, side) for side in (0, 1))]
 
-    return table(["load", *names, "ratio"], (cells(row, rounds) for _, row, rounds in all_rows(results)))
+    return table(["load", *names, "ratio", *(f"CPU time, {name}" for name in names)], (cells(row, rounds) for _, row, rounds in all_rows(results)))
 
 
 def pauses(results: Results) -> str:
@@ -73,16 +78,11 @@ def pauses(results: Results) -> str:
     return table(["each round's pause, ms", "Quorate", "rival"], ([part.partition("-")[0], *[*cells, "-"][:2]] for part, cells in sides.items()))
 
 
-def details(results: Results, run: str) -> str:
+def details(results: Results) -> str:
     rivals = dict.fromkeys(seen["versions"][1] for part, seen in results.items() if part != "guests")
     failed = [f"{count:.0f} in {row.title}" for _, row, rounds in all_rows(results) if (count := sum(it[1]["errors"] for it in rounds))]
     missed = [row.title for _, row, rounds in all_rows(results) if row.snapshot and not all(it[0]["snapshots"] for it in rounds)]
-    notes = [run, f"- Rivals: {', '.join(rivals)}"]
+    notes = [f"- Rivals: {', '.join(rivals)}"]
     notes += [f"- The rivals' failed requests: {', '.join(failed)}"] if failed else []
     notes += [f"- A turn of Quorate ended without a snapshot in: {', '.join(missed)}"] if missed else []
     return "\n\n".join([ranges(results, ("Quorate", "rival")), pauses(results), "\n".join(notes)])
-
-
-def listing(seen: Any) -> str:
-    few, many = (spread([1000 / it for it in rates(seen["rows"][name], 0)], " ms") for name in ("few", "many"))
-    return f"A page of 1,000 keys takes {few} among {FEW_OBJECTS:,} objects, and {many} among {seen['options']['files']:,}."

@@ -13,6 +13,8 @@ class Row:
     snapshot: str = ""
     # What the table says of the rival, unless this is a part's first row.
     rival: str = "the same"
+    # Whether the command that starts the load does a part of the work, so that its CPU time counts.
+    is_job: bool = False
 
 
 @dataclass(frozen=True)
@@ -34,8 +36,11 @@ HEADLINE = {
     "s3-put": Part((Row("put", "S3 PUT of 1 KiB", snapshot="s3"),), "one copy of metadata"),
     "s3-get": Part((Row("get", "S3 GET of 1 KiB"),), "no TLS"),
     "s3-large": Part((Row("put-large", "S3 PUT of 64 MB", MB_S), Row("get-large", "S3 GET of 64 MB", MB_S)), "one process"),
+    "coded": Part((Row("get-large", "S3 GET of 64 MB, erasure-coded 4+2", MB_S),), "one process"),
     "files": Part((Row("put", "writing a large file", MB_S), Row("get", "reading a large file", MB_S)), "no TLS, login or sync"),
-    "sort": Part((Row("sort", "a sort job", MB_S),), "local files, no TLS or login"),
+    "wordcount": Part((Row("wordcount", "a word count", MB_S, is_job=True),), "local files, no TLS or login"),
+    "sort": Part((Row("sort", "a sort", MB_S, is_job=True),), "local files, no TLS or login"),
+    "hadoop": Part((Row("sort", "the same sort", MB_S, is_job=True),), "no TLS, login or YARN"),
     "guests": Part((Row("set", "SET in a guest"),), "no TLS or disk"),
 }
 TLS = Part((
@@ -49,7 +54,4 @@ TLS = Part((
     Row("put-large", "S3 PUT of 64 MB, one client", MB_S),
     Row("get-large", "S3 GET of 64 MB, one client", MB_S),
 ))
-WORD_COUNT = Part((Row("wordcount", "a word count", MB_S),), HEADLINE["sort"].caveat)
-PARTS = HEADLINE | {"wordcount": WORD_COUNT, "tls": TLS, "listing": Part((Row("few", "pages of 1,000 keys, small bucket"), Row("many", "pages of 1,000 keys, large bucket")))}
-# The objects in the small bucket. The large one has --files.
-FEW_OBJECTS = 10_000
+PARTS = HEADLINE | {"tls": TLS}

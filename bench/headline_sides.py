@@ -17,17 +17,16 @@ from pathlib import Path
 from typing import Any
 
 from tests.guests.solo import build, solo
-from tests.harness import Cluster, Node, wait_until
+from tests.harness import ROOT, Cluster, Node, wait_until
 
-from . import guests, hdfs_compare, hdfs_systems, jobs_compare, jobs_systems, jvm, pauses, production, redis_compare, rows, s3_systems, setups, systems
+from . import coding, guests, hdfs_systems, jobs_systems, jvm, pauses, production, redis_systems, s3_systems, setups, systems
 from .credentials import PLAIN, Credentials, s3_key
-from .generators import CURL, Load, Sample, Target, accounted, run
-from .headline_rows import FEW_OBJECTS
+from .generators import CURL, MB, Load, Sample, Target, accounted, run
 from .production import HOME
 
 Options = argparse.Namespace
 ZOOKEEPER_LOAD = "zk --clients 24 --in-flight 32"
-REDIS_LOAD = ("-c", "50", "-r", str(redis_compare.KEYS))
+REDIS_LOAD = ("-c", "50", "-r", str(redis_systems.KEYS))
 # redis-benchmark puts a number in place of the last word.
 REDIS_KEY = "quorate-bench/__rand_int__"
 SET = ("SET", REDIS_KEY, "x" * 100)
@@ -44,16 +43,12 @@ class Side:
     warm_up: Callable[[], object] | None = None
 
 
-def with_binary(options: Options, binary: str) -> Options:
-    return Options(**vars(options) | {"quorate": binary})
-
-
 @contextmanager
 def raft_side(options: Options, binary: str | None, rival: Any, grant: str) -> Iterator[tuple[Side, Target]]:
     with tempfile.TemporaryDirectory() as folder:
         system: Any = production.Quorate(binary, rival.service, (grant,)) if binary else rival(options.quorate, options.rivals, folder)
         with system.running() as running:
-            side = Side(system.version(), {}, system.cluster if binary else None, partial(rows.Failover("", "").measure, running, 0))
+            side = Side(system.version(), {}, system.cluster if binary else None, partial(pauses.with_stock_writer, running))
             yield side, Target(running.hosts.split(","), running.pids(), system.credentials)
 
 
@@ -84,21 +79,21 @@ def redis(options: Options, binary: str | None) -> Iterator[Side]:
     def checked(load: Load, seconds: int) -> Sample:
         """A chain that has lost a replica would be faster."""
         sample = load(seconds)
-        redis_compare.check_chain(servers)
+        redis_systems.check_chain(servers)
         return sample
 
-    with redis_compare.named_instance(with_binary(options, binary)) if binary else redis_compare.redis(options, "always") as servers:
+    with redis_systems.named_instance(binary) if binary else redis_systems.redis(options) as servers:
         address = production.open_instance_port(servers.cluster, production.INSTANCE, servers.addresses[0]) if servers.cluster else servers.addresses[0]
         head = Target([address], servers.pids, servers.credentials)
         load = partial(head.redis_benchmark, *servers.credentials.redis_flags(), *REDIS_LOAD)
         # Quorate replies only when all replicas have synced.
         wait = "" if binary else "--wait-replicas 2 --wait-synced"
-        synced = head.quorate_bench(options.quorate, f"redis --clients 50 --keys {redis_compare.KEYS} {wait}")
+        synced = head.quorate_bench(options.quorate, f"redis --clients 50 --keys {redis_systems.KEYS} {wait}")
         loads: dict[str, Load] = {name: partial(checked, it) for name, it in {"set": load(*SET), "get": load("GET", REDIS_KEY), "set-synced": synced}.items()}
         if cluster := servers.cluster:
             yield Side(production.version(cluster), loads, cluster, partial(pauses.without_leader, cluster, "redis", pauses.redis_writer))
         else:
-            yield Side(f"Redis {redis_compare.version('redis-server')}", loads)
+            yield Side(redis_systems.version(), loads)
 
 
 def garage_pause(options: Options) -> Sample:
@@ -134,9 +129,9 @@ def files(options: Options, binary: str | None) -> Iterator[Side]:
 
     numbers = itertools.count()
     with (
-        hdfs_compare.local_file(options, options.file_mib << 20) as source,
-        hdfs_compare.local_file(options, 1024) as small,
-        hdfs_systems.quorate(with_binary(options, binary)) if binary else hdfs_systems.hdfs(options) as servers,
+        hdfs_systems.local_file(options, options.file_mib << 20) as source,
+        hdfs_systems.local_file(options, 1024) as small,
+        hdfs_systems.quorate(binary) if binary else hdfs_systems.hdfs(options) as servers,
     ):
         transfers = partial(Target(servers.addresses, servers.pids, servers.credentials).transfers, servers.credentials.certificate_flags())
         loads = {"put": transfers(location, source, True), "get": transfers(partial(servers.url, "/large-0", "OPEN"), source, False)}
@@ -146,40 +141,59 @@ def files(options: Options, binary: str | None) -> Iterator[Side]:
             yield Side(f"HDFS {hdfs_systems.install_hadoop(options)}", loads, warm_up=lambda: [load(2) for _ in range(4) for load in loads.values()])
 
 
-@functools.cache
-def job_input(row: str, megabytes: int) -> object:
-    """Both sides share the working directory."""
-    return jobs_compare.prepare([row], megabytes)[jobs_compare.INPUTS[row]]
+@contextmanager
+def coded(options: Options, binary: str | None) -> Iterator[Side]:
+    with ExitStack() as stack:
+        cluster, store = stack.enter_context(coding.seven_hosts(Path(binary))) if binary else (None, stack.enter_context(coding.minio_with_two_parities(options)))
+        source = stack.enter_context(hdfs_systems.local_file(options, s3_systems.LARGE_MB * MB))
+        flags = store.credentials.signature_flags()
+        # Each object has its fragments on other hosts.
+        urls = [store.url(f"/large-{number}") for number in range(coding.READ_OBJECTS)]
+        for url in urls:
+            run(*CURL, *flags, "-T", source, url)
+        if cluster:
+            coding.convert_all(cluster)
+        yield Side(store.version, {"get-large": store.transfers(flags, partial(next, itertools.cycle(urls)), source, False)}, cluster)
+
+
+# Both sides share the working directory, and so the input.
+job_input = functools.cache(jobs_systems.generate)
 
 
 @contextmanager
-def job(row: str, options: Options, binary: str | None) -> Iterator[Side]:
+def job(name: str, rival: Callable[[Options], AbstractContextManager[jobs_systems.System]], options: Options, binary: str | None) -> Iterator[Side]:
     def run_job() -> Sample:
         began = time.monotonic()
-        jobs_compare.shell(system.jobs[row])
-        return {"count": os.path.getsize(jobs_compare.INPUTS[row]) / 1e6, "seconds": time.monotonic() - began}
+        jobs_systems.shell(system.jobs[name])
+        return {"count": os.path.getsize(jobs_systems.INPUTS[name]) / MB, "seconds": time.monotonic() - began}
 
     def load(_: int) -> Sample:
-        sample = accounted(production.pids(cluster) if cluster else [], run_job)
+        sample = accounted(system.pids, run_job)
         if not next(numbers):
-            assert jobs_compare.summarize_output(system, row) == expected, f"the output of {row} is wrong"
-        jobs_compare.shell(system.remove_output())
+            assert system.summarize_output(name) == expected, f"the output of {name} is wrong"
+        system.remove_output()
         return sample
 
     def writer(_: str, credentials: Credentials) -> pauses.Write:
-        command = ["env", f"QUORATE_CLUSTER={credentials.folder}", binary, "mr", "run", "wordcount", "--input", f"{HOME}/map.awk"]
+        command = ["env", f"QUORATE_CLUSTER={credentials.folder}", binary, "mr", "run", "wordcount", "--input", f"{HOME}/tiny"]
         return lambda: run(*command, "--output", f"{HOME}/pause-{time.monotonic_ns()}")
 
-    expected, numbers = job_input(row, options.job_mb), itertools.count()
-    with jobs_systems.quorate(with_binary(options, binary)) if binary else contextlib.nullcontext(jobs_systems.engine("DuckDB")) as system:
-        if cluster := system.servers.cluster if system.servers else None:
-            jobs_compare.shell(f"{system.fs} -put {jobs_compare.INPUTS[row]} map.awk {HOME}")
+    expected, numbers = job_input(name, options.job_mb), itertools.count()
+    Path("tiny").write_text("a few words\n")
+    with jobs_systems.quorate(binary) if binary else rival(options) as system:
+        side = Side(system.version, {name: load}, system.cluster)
+        if system.fs:
+            jobs_systems.shell(f"{system.fs} -put {jobs_systems.INPUTS[name]} tiny {HOME}")
+        if system.cluster:
             # The group of jobs starts with the first job.
-            writer("", production.credentials(cluster))()
-            pause = partial(pauses.without_leader, cluster, "jobs", writer) if row == "sort" else None
-            yield Side(production.version(cluster), {row: load}, cluster, pause)
-        else:
-            yield Side(jobs_systems.PACKAGES["DuckDB"].replace("duckdb==", "DuckDB "), {row: load})
+            writer("", production.credentials(system.cluster))()
+            if name == "wordcount":
+                side.pause = partial(pauses.without_leader, system.cluster, "jobs", writer)
+        yield side
+
+
+def duckdb(_: Options) -> AbstractContextManager[jobs_systems.System]:
+    return contextlib.nullcontext(jobs_systems.duckdb())
 
 
 def guest_places(cluster: Cluster) -> tuple[Node, str]:
@@ -232,45 +246,31 @@ def tls(options: Options, binary: str | None) -> Iterator[Side]:
         yield Side(store.version, loads | stack.enter_context(store.loads(options.quorate)), cluster if isinstance(cluster, Cluster) else None)
 
 
-@contextmanager
-def listing(options: Options, binary: str | None) -> Iterator[Side]:
-    """It has no rival. The bucket grows when a row first runs."""
-
-    @functools.cache
-    def pages(objects: int) -> Load:
-        store.fill(options.quorate, objects)
-        return store.pages(objects)
-
-    assert binary
-    with production.started(binary) as cluster:
-        store = s3_systems.of(cluster)
-        yield Side(store.version, {"few": lambda seconds: pages(FEW_OBJECTS)(seconds), "many": lambda seconds: pages(options.files)(seconds)}, cluster)
-
-
 S3_RIVALS = {"s3-put": "SeaweedFS", "s3-get": "Garage", "s3-large": "MinIO"}
 SIDES: dict[str, Callable[[Options, str | None], AbstractContextManager[Side]]] = {
     "zookeeper": zookeeper,
     "etcd": etcd,
     "redis": redis,
     **{part: partial(s3, rival) for part, rival in S3_RIVALS.items()},
+    "coded": coded,
     "files": files,
-    "sort": partial(job, "sort"),
-    "wordcount": partial(job, "wordcount"),
+    "wordcount": partial(job, "wordcount", duckdb),
+    "sort": partial(job, "sort", duckdb),
+    "hadoop": partial(job, "sort", jobs_systems.hadoop),
     "guests": guest,
     "tls": tls,
-    "listing": listing,
 }
 
 
 def install(part: str, options: Options) -> None:
     """Fetches and builds what a part needs, and selects it in the environment. The part itself runs without a network."""
     if part in ("zookeeper", "etcd"):
-        exports = run(rows.ROOT / "bench/newest-rivals", hdfs_systems.TOOLS)
+        exports = run(ROOT / "bench/newest-rivals", hdfs_systems.TOOLS)
         os.environ.update(word.partition("=")[::2] for word in shlex.split(exports)[1:])
     if part == "etcd":
-        os.environ["ETCD_WRITER"] = rows.etcd_writer()
+        os.environ["ETCD_WRITER"] = pauses.etcd_writer()
     if part in ("redis", "guests"):
-        os.environ["PATH"] = f"{run(rows.ROOT / 'tests/redis/setup-servers').strip()}/redis-8.8/bin:{os.environ['PATH']}"
+        os.environ["PATH"] = f"{run(ROOT / 'tests/redis/setup-servers').strip()}/redis-8.8/bin:{os.environ['PATH']}"
     if part == "guests":
         build("kv")
         for engine in (guests.engine_of(Path(it)) for it in (options.quorate, options.old) if it):
@@ -280,7 +280,9 @@ def install(part: str, options: Options) -> None:
         return
     if part in S3_RIVALS:
         s3_systems.install(options, S3_RIVALS[part])
-    if part == "files":
+    if part == "coded":
+        s3_systems.install(options, "MinIO")
+    if part in ("files", "hadoop"):
         hdfs_systems.install_hadoop(options)
-    if part in jobs_compare.INPUTS:
-        jobs_systems.engine("DuckDB")
+    if part in ("wordcount", "sort"):
+        jobs_systems.duckdb()

@@ -26,8 +26,8 @@ from typing import Any
 
 from tests.harness import MIB, Cluster, verdict
 
-from . import neighbours_report, prerequisites, production, redis_compare, report, s3_systems, setups, systems
-from .generators import MB, Target, run
+from . import neighbours_report, production, redis_systems, s3_systems, setups, systems
+from .generators import MB, Target
 from .neighbours_report import APART, OURS, RIVALS, Result, Round
 
 Options = argparse.Namespace
@@ -146,12 +146,12 @@ def rival_servers(options: Options) -> Iterator[tuple[dict[str, Target], str]]:
     with (
         tempfile.TemporaryDirectory() as folder,
         systems.Etcd(options.quorate, options.rivals, folder).running() as etcd,
-        redis_compare.redis(options, "always") as redis,
+        redis_systems.redis(options) as redis,
         s3_systems.rival(options, "MinIO") as minio,
     ):
         minio.small(options.quorate)
         probes = {"kv": Target(etcd.hosts.split(",")[:2], [], etcd.credentials), "redis": Target(redis.addresses[:1], [], redis.credentials), "s3": minio}
-        yield probes, f"{etcd.system.version()}, Redis {redis_compare.version('redis-server')} and {minio.version}"
+        yield probes, f"{etcd.system.version()}, {redis_systems.version()} and {minio.version}"
 
 
 def measure(options: Options) -> None:
@@ -167,8 +167,7 @@ def measure(options: Options) -> None:
             seen[RIVALS] = {"nothing": beside(options, probes, nothing), "uploads": beside(options, probes, at_our_rate)}
         rounds.append(seen | {APART: quorate(options, is_apart=True)})
         print(neighbours_report.waits(rounds[-1:]), file=sys.stderr)
-    machine = f"{os.cpu_count()} cores of an {report.cpu()}"
-    facts = {"rivals": versions, "quorate": run(options.quorate, "--version").strip(), "machine": machine, "seconds": options.seconds, "rounds": rounds}
+    facts = {"rivals": versions, "seconds": options.seconds, "rounds": rounds}
     (options.out / "neighbours.json").write_text(json.dumps(facts) + "\n")
     (options.out / "neighbours.svg").write_text(neighbours_report.plot(rounds))
     print(neighbours_report.part(facts))
@@ -180,7 +179,7 @@ def main() -> None:
     parser.add_argument("--out", type=lambda it: Path(it).resolve(), required=True)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=8, help="one measurement (default 8)")
-    parser.add_argument("--dir", type=os.path.abspath, default=prerequisites.temporary_folder_on_disk(), help="where the servers keep their data")
+    parser.add_argument("--dir", type=os.path.abspath, default=setups.temporary_folder_on_disk(), help="where the servers keep their data")
     parser.add_argument("--other-dir", type=os.path.abspath, default="/dev/shm", help="a folder on another device, with 5 GB free (default: in memory)")
     parser.set_defaults(rivals=Path(__file__).resolve().with_name("rivals"))
     options = parser.parse_args()

@@ -51,7 +51,7 @@ def ratios(rounds: list[Round]) -> str:
 
 def part(facts: dict[str, Any]) -> str:
     rounds = facts["rounds"]
-    run = f"Measured in {len(rounds)} rounds of {facts['seconds']} s on {facts['machine']},\nwith {facts['quorate']}, {facts['rivals']}."
+    run = f"Measured in {len(rounds)} rounds of {facts['seconds']} s, against {facts['rivals']}."
     return f"{waits(rounds)}\n\n{ratios(rounds)}\n\n{run}"
 
 

@@ -1,6 +1,10 @@
 """The longest pause that one writer sees when a server is killed. The writers for ZooKeeper and etcd are in outage/."""
 
+import functools
 import itertools
+import json
+import os
+import subprocess
 import sys
 import time
 from collections.abc import Callable
@@ -11,12 +15,13 @@ import redis
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.harness import Cluster
+from tests.harness import ROOT, Cluster
 
 from . import production
 from .credentials import Credentials
 from .generators import Sample
 from .s3_systems import BUCKET
+from .systems import Running
 
 SECONDS_BEFORE, SECONDS_AFTER, SECONDS_MAX = 1, 2, 180
 Write = Callable[[], object]
@@ -54,6 +59,38 @@ def without_leader(cluster: Cluster, service: str, writer: Callable[[str, Creden
     seen = longest(writer(production.address(survivor, service), production.credentials(cluster)), leader.kill)
     production.revive(cluster)
     return seen
+
+
+def with_stock_writer(running: Running) -> Sample:
+    """Kills the leader of ZooKeeper or etcd while a program from outage/ writes to the other two servers.
+
+    The program prints `ready` after its first write. Once its input ends, it continues until a write is acknowledged. Then it
+    prints the longest time between two acknowledgements, and the numbers of errors and lost writes.
+    """
+    if running.service == "kv":
+        command = [etcd_writer()]
+    else:
+        command = ["java", *running.credentials.zookeeper_flags(), "-cp", os.environ["ZK_CLASSPATH"], f"{ROOT}/bench/outage/Outage.java"]
+    command.append(running.follower_hosts())
+    variables = running.credentials.environment()
+    with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as writer:
+        try:
+            if not writer.stdout or writer.stdout.readline() != "ready\n":
+                raise RuntimeError(f"{' '.join(command)} could not write")
+            time.sleep(SECONDS_BEFORE)
+            running.kill_leader()
+            time.sleep(SECONDS_AFTER)
+            seen: Sample = json.loads(writer.communicate(timeout=SECONDS_MAX)[0])
+        finally:
+            writer.kill()
+    running.revive()
+    return seen
+
+
+@functools.cache
+def etcd_writer() -> str:
+    """Builds the program, unless ETCD_WRITER names it."""
+    return os.environ.get("ETCD_WRITER") or subprocess.check_output([ROOT / ".ci/setup-clients", "etcd-go"], text=True).strip() + "/etcd-go/outage"
 
 
 def redis_writer(address: str, credentials: Credentials) -> Write:

@@ -1,7 +1,6 @@
 """Quorate as people run it: three voters from `init` and `join`, with TLS, and a user with scoped grants."""
 
 import contextlib
-import signal
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -128,7 +127,7 @@ def revive(cluster: Nodes) -> None:
 
 
 class Quorate(systems.System):
-    """Adapts the cluster to the workloads of rows.py, which also run on the rivals."""
+    """Gives the cluster the interface of the rivals in systems.py."""
 
     name = "quorate"
 
@@ -143,16 +142,6 @@ class Quorate(systems.System):
 
     def version(self) -> str:
         return version(self.cluster)
-
-    def start(self) -> None:
-        for node in self.cluster:
-            node.spawn()
-
-    def halt(self) -> None:
-        for node in self.cluster:
-            node.signal(signal.SIGTERM)
-        for node in self.cluster:
-            assert node.wait_for_exit() == 0
 
     def hosts(self) -> str:
         return self.cluster.addresses(PORTS[self.service])

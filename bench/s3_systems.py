@@ -7,27 +7,24 @@ import re
 import sys
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from tests.harness import TARGET, Cluster, wait_until
 
 from . import production, systems
 from .credentials import PLAIN, Credentials, exported, s3_key
-from .generators import CURL, MB, Load, Sample, Target, run, timed
+from .generators import MB, Load, Target, run
 
 PROGRAMS = TARGET / "s3-rivals"
 BUCKET = "quorate-bench"
 LARGE_MB = 64
 SMALL = "s3 --clients 16 --keys 300"
-PAGE_KEYS = 1000
 
 
 @dataclass
 class Store(Target):
     version: str
-    # What a rival's script has put in its file `env`.
-    variables: dict[str, str] = field(default_factory=dict)
 
     def url(self, rest: str) -> str:
         return f"{self.credentials.url(self.addresses[0])}/{BUCKET}{rest}"
@@ -54,20 +51,6 @@ class Store(Target):
             flags = self.credentials.signature_flags()
             large = {f"{verb}-large": self.transfers(flags, lambda: self.url("/large"), file.name, verb == "put") for verb in ("put", "get")}
             yield self.small(generator) | large
-
-    def fill(self, generator: str, objects: int) -> None:
-        self.quorate_bench(generator, f"s3 --keys {objects} --size 16 --fill --clients 200 --reads 100")(1)
-
-    def pages(self, objects: int) -> Load:
-        """Lists a page from the middle of what `fill` has written, again and again on one connection."""
-
-        def send(requests: int) -> Sample:
-            url = self.url(f"?list-type=2&start-after=quorate-bench%2F{objects // 2:08}")
-            command = [*CURL, "--fail-early", *self.credentials.signature_flags()]
-            assert run(*command, url).count("<Key>") == PAGE_KEYS, "the page is not full"
-            return {"count": requests, "seconds": sum(map(float, run(*command, "-w", "%{time_total}\n", *["-o", os.devnull, url] * requests).split()))}
-
-        return timed(self.pids, send, 20)
 
 
 def of(cluster: Cluster) -> Store:
@@ -97,6 +80,6 @@ def rival(options: argparse.Namespace, name: str) -> Iterator[Store]:
             variables = exported(Path(place, "env"))
             addresses = [url.partition("://")[2] for url in variables["S3_ENDPOINTS"].split()]
             pids = [int(line.split()[0]) for line in Path(place, "pids").read_text().splitlines()]
-            yield Store(addresses, pids, Credentials(folder, s3_key(Path(place, "env"))), install(options, name), variables)
+            yield Store(addresses, pids, Credentials(folder, s3_key(Path(place, "env"))), install(options, name))
         finally:
             run(*script(options, name), "stop", place)

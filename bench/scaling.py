@@ -23,7 +23,7 @@ from typing import Any
 from tests.harness import MIB, Cluster, User, verdict
 from tests.redis.chains import settled
 
-from . import prerequisites, production, setups
+from . import production, setups
 from .headline_report import table
 
 CLIENTS = 8
@@ -246,7 +246,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("features", nargs="*", default=list(FEATURES), help=f"{', '.join(FEATURES)} (default: all)")
     parser.add_argument("--quorate", type=os.path.abspath, required=True)
-    parser.add_argument("--dir", type=os.path.abspath, default=prerequisites.temporary_folder_on_disk(), help="where the servers keep their data")
+    parser.add_argument("--dir", type=os.path.abspath, default=setups.temporary_folder_on_disk(), help="where the servers keep their data")
     options = parser.parse_args()
     if unknown := set(options.features) - set(FEATURES):
         parser.error(f"there is no feature {min(unknown)}")

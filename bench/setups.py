@@ -2,7 +2,9 @@
 
 import contextlib
 import os
+import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -44,3 +46,10 @@ def namespaces() -> Iterator[None]:
         isolation.system_call("prctl", isolation.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
         os.environ.update({"QUORATE_GUEST": engine} if engine else {})
         yield
+
+
+def temporary_folder_on_disk() -> str:
+    """Some distributions keep /tmp in memory, where fsync does nothing."""
+    folder = tempfile.gettempdir()
+    kind = subprocess.check_output(["stat", "-f", "-c", "%T", folder], text=True).strip()
+    return "/var/tmp" if kind in ("tmpfs", "ramfs") else folder

@@ -8,16 +8,12 @@ import contextlib
 import os
 import re
 import shutil
-import signal
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.harness import MIB, processes
 from tests.harness.network import is_free
 
-from . import jvm
 from .credentials import PLAIN, Credentials
 
 
@@ -35,7 +31,6 @@ class Running:
     def __init__(self, system, hosts):
         self.system, self.hosts, self.credentials = system, hosts, system.credentials
         self.quorate, self.service, self.pids = system.binary, system.service, system.pids
-        self.stopped = None
 
     def follower_hosts(self) -> str:
         leader = self.system.leader_pid()
@@ -47,29 +42,6 @@ class Running:
 
     def revive(self):
         self.system.revive()
-
-    def stop_leader(self):
-        """SIGSTOP."""
-        self.stopped = self.system.leader_pid()
-        os.kill(self.stopped, signal.SIGSTOP)
-
-    def go_on(self):
-        os.kill(self.stopped, signal.SIGCONT)
-
-    def restart(self):
-        """Stops all servers gracefully and restarts them together. Returns the seconds until the first write."""
-        self.system.halt()
-        began = time.monotonic()
-        self.system.start()
-        first_write(self.system, self.hosts, self.credentials)
-        return time.monotonic() - began
-
-    def cpu_seconds(self):
-        return sum(map(processes.cpu_seconds, self.pids()))
-
-    def resident_mib(self):
-        """The resident memory of the largest server."""
-        return max(map(processes.memory_bytes, self.pids())) / MIB
 
 
 def first_write(system, hosts, credentials=PLAIN):
@@ -96,18 +68,13 @@ class System:
             first_write(self, hosts, self.credentials)
             yield Running(self, hosts)
 
-    def warm_up(self, load):
-        pass
-
 
 class Scripted(System):
-    """Started by a script of --rivals."""
+    """Started by a script in bench/rivals."""
 
     def __init__(self, binary, rivals, folder):
         self.binary, self.folder = binary, os.path.join(folder, self.name)
         self.script = os.path.realpath(os.path.join(rivals, self.SCRIPT))
-        if not os.path.exists(self.script):
-            raise SystemExit("compare: no %s; --rivals names its folder" % self.script)
         self.credentials = Credentials.for_rival(Path(folder, self.name + "-tls"))
 
     @contextlib.contextmanager
@@ -123,12 +90,12 @@ class Scripted(System):
     def ask(self, verb, *words):
         return subprocess.run([self.script, verb, self.folder, *words], capture_output=True, text=True, timeout=120).stdout.strip()
 
-    def create(self):
+    def start(self):
         """Starts a new cluster. If the script fails, its message ends the run."""
         command = [self.script, "start", self.folder, str(self.base)]
         ended = subprocess.run(command, env=os.environ | {"TLS_DIR": str(self.credentials.folder)}, capture_output=True, text=True, timeout=120)
         if ended.returncode:
-            raise SystemExit("compare: %s does not start: %s" % (self.name, ended.stderr.strip()))
+            raise SystemExit("bench: %s does not start: %s" % (self.name, ended.stderr.strip()))
 
     def halt(self):
         self.ask("stop")
@@ -146,17 +113,6 @@ class ZooKeeper(Scripted):
         found = [re.match(r"zookeeper-([0-9.]+)\.jar", name) for name in os.listdir(jars.group(1))] if jars else []
         versions = [name.group(1) for name in found if name]
         return "Apache ZooKeeper " + (versions[0] if versions else "%s (Debian)" % debian("zookeeper"))
-
-    def warm_up(self, load):
-        jvm.warm_up(self.pids(), load)
-
-    def start(self):
-        if os.path.isdir(self.folder):
-            # Each call waits until its server serves, which needs a quorum.
-            with ThreadPoolExecutor() as pool:
-                list(pool.map(lambda server: self.ask("start-one", server), self.servers()))
-        else:
-            self.create()
 
     def hosts(self):
         return ",".join("127.0.0.1:%d" % (self.base + 30 + int(server)) for server in self.servers())
@@ -192,12 +148,6 @@ class Etcd(Scripted):
         version = re.search(r"etcd Version: (\S+)", said)
         return "etcd %s%s" % (version.group(1) if version else "?", "" if "ETCD_BIN" in os.environ else " (Debian)")
 
-    def start(self):
-        if os.path.isdir(self.folder):
-            self.ask("restart-dead")
-        else:
-            self.create()
-
     def hosts(self):
         return self.ask("endpoints").replace("https://", "")
 
@@ -215,6 +165,3 @@ class Etcd(Scripted):
     def revive(self):
         self.ask("restart-dead")
         first_write(self, self.hosts(), self.credentials)
-
-
-RIVALS = {system.name: system for system in (ZooKeeper, Etcd)}
