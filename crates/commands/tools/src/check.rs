@@ -1,5 +1,6 @@
 //! `quorate check`: checks a recorded history.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::fd::AsFd;
@@ -229,6 +230,7 @@ impl Check {
         let history = formats::understand(model, written)
             .map_err(|error: ReadError| self.unreadable(&error))?;
         let mut done = Vec::new();
+        let mut results = Vec::new();
         if self.promise.contains(&Required::Linearizable) {
             done.push(self.linearizable(name, model, &history)?);
         }
@@ -238,7 +240,12 @@ impl Check {
                 return Err(self
                     .unreadable(&format!("`{promise}` is about transactions, this is a {name}")));
             }
-            done.push(self.print_promise(promise, &keeps(model, &history, promise)));
+            let kept = keeps(model, &history, promise);
+            done.push(self.print_promise(promise, &kept));
+            results.push((promise, kept));
+        }
+        if !self.promise.contains(&Required::Linearizable) {
+            self.draw_promise(model, &history, &results)?;
         }
         Ok(strictest(&done))
     }
@@ -249,6 +256,7 @@ impl Check {
         let history = formats::understand(&Txn, written)
             .map_err(|error: ReadError| self.unreadable(&error))?;
         let mut done = Vec::new();
+        let mut results = Vec::new();
         for required in &self.promise {
             let promise = match *required {
                 Required::Linearizable => Promise::StrictSerializable,
@@ -261,8 +269,11 @@ impl Check {
             };
             let kept = self.with_limits(|limits| serializable(&history, promise, limits));
             done.push(self.print_promise(promise, &kept));
+            results.push((promise, kept));
         }
-        if self.html.is_some() {
+        if !self.promise.contains(&Required::Linearizable) {
+            self.draw_promise(&Txn, &history, &results)?;
+        } else if self.html.is_some() {
             let verdict = self.with_limits(|limits| quorate_checker::check(&Txn, &history, limits));
             self.draw(&Txn, &history, &verdict)?;
         }
@@ -301,8 +312,27 @@ impl Check {
         verdict: &Verdict,
     ) -> Result<(), Failure> {
         let Some(path) = &self.html else { return Ok(()) };
-        let title = self.file.file_name().map_or("history".into(), |name| name.to_string_lossy());
-        write(path, &Picture::of(&title, model, history, verdict).to_html())
+        write(path, &Picture::of(&self.title(), model, history, verdict).to_html())
+    }
+
+    /// Draws the result that decides the exit code.
+    fn draw_promise<M: HistoryFormat>(
+        &self,
+        model: &M,
+        history: &HistoryOf<M>,
+        results: &[(Promise, Kept)],
+    ) -> Result<(), Failure> {
+        let worst = results.iter().min_by_key(|(_, kept)| match kept {
+            Kept::No(_) => 0,
+            Kept::Unknown(_) => 1,
+            Kept::Yes => 2,
+        });
+        let (Some(path), Some((promise, kept))) = (&self.html, worst) else { return Ok(()) };
+        write(path, &Picture::of_promise(&self.title(), model, history, *promise, kept).to_html())
+    }
+
+    fn title(&self) -> Cow<'_, str> {
+        self.file.file_name().map_or("history".into(), |name| name.to_string_lossy())
     }
 
     fn print_promise(&self, promise: Promise, kept: &Kept) -> Done {

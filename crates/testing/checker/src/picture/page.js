@@ -37,7 +37,7 @@ function shown() {
 
 function strips(bars) {
   const parts = view.part != null ? [view.part] : data.parts.length <= 3 ? data.parts.map((_, i) => i) : [];
-  if (view.core) return [];
+  if (view.core || data.promise) return [];
   return parts.map((part) => {
     const steps = bars.filter((b) => b.part === part && b.point).sort((a, b) => a.point[1] - b.point[1]);
     const states = [{ at: -Infinity, text: data.parts[part].initial }];
@@ -138,7 +138,7 @@ function draw(width, top, height) {
     out.push(`<path d="M${at.toFixed(1)} ${TOP - 4}V${full - 18}" stroke="${c.bad}" stroke-width="1.6" stroke-dasharray="6 4" fill="none"/>`);
     const left = at > width - 190;
     if (breaks.length === 1 || view.part != null)
-      out.push(text(at + (left ? -6 : 6), band.length && !left ? TOP + 17 : full - 5, c.bad, "no order gets past here",
+      out.push(text(at + (left ? -6 : 6), band.length && !left ? TOP + 17 : full - 5, c.bad, data.promise ? "broken here" : "no order gets past here",
         `font-weight="650" text-anchor="${left ? "end" : "start"}" font-size="12"`));
   }
   out.push(`<rect x="0" y="${headHeight}" width="${LEFT - 4}" height="${full - headHeight}" fill="${c.paper}" fill-opacity="0.88"/>`);
@@ -173,7 +173,7 @@ const chart = by("chart");
 let pending = false;
 function render() {
   pending = false;
-  const width = Math.max(480, chart.clientWidth || 1100);
+  const width = Math.max(280, chart.clientWidth || 1100);
   const top = chart.scrollTop;
   chart.innerHTML = draw(width, top, chart.clientHeight || 2000) ;
   chart.scrollTop = top;
@@ -242,7 +242,7 @@ function tip(event) {
     (when ? `<br><span>${when}</span>` : "") + (ended ? `<br>${ended}` : "") +
     (b.point ? `<br>takes effect as number ${b.point[1]}, state then: ${escape(b.state)}` : "") +
     (b.refused ? `<br><span class="bad">cannot come next: ${escape(b.refused)}</span>` : "") +
-    (b.core ? `<br><span class="bad">part of the contradiction</span>` : "") + (b.stuck ? `<br><span class="bad">no order gets past its return</span>` : "");
+    (b.core ? `<br><span class="bad">part of the contradiction</span>` : "") + (b.stuck && !data.promise ? `<br><span class="bad">no order gets past its return</span>` : "");
   box.style.left = Math.min(event.clientX + 14, innerWidth - box.offsetWidth - 8) + "px";
   box.style.top = Math.min(event.clientY + 16, innerHeight - box.offsetHeight - 8) + "px";
 }
@@ -250,7 +250,7 @@ function tip(event) {
 function head() {
   by("title").textContent = data.title;
   const mood = { linearizable: "good", "not linearizable": "bad" }[data.answer] ?? (data.answer.startsWith("not") ? "bad" : "maybe");
-  by("answer").textContent = { good: "✓ ", bad: "✗ ", maybe: "" }[mood] + data.answer;
+  by("answer").textContent = { good: "✓ ", bad: "✗ ", maybe: "" }[mood] + (data.promise ? `${data.promise} ${{ good: "kept", bad: "broken", maybe: "unknown" }[mood]}` : data.answer);
   by("answer").className = mood;
   const count = data.bars.length + data.omitted, clients = data.lanes.filter((name) => name).length;
   by("summary").textContent = `${count.toLocaleString("en")} operations, ${clients} clients` + (data.parts.length > 1 ? `, ${data.parts.length} keys` : "") +
@@ -276,8 +276,8 @@ function legend() {
   if (data.bars.some((b) => b.kind === "unknown")) items.push([box(css("unknown"), css("unknown-line"), 'stroke-dasharray="5 3"'), "outcome unknown"]);
   if (data.bars.some((b) => b.kind === "refused")) items.push([box(css("paper"), css("unknown-line"), 'stroke-dasharray="1.5 3"'), "refused"]);
   if (data.bars.some((b) => b.core && !b.stuck)) items.push([box(css("bad-fill"), css("bad")), "part of the contradiction"]);
-  if (breaks.length) items.push([box(css("bad"), css("bad")), "the return that cannot be explained"]);
-  items.push([`<svg width="16" height="16"><path d="M8 1v14" stroke="${css("point")}" stroke-width="1.6"/><circle cx="8" cy="8" r="3.6" fill="${css("point")}"/></svg>`, "takes effect here"]);
+  if (breaks.length) items.push([box(css("bad"), css("bad")), data.promise ? "breaks the promise" : "the return that cannot be explained"]);
+  if (!data.promise) items.push([`<svg width="16" height="16"><path d="M8 1v14" stroke="${css("point")}" stroke-width="1.6"/><circle cx="8" cy="8" r="3.6" fill="${css("point")}"/></svg>`, "takes effect here"]);
   by("legend").innerHTML = items.map(([icon, words]) => `<span>${icon}${words}</span>`).join("") + "<span style='margin-left:auto'>scroll to zoom, drag to move</span>";
 }
 
@@ -348,5 +348,13 @@ if (data.parts.length > 3 && firstBad >= 0) view.part = firstBad;
 head();
 keys();
 legend();
+by("show-order").parentNode.hidden = Boolean(data.promise);
 if (breaks.length && data.bars.length > 60) toBreak();
 render();
+// If the rows do not fit, start with those of the contradiction, so that it is in view.
+if (hasCore && (chart.scrollHeight > chart.clientHeight + 2 || chart.getBoundingClientRect().bottom > innerHeight)) {
+  view.core = by("only-core").firstChild.checked = true;
+  toBreak();
+} else if (breaks.length) {
+  chart.scrollTop = shown().row.get(shown().bars.find((b) => b.stuck)?.lane) * ROW - chart.clientHeight / 2 || 0;
+}
