@@ -7,7 +7,7 @@ import pytest
 from tests.harness import LocalCluster, step, tools, wait_until
 from tests.harness.browser import Browser
 
-from .pages import ROLES, check_layout
+from .pages import ROLES, allow_failed_requests, check_layout
 from .playground import KILL, Playground
 
 pytestmark = [pytest.mark.first, pytest.mark.needs(tools.CHROMIUM)]
@@ -61,6 +61,8 @@ def inject_faults(ground):
         ground.wait_for_role(cluster[1], "stopped")
         ground.press("Cut", cluster[2], cluster[3])
         page.wait("a cut link", "document.querySelector('#picture .wire.cut')")
+        page.sees("#figures", "nothing is answered just now")
+        page.sees("#picture", "pre-candidate")
         page.click("#mend")
         page.wait("all nodes", f"{ROLES} === 'follower,follower,leader' && !document.querySelector('#picture .wire.cut')")
         ground.wait_for_progress()
@@ -75,8 +77,21 @@ def check_on_a_phone(ground):
     page.wait("the choice of a node by its digit", "document.getElementById('chosen').textContent.startsWith('n2')")
     page.press("Tab")
     assert page.run("document.activeElement.tagName") == "BUTTON"
+    with step("the key survives the skip link"):
+        page.run("document.querySelector('.skip').click()")
+        assert page.run("location.hash") == f"#{ground.key}"
+    with step("a new key in the same tab counts"):
+        page.run("void (location.hash = 'wrong')")
+        page.wait("a refusal", "!document.getElementById('trouble').hidden")
+        page.run(f"void (location.hash = '{ground.key}')")
+        page.wait("no refusal", "document.getElementById('trouble').hidden")
+        allow_failed_requests(page)
+    state = ground.ask("/state").json()
+    with step("operations that the checker cannot decide are not called linearizable"):
+        state["tally"]["undecided"] = 70
+        page.run(f"void (window.fetch = async () => Response.json({json.dumps(state)}))")
+        page.sees("#answer", "Undecided: 70 operations are unchecked")
     with step("a violation would be explained"):
-        state = ground.ask("/state").json()
         state["tally"]["broken"] = {"why": ["key 7/r1: a read of 1 is behind a write of 2"], "file": "/somewhere/playground-7.jsonl"}
         page.run(f"void (window.fetch = async () => Response.json({json.dumps(state)}))")
         page.sees("#answer", "Not linearizable")

@@ -108,18 +108,25 @@ impl Batches {
     }
 }
 
-/// Returns the number of operations that were not refused, and how many of those have an unknown
-/// outcome.
-pub(super) fn counted(history: &HistoryOf<Kv>) -> (u64, u64) {
-    let mut counted = (0, 0);
-    for operation in history.operations() {
-        match operation.outcome {
-            Outcome::Returned(_) => counted.0 += 1,
-            Outcome::Unknown => counted = (counted.0 + 1, counted.1 + 1),
-            Outcome::Refused => {}
+/// The numbers of a history's operations by their outcome. Refused ones are not counted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Counts {
+    pub(super) answered: u64,
+    pub(super) unknown: u64,
+}
+
+impl Counts {
+    pub(super) fn of(history: &HistoryOf<Kv>) -> Self {
+        let mut counts = Self::default();
+        for operation in history.operations() {
+            match operation.outcome {
+                Outcome::Returned(_) => counts.answered += 1,
+                Outcome::Unknown => counts.unknown += 1,
+                Outcome::Refused => {}
+            }
         }
+        counts
     }
-    counted
 }
 
 #[cfg(test)]
@@ -154,7 +161,7 @@ mod tests {
         batches.end(slow, second(3), &End::Unknown);
         let ready = batches.take_ready(second(3));
         assert_eq!(numbers(&ready), [0], "batch 1 was judged");
-        assert_eq!(counted(&ready[0].1), (1, 1));
+        assert_eq!(Counts::of(&ready[0].1), Counts { answered: 0, unknown: 1 });
         assert_eq!(batches.due(second(10)), None);
         assert_eq!(batches.due(second(11)), Some(Number(0)));
         assert_eq!(batches.forget(Number(0)).operations().len(), 1);

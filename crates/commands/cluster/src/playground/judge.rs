@@ -11,7 +11,7 @@ use quorate_runtime::threads::sync::lock;
 use serde::Serialize;
 
 use super::Shared;
-use super::batches::{Number, counted};
+use super::batches::{Counts, Number};
 
 /// The maximum number of search steps, which limits a check to a few seconds. A typical batch needs
 /// only a few thousand steps.
@@ -28,11 +28,11 @@ pub(super) struct Case {
 /// The results of all batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
-    /// The number of operations that were verified as linearizable.
+    /// The number of answered operations that were verified as linearizable.
     linearizable: u64,
-    /// The number of linearizable operations with an unknown outcome.
+    /// The number of operations with an unknown outcome. No other counter includes them.
     unknown: u64,
-    /// The number of operations left unverified because the checker reached its step limit.
+    /// The number of answered operations left unverified because the checker reached its step limit.
     undecided: u64,
     /// The number of batches whose keys have been read for the last time.
     reread: u64,
@@ -51,7 +51,7 @@ struct Broken {
 
 /// Checks batches until the channel closes.
 pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
-    let mut first = Counted::default();
+    let mut first = FirstCounts::default();
     for case in cases {
         let verdict = check(&Kv::default(), &case.history, &Limits::steps(STEPS_MAX));
         let mut tally = shared.tally();
@@ -72,31 +72,28 @@ pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
 
 /// The counts from each batch's first check.
 #[derive(Default)]
-struct Counted(std::collections::BTreeMap<Number, (u64, u64)>);
+struct FirstCounts(std::collections::BTreeMap<Number, Counts>);
 
-impl Counted {
+impl FirstCounts {
     /// Returns the counts already recorded for this batch.
-    fn before(&mut self, case: &Case) -> (u64, u64) {
-        match case.last {
-            true => self.0.remove(&case.number).unwrap_or_default(),
-            false => {
-                self.0.insert(case.number, counted(&case.history));
-                (0, 0)
-            }
+    fn before(&mut self, case: &Case) -> Counts {
+        if case.last {
+            return self.0.remove(&case.number).unwrap_or_default();
         }
+        self.0.insert(case.number, Counts::of(&case.history));
+        Counts::default()
     }
 }
 
 impl Tally {
-    fn add(&mut self, answer: Answer, case: &Case, before: (u64, u64)) {
-        let (operations, unknown) = counted(&case.history);
-        let operations = operations.saturating_sub(before.0);
-        let unknown = unknown.saturating_sub(before.1);
+    fn add(&mut self, answer: Answer, case: &Case, before: Counts) {
+        let counts = Counts::of(&case.history);
+        let answered = counts.answered.saturating_sub(before.answered);
         match answer {
-            Answer::Linearizable => self.linearizable += operations,
-            _ => self.undecided += operations,
+            Answer::Linearizable => self.linearizable += answered,
+            _ => self.undecided += answered,
         }
-        self.unknown += unknown;
+        self.unknown += counts.unknown.saturating_sub(before.unknown);
         self.reread += u64::from(case.last);
     }
 }
@@ -148,12 +145,12 @@ mod tests {
         shared.tally()
     }
 
-    /// Each batch is checked twice, but its operations are counted only once.
+    /// Each batch is checked twice, but its operations are counted only once. An unknown outcome is no answer.
     #[test]
     fn operations_are_counted_once() {
         let nowhere = Path::new("/nowhere");
         let tally = judged(vec![case(0, 2, false), case(1, 2, false), case(0, 2, true)], nowhere);
-        let expected = Tally { linearizable: 8, unknown: 2, reread: 1, ..Tally::default() };
+        let expected = Tally { linearizable: 6, unknown: 2, reread: 1, ..Tally::default() };
         assert_eq!(tally, expected);
     }
 
@@ -165,7 +162,7 @@ mod tests {
         let directory = scratch.path();
         let tally =
             judged(vec![case(4, 2, false), case(5, 1, false), case(6, 2, false)], directory);
-        assert_eq!(tally.linearizable, 4);
+        assert_eq!(tally.linearizable, 3);
         let broken = tally.broken.unwrap();
         assert!(broken.why.iter().any(|line| line.contains("r0")), "{broken:?}");
         let kept = std::fs::read_to_string(&broken.file).unwrap();
@@ -183,7 +180,7 @@ mod tests {
                 vec![Case { number: Number(0), history, last: false }],
                 Path::new("/nowhere"),
             );
-            assert_eq!((tally.linearizable, tally.broken), (5, None), "read {read}");
+            assert_eq!((tally.linearizable, tally.broken), (4, None), "read {read}");
         }
     }
 }

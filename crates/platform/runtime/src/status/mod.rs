@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use quorate_contracts::{DiskSpace, GroupId, NodeId, Time};
-use quorate_raft::{FollowerView, Raft, Status};
+use quorate_raft::{FollowerView, Raft, RoleName, Status};
 use quorate_views::{Role, View};
 use serde::{Deserialize, Serialize};
 
@@ -343,6 +343,9 @@ pub struct GroupStatus {
     pub name: String,
     /// This replica's role.
     pub role: RaftRole,
+    /// Whether a candidate is still asking for pre-votes, and so has not raised its term.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pre_vote: bool,
     /// The current term.
     pub term: u64,
     /// Highest index known to be committed.
@@ -439,6 +442,7 @@ impl GroupStatus {
         Self {
             name: name.to_string(),
             role: status.role.into(),
+            pre_vote: status.role == RoleName::PreCandidate,
             term: status.term.0,
             commit: status.commit.0,
             applied: status.applied.0,

@@ -19,7 +19,7 @@ export function fillGroup(card, cluster, name) {
   say(card.querySelector(".group-head .soft"), headline(leader));
   const log = card.querySelector(".log");
   log.replaceChildren(drawLogs(members, leader, log.clientWidth || 900));
-  card.querySelector(".reigns").replaceChildren(...reigns(members));
+  card.querySelector(".reigns").replaceChildren(...reigns(members, name));
 }
 
 function headline(leader) {
@@ -33,10 +33,17 @@ function headline(leader) {
   return parts.filter(Boolean).join(" · ");
 }
 
+/** When each term of each group began. A member that joins a term late reports a later time, so the earliest report counts. */
+const reignStarts = new Map();
+
 /** The recent leaders that any member knows of, newest last. */
-function reigns(members) {
-  const known = members.flatMap((member) => member.group?.reigns ?? []);
-  const byTerm = new Map(known.map((reign) => [`${reign[0]}/${reign[1]}`, reign]));
+function reigns(members, name) {
+  const byTerm = new Map();
+  for (const [term, leader, since] of members.flatMap((member) => member.group?.reigns ?? [])) {
+    const key = `${name}/${term}/${leader}`;
+    reignStarts.set(key, Math.min(since, reignStarts.get(key) ?? since));
+    byTerm.set(key, [term, leader, reignStarts.get(key)]);
+  }
   const sorted = [...byTerm.values()].sort((a, b) => a[0] - b[0]).slice(-6);
   return sorted.map(([term, leader, since]) =>
     make("li", {}, make("span", { class: `chip ${termClass(term)}`, text: `term ${term}` }), `n${leader} from ${clock(since)}`));

@@ -31,7 +31,7 @@ export function drawMembers(cluster, name, { cuts = [], words = {} } = {}) {
 }
 
 function inWords(members, leader) {
-  const word = (member) => `n${member.id} ${member.group ? `${member.group.role}, term ${member.group.term}` : "does not answer"}`;
+  const word = (member) => `n${member.id} ${member.group ? `${roleOf(member.group)}, term ${member.group.term}` : "does not answer"}`;
   return `${members.length} members: ${members.map(word).join("; ")}. ${leader ? `n${leader.id} leads.` : "Nobody leads."}`;
 }
 
@@ -101,6 +101,11 @@ function labelAt(x, y, text, alarm) {
     draw("text", { x, y: y + 4, text }));
 }
 
+/** @param {{ role: string, pre_vote?: boolean }} group */
+function roleOf({ role, pre_vote: isPreVote }) {
+  return isPreVote ? "pre-candidate" : role;
+}
+
 function drawMember(member, leader, { x, y }, silence) {
   const { group } = member;
   const kind = group ? group.role : "gone";
@@ -108,7 +113,7 @@ function drawMember(member, leader, { x, y }, silence) {
   const body = draw("g", { class: `${kind} ${group ? termClass(group.term) : ""}`, transform: `translate(${x} ${y})` },
     draw("circle", { class: "body", r: kind === "learner" ? MEMBER - 8 : MEMBER }),
     draw("text", { class: "name", y: -6, text: `n${member.id}` }),
-    draw("text", { class: "role", y: 12, text: group ? group.role : silence ?? (member.listed?.admin ? "no answer" : "not started") }),
+    draw("text", { class: "role", y: 12, text: group ? roleOf(group) : silence ?? (member.listed?.admin ? "no answer" : "not started") }),
     draw("text", { class: "term", y: 28, text: group ? `term ${group.term}` : "" }));
   if (leads) body.append(draw("path", { class: "crown", d: CROWN, transform: `translate(0 ${-MEMBER})` }));
   return body;

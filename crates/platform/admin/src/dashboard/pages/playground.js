@@ -15,7 +15,6 @@ const RATE_MS = 5000;
 /** The distance of a link's button from the leader, in the picture's units. */
 const HANDLE_AT = 70;
 
-const key = location.hash.slice(1);
 let told = null;
 let group = "kv";
 /** The selection: the id of one node, or the two ids of a link. */
@@ -25,7 +24,7 @@ let counts = [];
 async function ask(path, body) {
   const answer = await fetch(path, {
     method: body ? "POST" : "GET",
-    headers: { "X-Quorate-Playground": key },
+    headers: { "X-Quorate-Playground": location.hash.slice(1) },
     body: body && JSON.stringify(body),
   });
   return answer.json();
@@ -224,6 +223,11 @@ addEventListener("keydown", (event) => {
   handle?.click();
 });
 addEventListener("resize", () => told && show(told));
+// The URL's fragment is the key, so the link must not replace it.
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  byId("main").focus();
+});
 byId("mend").addEventListener("click", mend);
 for (;;) {
   await refresh();
