@@ -1,4 +1,4 @@
-"""What the pages show of a cluster, also while a host fails, and the player of simulated runs."""
+"""What the pages show of a cluster, also while a host fails."""
 
 import contextlib
 import json
@@ -9,10 +9,10 @@ import pytest
 from kazoo.security import make_digest_acl
 
 from tests.harness import Cluster, b64, faults, tools, wait_until
-from tests.manual.terminal import Terminal
 
 from .expressions import EXPRESSIONS, TRACE
 from .pages import MARKUP, PAGES, THREADS, check_layout, check_outage, choose_znode, open_page, turn_to, wait_for_texts
+from .player import play
 
 pytestmark = [pytest.mark.first, pytest.mark.needs(tools.CHROMIUM)]
 SCRIPT = "</pre><script>window.bad=1</script>"
@@ -181,56 +181,6 @@ def test_without_a_majority_no_node_is_said_to_serve(shared, page):
         text = page.text("#page-cluster")
         assert "“quorate recover --help”" in text and "`" not in text and "Only 0" not in text
     shared.wait_until_healthy()
-
-
-@pytest.fixture
-def terminal():
-    return Terminal()
-
-
-def play(page):
-    page.wait("the run", "document.querySelectorAll('#story li').length > 5")
-    pixels = "((it) => it.getContext('2d').getImageData(0, 0, it.width, it.height).data)(document.getElementById('diagram'))"
-    assert page.run(f"{pixels}.filter((value, i) => i % 4 === 3 && value > 0).length") > 5000, "the diagram is empty"
-    clock, seen = "document.getElementById('time').textContent", []
-    for key in ("ArrowRight", "e", "f", ".", " "):
-        seen.append(page.run(clock))
-        page.press(key)
-        page.wait(f"a new time after {key!r}", f"!{json.dumps(seen)}.includes({clock})")
-    page.press(" ")
-    check_layout(page)
-    assert not page.problems
-
-
-@pytest.mark.parametrize("arguments", ["raft --seed 24", "lab --name TestFigure82C", "clocks --seed 2"])
-def test_the_player_shows_a_server_as_down_only_until_its_restart(terminal, page, arguments):
-    terminal.quorate(f"sim {arguments} --trace run.jsonl --html run.html")
-    events = [json.loads(line) for line in (terminal.dir / "run.jsonl").read_text().splitlines()]
-    changes = [it for it in events if it["e"] in ("crashed", "restarted")]
-    assert len(changes) > 2
-    for node in {it["n"] for it in changes}:
-        own = [it["e"] for it in changes if it["n"] == node]
-        assert own == ["crashed", "restarted"] * (len(own) // 2) + ["crashed"] * (len(own) % 2), node
-    page.go(f"file://{terminal.dir}/run.html")
-    page.wait("the run", "document.querySelectorAll('#story li').length > 5")
-    page.press("End")
-    page.wait("the end", "document.getElementById('scrub').value >= document.getElementById('scrub').max - 0.001")
-    down = {node for node, last in {it["n"]: it["e"] for it in changes}.items() if last == "crashed"}
-    assert set(map(int, re.findall(r"n(\d+) is down", page.run("document.getElementById('diagram').ariaLabel")))) == down
-
-
-def test_every_lesson_is_played(terminal, page):
-    lessons = re.findall(r"(?m)^  (\S+) +(--without \S+)?", terminal.quorate("lesson"))
-    assert len(lessons) > 20
-    for name, without in lessons:
-        printed = terminal.quorate(f"lesson {name} {without} --html", code=1 if without else 0)
-        page.go(f"file://{terminal.dir}/{name}.html")
-        page.wait(name, f"document.title.startsWith('{name}:') && document.querySelector('#story .step') && document.querySelector('#servers .value')")
-        assert page.run("document.querySelectorAll('#story .step').length") == len(re.findall(r"(?m)^\d\. ", printed))
-        assert page.run("document.querySelectorAll('#story .parting').length") == bool(without)
-        assert page.run("document.getElementById('verdict').textContent") == ("wrong outcome" if without else "right outcome")
-        check_layout(page)
-        assert not page.problems
 
 
 def test_a_simulated_run_is_played(admin, browser, page, tmp_path):

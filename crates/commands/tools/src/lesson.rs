@@ -26,7 +26,7 @@ pub struct Lesson {
     #[arg(long, value_name = "RULE")]
     without: Option<String>,
 
-    /// Also write the run as a web page [default: NAME.html]
+    /// Also write both runs as a web page [default: NAME.html]
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     html: Option<Option<PathBuf>>,
 
@@ -59,9 +59,14 @@ impl Lesson {
             Some(wanted) => return Err(wrong_rule(lesson, wanted)),
         };
         let run = quietly(|| lesson.run(variant));
-        let other = self.html.as_ref().and(rule).map(|_| quietly(|| lesson.run(other)));
-        let next = rule.filter(|_| variant == Variant::With);
-        let next = next.map(|rule| format!("Next: quorate lesson {name} --without {rule}"));
+        let has_both_runs = self.html.is_some() && rule.is_some();
+        let other = has_both_runs.then(|| quietly(|| lesson.run(other)));
+        let next = match (rule, variant) {
+            (Some(rule), Variant::With) => {
+                Some(format!("Next: quorate lesson {name} --without {rule}"))
+            }
+            _ => None,
+        };
         self.tell(name, &run, other.as_ref(), next)
     }
 
@@ -80,8 +85,11 @@ impl Lesson {
         let help = "`quorate lesson figure-8 --script` prints an example and all commands";
         let run = quietly(|| run_script(&title, &script, without))
             .map_err(|mistake| Failure::new(Kind::BadInput, &what, mistake, help))?;
-        let other = self.html.as_ref().and(without);
-        let other = other.and_then(|_| quietly(|| run_script(&title, &script, None)).ok());
+        let other = if self.html.is_some() && without.is_some() {
+            quietly(|| run_script(&title, &script, None)).ok()
+        } else {
+            None
+        };
         self.tell(&title, &run, other.as_ref(), None)
     }
 

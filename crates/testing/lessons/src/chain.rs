@@ -1,4 +1,4 @@
-//! A read at the head of a chain, while the acknowledgement of a write is on its way.
+//! A read at the head of a chain, while the acknowledgement of a write is missing.
 
 use std::time::Duration;
 
@@ -36,22 +36,20 @@ fn chain_read(story: &mut Story, variant: Variant) -> Verdict {
     story.is_quiet = true;
     run(story, &mut chain);
     let mut history = History::default();
-    story
-        .step("A (client 1) writes 1. It goes down the chain, and its acknowledgement comes back.");
+    story.step("A writes 1. It goes down the chain, and its acknowledgement comes back.");
     story.message(A, head, "write 1");
     let (began, write) = (history.begin_write(A, 1), chain.write(head, 1));
     run(story, &mut chain);
     chain.reply(write).ok_or("the write is not acknowledged.")?;
     story.message(head, A, "OK");
     history.end_write(began);
-    story.step("A writes 2. The tail commits it, but the acknowledgement to the head is delayed.");
+    story.step("A writes 2. The tail commits it, but the acknowledgement to the head is lost.");
     chain.cut(middle, head);
-    story.trace(TraceEventKind::Link { from: middle, to: head, cut: true });
     story.message(A, head, "write 2");
     let (began, write) = (history.begin_write(A, 2), chain.write(head, 2));
     run(story, &mut chain);
     story.table();
-    story.step("B (client 2) reads at the tail, and then at the head.");
+    story.step("B reads at the tail, and then at the head.");
     let ticket = begin_read(story, &mut chain, tail, Duration::ZERO);
     history.read(B, end_read(story, &chain, tail, ticket).ok_or("the tail does not answer.")?);
     let staleness = if variant == Variant::With { Duration::ZERO } else { Duration::MAX };
@@ -60,9 +58,8 @@ fn chain_read(story: &mut Story, variant: Variant) -> Verdict {
     }
     let ticket = begin_read(story, &mut chain, head, staleness);
     let early = end_read(story, &chain, head, ticket);
-    story.step("The acknowledgement arrives.");
+    story.step("The middle repeats the acknowledgement, and it arrives.");
     chain.heal();
-    story.trace(TraceEventKind::Healed);
     (0..RESEND_ROUNDS).for_each(|_| run(story, &mut chain));
     let found = early.or_else(|| end_read(story, &chain, head, ticket));
     history.read(B, found.ok_or("the head does not answer.")?);
@@ -80,14 +77,17 @@ fn begin_read(
 ) -> u64 {
     story.message(B, node, "read");
     let (ticket, before) = (chain.read(node, staleness), chain.trace().len());
-    run(story, chain);
-    for event in &chain.trace()[before..] {
-        if let TraceEventKind::Sent { from, to, about, .. } = &event.what
-            && about.contains("Version")
-        {
-            story.say(format!("{} → {}: {about}", story.name(*from), story.name(*to)));
-        }
+    chain.pass(SETTLE);
+    let asks_tail = chain.trace()[before..].iter().any(
+        |event| matches!(&event.what, TraceEventKind::Sent { about, .. } if about == "AskVersion"),
+    );
+    if asks_tail {
+        let name = story.name(node);
+        story.rule(format!(
+            "The {name} has a write in flight, so it asks the tail before it answers."
+        ));
     }
+    show(story, chain);
     ticket
 }
 
@@ -99,7 +99,13 @@ fn end_read(story: &mut Story, chain: &OneRegister, node: NodeId, ticket: u64) -
 
 fn run(story: &mut Story, chain: &mut OneRegister) {
     chain.pass(SETTLE);
-    story.follow(chain.trace());
+    show(story, chain);
+}
+
+fn show(story: &mut Story, chain: &OneRegister) {
+    story.follow_and_narrate(chain.trace(), |about, arrives| {
+        about.contains("Version") || (about.starts_with("Ack") && !arrives)
+    });
     for node in chain.replicas() {
         let (value, pending) = chain.state(node);
         let value = value.map_or("no value".into(), |value| format!("value {value}"));

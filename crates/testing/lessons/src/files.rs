@@ -62,7 +62,10 @@ fn append(story: &mut Story, files: &mut Case, node: NodeId, id: Option<u64>) ->
     }
     match appended {
         Some((offset, false)) => format!("appended at offset {offset}"),
-        Some((offset, true)) => format!("already at offset {offset}"),
+        Some((offset, true)) => {
+            story.rule("The master knows the id, and does not append the record again.");
+            format!("already at offset {offset}")
+        }
         None => "failed".into(),
     }
 }

@@ -54,6 +54,10 @@ fn straggler(story: &mut Story, variant: Variant) -> Verdict {
 fn narrate(story: &mut Story, time: &str, is_end: bool, attempt: &AttemptStatus) {
     let (worker, task) = (NodeId(attempt.node), format!("map {}", attempt.id.task));
     let again = if attempt.is_backup { " too" } else { "" };
+    if attempt.is_backup && !is_end {
+        let name = story.name(worker);
+        story.rule(format!("{task} is slow and {name} is idle, so it gets a backup task."));
+    }
     match attempt.state {
         _ if !is_end => story.message(N1, worker, format!("run {task}{again} ({time})")),
         AttemptState::Won => story.message(worker, N1, format!("{task} is done ({time})")),

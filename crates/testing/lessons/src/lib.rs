@@ -1,15 +1,17 @@
 //! Lessons: short runs of the real protocols, each with and without one of their rules.
 //!
-//! **The protocols have no switch.** They are pure, so their driver owns every input and output. A
-//! lesson defeats a rule from outside: its client is naive, or its driver changes a message, a seed
-//! or a recovered state, or answers the client early. No server depends on this crate.
+//! **The protocols have no switch.** They are pure, so a lesson controls every input and output. It
+//! defeats a rule from outside: its client is naive, or it changes a message, a seed or a recovered
+//! state, or answers the client early. No server depends on this crate.
 //!
-//! **One check judges both runs.** It gets what the run has observed, and not which run it was.
+//! **One check judges both runs.** It gets what the run has observed, and not which run it was. The
+//! same goes for the lines that show the rule at work.
 //!
 //! | file | what is in it |
 //! | --- | --- |
 //! | [`counter`] | an example of a service on Raft |
 //! | `story`, `telling` | what a run records; its text and its trace for the player |
+//! | `words` | explains the words that the lectures do not use |
 //! | `stage` | simulated servers and their clients |
 //! | `register` | a history of reads and writes, for the checker |
 //! | `raft/` | Raft's lessons, which are the schedules in `scripts/` |
@@ -29,6 +31,7 @@ mod service;
 mod stage;
 mod story;
 mod telling;
+mod words;
 mod zookeeper;
 
 use std::any::Any;
@@ -99,7 +102,7 @@ pub enum Variant {
 
 #[derive(Clone, Copy)]
 enum Plan {
-    Script(&'static str, raft::Defeat),
+    Script(&'static str, raft::RaftRule),
     Function(fn(&mut Story, Variant) -> Verdict),
 }
 
@@ -118,7 +121,7 @@ impl Lesson {
             }
         };
         let title = format!("{}: {}", self.name, self.question);
-        Telling { title, rule: self.rule, variant, story, verdict }
+        Telling::new(title, self.rule, variant, story, verdict)
     }
 
     /// The schedule of a Raft lesson, followed by a list of all commands.
@@ -135,9 +138,9 @@ pub fn run_script(title: &str, script: &str, without: Option<&Lesson>) -> Result
         Plan::Function(_) => None,
     });
     let (story, verdict) = raft::run(script, defeat)?;
-    let rule = defeat.and(without).and_then(|lesson| lesson.rule);
+    let rule = if defeat.is_some() { without.and_then(|lesson| lesson.rule) } else { None };
     let variant = if rule.is_some() { Variant::Without } else { Variant::With };
-    Ok(Telling { title: title.into(), rule, variant, story, verdict })
+    Ok(Telling::new(title.into(), rule, variant, story, verdict))
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {

@@ -6,7 +6,7 @@ use quorate_checker::picture::text::timeline;
 use quorate_checker::{Answer, ClientId, HistoryOf, Limits, Nanos, OpId, Value, check};
 use quorate_contracts::NodeId;
 
-use crate::stage::A;
+use crate::stage::{A, B};
 use crate::story::{LineKind, Story, Verdict};
 
 /// The checker uses only the order of calls and returns.
@@ -33,13 +33,15 @@ impl History {
         let model = Register::default();
         story.step("The checker gets what the clients saw. Time runs from left to right.");
         for line in timeline(&model, &self.0, &Vec::from_iter(self.0.ids())) {
-            story.add(LineKind::Table, line);
+            story.add(LineKind::Table, with_lane_names(&line));
         }
         let verdict = check(&model, &self.0, &Limits::steps(10_000));
         let reasons: Vec<_> = verdict.breaches().map(|(_, breach)| breach.why.as_str()).collect();
         match verdict.answer {
             Answer::Linearizable => Ok("the history is linearizable.".into()),
-            Answer::NotLinearizable => Err(format!("not linearizable.\n{}", reasons.join("\n"))),
+            Answer::NotLinearizable => {
+                Err(format!("not linearizable.\n{}", with_lane_names(&reasons.join("\n"))))
+            }
             Answer::Unknown => Err("the checker could not decide.".into()),
         }
     }
@@ -47,4 +49,10 @@ impl History {
 
 fn client_id(client: NodeId) -> ClientId {
     ClientId((1 + client.0 - A.0) as _)
+}
+
+/// The checker numbers its clients, and the lessons call them A and B.
+fn with_lane_names(text: &str) -> String {
+    let [a, b] = [A, B].map(|client| client_id(client).to_string());
+    text.replace(&a, "A").replace(&b, "B")
 }

@@ -20,7 +20,7 @@ pub(crate) const RESHARD: Lesson = Lesson {
         name: "freeze",
         statement: "the map changes only after the old shard has stopped all reads and writes.",
         code: ("advance", "crates/redis/core/src/mover/mod.rs"),
-        defeat: "the driver changes the map as soon as the copy is complete.",
+        defeat: "the lesson changes the map as soon as the copy is complete.",
     }),
     plan: Plan::Function(reshard),
 };
@@ -35,13 +35,12 @@ fn reshard(story: &mut Story, variant: Variant) -> Verdict {
         story.lane(id, name);
     }
     let mut history = History::default();
-    story
-        .step("A (client 1) writes 1. The key is copied to a new shard, while the old one serves.");
+    story.step("A writes 1. The key is copied to a new shard, while the old one serves.");
     write(story, &mut history, &mut instance, (A, at_a, OLD), 1)?;
     instance.move_until(MoveStep::Comparing);
     story.message(OLD, NEW, "a copy of the keys");
     show(story, &instance);
-    story.step("The map changes. B (client 2) hears of that, but A and the old shard do not.");
+    story.step("The map changes. B hears of that, but A and the old shard do not.");
     match variant {
         Variant::With => {
             instance.move_until(MoveStep::Ready);
@@ -59,7 +58,7 @@ fn reshard(story: &mut Story, variant: Variant) -> Verdict {
     let early = instance.reply(at_a);
     match &early {
         Some(value) => story.message(OLD, A, format!("value {value}")),
-        None => story.say("the old shard holds the read"),
+        None => story.rule("The old shard is frozen, so it holds the read back."),
     }
     story.step("A and the old shard hear of the new map.");
     instance.announce_switch(&with_replica);

@@ -102,7 +102,7 @@ impl Pair<'_> {
                 self.callee.finished(ticket, outcome).map(|(_, answer)| answer)
             }
             CallAction::Answer(answer) => {
-                self.story.act(N1, "know", "the id, and does not run the call again");
+                self.story.rule("The server knows the id, and does not run the call again.");
                 Some(answer)
             }
             CallAction::Nothing => None,

@@ -25,7 +25,7 @@ pub(crate) const TWO_COPIES: Lesson = Lesson {
         name: "common-order",
         statement: "one server orders the writes, and all replicas apply them in that order.",
         code: ("append_entries", "crates/replication/raft/src/follower.rs"),
-        defeat: "the driver gives each write straight to both state machines, as it arrives.",
+        defeat: "the lesson gives each write straight to both state machines, as it arrives.",
     }),
     plan: Plan::Function(two_copies),
 };
@@ -40,6 +40,11 @@ fn two_copies(story: &mut Story, variant: Variant) -> Verdict {
             stage.request(near, Request::Write(RequestId(client.0), write(client, 1, change)));
         }
         stage.run(SETTLE);
+        if let Some(leader) = stage.world.leader() {
+            stage
+                .story
+                .rule(format!("{leader} leads, and its log puts the two writes in one order."));
+        }
         for (node, (id, value)) in stage.world.take_replies() {
             stage.story.message(node, NodeId(id.0), describe_reply(value));
         }
@@ -71,7 +76,7 @@ pub(crate) const STALE_READ: Lesson = Lesson {
         name: "read-barrier",
         statement: "before a read, a majority confirms that the leader still leads.",
         code: ("confirm_reads", "crates/replication/raft/src/read_index.rs"),
-        defeat: "the driver reads the server's state machine directly.",
+        defeat: "the lesson reads the server's state machine directly.",
     }),
     plan: Plan::Function(stale_read),
 };
@@ -86,7 +91,7 @@ fn stale_read(story: &mut Story, variant: Variant) -> Verdict {
             history.end_write(began);
         }
     };
-    stage.story.step("A (client 1) writes at the leader, n1.");
+    stage.story.step("A writes at the leader, n1.");
     set(&mut stage, N1, 1);
     stage.story.step("The network cuts n1 off. The others elect a leader, and A writes there.");
     stage.isolate(N1);
@@ -95,13 +100,13 @@ fn stale_read(story: &mut Story, variant: Variant) -> Verdict {
     set(&mut stage, leader, 2);
     stage.run(SETTLE);
     stage.story.table();
-    stage.story.step("Then B (client 2) reads at n1. If n1 refuses, B tries the new leader.");
+    stage.story.step("Then B reads at n1. If n1 refuses, B tries the new leader.");
     let read = Request::Read(RequestId(9));
     let found = if variant == Variant::With {
         call(&mut stage, B, N1, read).or_else(|| call(&mut stage, B, leader, read))
     } else {
         stage.story.message(B, N1, "read");
-        stage.story.defeat("The driver answers from n1's state machine, without a barrier.");
+        stage.story.defeat("The lesson answers from n1's state machine, without a barrier.");
         let found = stage.world.replica(N1).map(|replica| replica.machine().value);
         stage.story.message(N1, B, describe_reply(found));
         found
@@ -159,6 +164,12 @@ fn snapshot(story: &mut Story, variant: Variant) -> Verdict {
     stage.story.table();
     stage.story.step("A does not know whether its call ran, so it repeats the call.");
     stage.story.message(A, N1, "call 1: add 1");
+    let saved = stage.world.replica(N1).and_then(|it| it.machine().0.replies.get(&A.0).copied());
+    if let Some((call, _)) = saved {
+        stage
+            .story
+            .rule(format!("n1 has restored its reply to call {call}, and does not add again."));
+    }
     stage.request(N1, increment(2));
     let (_, (_, reply)) = stage.replies()[0];
     stage.story.message(N1, A, describe_reply(reply));
@@ -178,9 +189,13 @@ fn call(stage: &mut Stage<Server>, client: NodeId, node: NodeId, request: Reques
         Request::Write(_, write) => describe(write.change),
         Request::Read(_) => "read".into(),
     };
+    let is_read = matches!(request, Request::Read(_));
     stage.story.message(client, node, text);
     stage.request(node, request);
     let reply = stage.replies().pop().and_then(|(_, (_, reply))| reply);
+    if is_read && reply.is_none() {
+        stage.story.rule(format!("No majority confirms that {node} leads, so it must not answer."));
+    }
     stage.story.message(node, client, describe_reply(reply));
     reply
 }

@@ -12,25 +12,29 @@ use serde_json::{Value, json};
 /// What the check has found: `Ok` for the right outcome.
 pub(crate) type Verdict = Result<String, String>;
 
-/// The story's time for a line, a message, and a message with a label, in nanoseconds.
+/// The story's time for a line and for a message without a label, in nanoseconds.
 const LINE: u64 = 100_000;
-const HOP: u64 = 1_000_000;
-const LABELLED_HOP: u64 = 3 * HOP;
+pub(crate) const HOP: u64 = 1_000_000;
+/// The time between two lines that belong to the same moment.
+pub(crate) const GAP: u64 = 2_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LineKind {
     /// What the schedule does next.
     Step,
     Event,
+    /// How the rule has just decided something.
+    Rule,
     /// What the lesson does to defeat its rule.
     Defeat,
-    /// A row of a table or a plot. The player has its own.
+    /// A row of a table, a history or a plot.
     Table,
 }
 
 pub(crate) struct Line {
-    /// When its message was sent, or else the same as `at`.
+    /// When its message was sent or its step began, or else the same as `at`.
     pub(crate) began: u64,
+    /// The time at which the picture shows what the line says.
     pub(crate) at: u64,
     pub(crate) kind: LineKind,
     pub(crate) text: String,
@@ -47,8 +51,10 @@ pub(crate) struct Story {
     values: BTreeMap<NodeId, String>,
     /// The event of each message, by its number in the run.
     sent: BTreeMap<u64, usize>,
-    /// The last message of each kind on each link.
-    repeated: BTreeMap<(NodeId, NodeId, String), String>,
+    /// The last message of each kind on each link, and whether it has arrived.
+    repeated: BTreeMap<(NodeId, NodeId, String), (String, bool)>,
+    /// When the last message with a label arrived. Labels do not overlap.
+    labelled_until: u64,
     /// The length of the simulator's trace that the picture already has.
     followed: usize,
     /// The number of a line from `act`, with its subjects and the rest.
@@ -94,10 +100,19 @@ impl Story {
         if *line == self.lines.len() && *last == plural && !subjects.contains(&name) {
             subjects.push(name);
             self.lines[*line - 1].text = format!("{} {}", subjects.join(", "), plural.trim_end());
+            self.lines[*line - 1].at = self.now;
         } else {
             let ending = if verb.ends_with("sh") { "es" } else { "s" };
             self.say(format!("{name} {verb}{ending} {rest}").trim_end());
             self.action = (self.lines.len(), vec![name], plural);
+        }
+    }
+
+    /// Says how the rule has acted, but never with the same words again.
+    pub(crate) fn rule(&mut self, text: impl ToString) {
+        let text = text.to_string();
+        if !self.is_quiet && self.lines.iter().all(|line| line.text != text) {
+            self.add(LineKind::Rule, text);
         }
     }
 
@@ -146,21 +161,23 @@ impl Story {
             let began = self.now + LINE / 2;
             self.now += LINE;
             self.arrow(from, to, text, arrives);
-            let fate = if arrives { "" } else { "  (lost)" };
-            self.say(format!("{} → {}: {text}{fate}", self.name(from), self.name(to)));
+            self.say_message(from, to, text, arrives);
             self.lines.last_mut().into_iter().for_each(|line| line.began = began);
         }
     }
 
+    fn say_message(&mut self, from: NodeId, to: NodeId, text: &str, arrives: bool) {
+        let fate = if arrives { "" } else { "  (lost)" };
+        self.say(format!("{} → {}: {text}{fate}", self.name(from), self.name(to)));
+    }
+
     /// Draws a message with its label.
     pub(crate) fn arrow(&mut self, from: NodeId, to: NodeId, text: &str, arrives: bool) {
-        let end = self.now + LABELLED_HOP;
         self.send(u64::MAX, from, to, text);
-        self.label(u64::MAX);
+        self.label(u64::MAX, text);
         if arrives {
             self.arrive(u64::MAX);
         }
-        self.now = end;
     }
 
     /// Draws a message without a label. It is lost, unless `arrive` follows.
@@ -172,15 +189,34 @@ impl Story {
         );
     }
 
-    pub(crate) fn label(&mut self, number: u64) {
-        self.events[self.sent[&number]]["labelled"] = json!(true);
+    /// Delivers a message that `send` has drawn. `text` describes it as it arrives, because a lesson may
+    /// have changed it on its way. The arrow and the line both get this text.
+    pub(crate) fn deliver(&mut self, number: u64, [from, to]: [NodeId; 2], text: &str, say: bool) {
+        self.events[self.sent[&number]]["about"] = json!(text);
+        let say = say && !self.is_quiet;
+        if say {
+            self.label(number, text);
+        }
+        self.arrive(number);
+        if say {
+            self.say_message(from, to, text, true);
+        }
     }
 
-    pub(crate) fn arrive(&mut self, number: u64) {
+    /// Lets enough time pass for the message's label to fit on two lines, after all earlier labels.
+    fn label(&mut self, number: u64, text: &str) {
+        let sent = &mut self.events[self.sent[&number]];
+        let from = self.labelled_until.max(sent["t"].as_u64().unwrap_or(0));
+        let hops = (text.chars().count() as u64 / 6 + 1).max(3);
+        self.now = self.now.max(from + hops * HOP);
+        self.labelled_until = self.now;
+        sent["label"] = json!([self.now - hops * HOP, self.now]);
+    }
+
+    fn arrive(&mut self, number: u64) {
         let Some(&id) = self.sent.get(&number) else { return };
         let sent = &mut self.events[id];
-        let hop = if sent["labelled"] == true { LABELLED_HOP } else { HOP };
-        self.now = self.now.max(sent["t"].as_u64().unwrap_or(0) + hop);
+        self.now = self.now.max(sent["t"].as_u64().unwrap_or(0) + HOP);
         sent["arrives"] = json!([self.now]);
         let to = sent["to"].clone();
         self.draw(json!({"e": "arrived", "n": to, "id": id}));
@@ -204,16 +240,50 @@ impl Story {
         self.now += HOP / 2;
     }
 
+    /// Moves each step's caption to just before the next line, together with a defeat that follows
+    /// it. A caption describes the state after the step's set-up, so the picture must show that state.
+    pub(crate) fn place_captions(&mut self) {
+        let mut next_began = self.now + LINE;
+        for i in (0..self.lines.len()).rev() {
+            let follows_caption = i > 0 && self.lines[i - 1].kind == LineKind::Step;
+            let line = &mut self.lines[i];
+            if line.kind == LineKind::Step {
+                line.at = next_began - GAP;
+            } else if line.kind == LineKind::Defeat && follows_caption {
+                line.at = next_began - GAP;
+                line.began = line.at;
+            }
+            next_began = line.began;
+        }
+    }
+
     /// Draws the part of a simulator's trace that is new. Repeated messages, such as heartbeats, are
     /// left out.
     pub(crate) fn follow(&mut self, trace: &[TraceEvent]) {
+        self.follow_and_narrate(trace, |_, _| false);
+    }
+
+    /// Like `follow`, but some messages get a label and a line. `is_narrated` gets a message's text, and
+    /// whether it arrives.
+    pub(crate) fn follow_and_narrate(
+        &mut self,
+        trace: &[TraceEvent],
+        is_narrated: fn(&str, bool) -> bool,
+    ) {
         for event in &trace[std::mem::replace(&mut self.followed, trace.len())..] {
             match &event.what {
-                TraceEventKind::Sent { message, from, to, about, .. } => {
+                TraceEventKind::Sent { message, from, to, about, arrives } => {
                     let kind = about.split(' ').next().unwrap_or_default().into();
-                    let last = self.repeated.insert((*from, *to, kind), about.clone());
+                    let arrives = !arrives.is_empty();
+                    let this = (about.clone(), arrives);
+                    let last = self.repeated.insert((*from, *to, kind), this.clone());
                     let is_shown = self.has_lane(*from) && self.has_lane(*to);
-                    if is_shown && !self.is_quiet && last.as_ref() != Some(about) {
+                    if !is_shown || self.is_quiet || last == Some(this) {
+                        continue;
+                    }
+                    if is_narrated(about, arrives) {
+                        self.narrate_message(*from, *to, about, arrives);
+                    } else {
                         self.send(*message, *from, *to, about);
                     }
                 }

@@ -1,21 +1,32 @@
-//! A finished run, as text and as a trace for the player.
+//! A finished run. Its text and its page are made from the same lines, so they cannot differ.
 
 use serde_json::json;
 
-use crate::story::{Line, LineKind, Story, Verdict};
-use crate::{Rule, Variant};
+use crate::story::{GAP, HOP, Line, LineKind, Story, Verdict};
+use crate::{Rule, Variant, words};
 
 /// The run of a lesson, and the verdict of its check.
 pub struct Telling {
     /// The lesson's name and question.
     pub title: String,
-    pub(crate) rule: Option<Rule>,
-    pub(crate) variant: Variant,
-    pub(crate) story: Story,
-    pub(crate) verdict: Verdict,
+    rule: Option<Rule>,
+    variant: Variant,
+    story: Story,
+    verdict: Verdict,
 }
 
 impl Telling {
+    pub(crate) fn new(
+        title: String,
+        rule: Option<Rule>,
+        variant: Variant,
+        mut story: Story,
+        verdict: Verdict,
+    ) -> Self {
+        story.place_captions();
+        Self { title, rule, variant, story, verdict }
+    }
+
     /// Whether the check has accepted the outcome.
     pub fn is_right(&self) -> bool {
         self.verdict.is_ok()
@@ -31,6 +42,7 @@ impl Telling {
             number += usize::from(*kind == LineKind::Step);
             lines.push(match kind {
                 LineKind::Step => format!("{number}. {}", text.replace('\n', "\n   ")),
+                LineKind::Rule => format!("   * {text}"),
                 LineKind::Defeat => format!("   ! {text}"),
                 LineKind::Event | LineKind::Table => format!("     {text}"),
             });
@@ -45,41 +57,57 @@ impl Telling {
     }
 
     fn introduction(&self) -> Vec<String> {
-        let Some(Rule { name, statement, code: (function, file), defeat }) = self.rule else {
-            return Vec::new();
-        };
-        let mut lines =
-            vec![format!("Rule {name}: {statement}"), format!("Code: {function} in {file}")];
-        lines.extend((self.variant == Variant::Without).then(|| format!("Without it: {defeat}")));
-        lines
+        let mut lines = Vec::new();
+        if let Some(Rule { name, statement, code: (function, file), defeat }) = self.rule {
+            lines.push(format!("Rule {name}: {statement}"));
+            lines.push(format!("Code: {function} in {file}"));
+            if self.variant == Variant::Without {
+                lines.push(format!("Without it: {defeat}"));
+            }
+        }
+        let used = lines.iter().chain(self.story.lines.iter().map(|line| &line.text));
+        let explanations = words::explain(&Vec::from_iter(used.map(String::as_str)));
+        [lines, explanations].concat()
     }
 
-    /// The picture, in JSON lines. It marks the first line that differs from the `other` run.
+    /// The trace for the player, in JSON lines. It has this run, which the page shows first, and
+    /// then the `other` one. Each marks the first line in which they differ.
     pub fn trace(&self, other: Option<&Self>) -> String {
-        let (Ok(found) | Err(found)) = &self.verdict;
+        let mut trace = self.events(other);
+        trace.extend(other.map(|other| other.events(Some(self))));
+        trace
+    }
+
+    fn events(&self, other: Option<&Self>) -> String {
+        let rule = self.rule.or(other.and_then(|other| other.rule)).map(|rule| rule.name);
         let mut events = vec![json!({
-            "t": 0, "e": "lesson", "about": self.introduction(), "right": self.is_right(), "verdict": found,
+            "t": 0, "e": "lesson", "about": self.introduction(), "right": self.is_right(),
+            "run": rule.map(|rule| format!("{} {rule}", self.with_or_without())),
         })];
         events.extend(self.story.events.iter().cloned());
-        for Line { at, kind, text, .. } in &self.story.lines {
+        for Line { began, at, kind, text } in &self.story.lines {
             let kind = match kind {
                 LineKind::Step => "step",
                 LineKind::Event => "event",
+                LineKind::Rule => "rule",
                 LineKind::Defeat => "defeat",
-                LineKind::Table => continue,
+                LineKind::Table => "table",
             };
-            events.push(json!({"t": at, "e": "line", "kind": kind, "text": text}));
+            events.push(json!({"t": at, "e": "line", "kind": kind, "text": text, "began": began}));
         }
         if let Some((at, text)) = other.and_then(|other| self.parting(other)) {
             events.push(json!({"t": at, "e": "line", "kind": "parting", "text": text}));
         }
+        let (Ok(found) | Err(found)) = &self.verdict;
         let kind = if self.is_right() { "right" } else { "violation" };
         let text = format!("{} {found}", self.label());
-        events.push(
-            json!({"t": self.story.now + 1_000_000, "e": "line", "kind": kind, "text": text}),
-        );
+        events.push(json!({"t": self.story.now + HOP, "e": "line", "kind": kind, "text": text}));
         events.sort_by_key(|event| event["t"].as_u64());
         events.iter().map(|event| format!("{event}\n")).collect()
+    }
+
+    fn with_or_without(&self) -> &'static str {
+        if self.variant == Variant::With { "With" } else { "Without" }
     }
 
     /// When the runs part, and what the other one does there.
@@ -90,8 +118,8 @@ impl Telling {
         let shared = own.iter().zip(&others).take_while(|(a, b)| a.text == b.text).count();
         let instead = others.get(shared).filter(|line| line.kind != LineKind::Step);
         let instead = instead.map_or("nothing more happens in this step.", |line| &line.text);
-        let at = own.get(shared).map_or(self.story.now + 1_000, |line| line.began - 1_000);
-        let word = if other.variant == Variant::With { "With" } else { "Without" };
+        let at = own.get(shared).map_or(self.story.now + HOP / 2, |line| line.began - GAP / 2);
+        let word = other.with_or_without();
         let rule = self.rule.or(other.rule)?.name;
         let mut text = "The runs part here.".to_string();
         // A defeat may take effect only later.

@@ -57,26 +57,59 @@ fn each_rule_names_a_function_that_exists() {
 }
 
 #[test]
-fn each_picture_names_its_lanes_and_marks_where_the_runs_part() {
+fn a_line_shows_the_rule_at_work_unless_it_is_defeated() {
+    for lesson in lessons().filter(|lesson| lesson.rule.is_some()) {
+        let [with, without] = [Variant::With, Variant::Without].map(|it| lesson.run(it).text());
+        assert!(with.contains("\n   * ") && !with.contains("\n   ! "), "{with}");
+        assert!(without.contains("\n   ! ") && !without.contains("\n   * "), "{without}");
+    }
+}
+
+/// The events of each run in a trace.
+fn runs(trace: &str) -> Vec<Vec<Value>> {
+    let mut runs = Vec::<Vec<Value>>::new();
+    for line in trace.lines() {
+        let event: Value = serde_json::from_str(line).unwrap();
+        if event["e"] == "lesson" {
+            runs.push(Vec::new());
+        }
+        runs.last_mut().unwrap().push(event);
+    }
+    runs
+}
+
+#[test]
+fn a_trace_has_both_runs_and_an_arrow_for_each_printed_message() {
     for lesson in lessons().filter(|lesson| lesson.rule.is_some()) {
         let [with, without] = [Variant::With, Variant::Without].map(|variant| lesson.run(variant));
-        for trace in [with.trace(Some(&without)), without.trace(Some(&with))] {
-            let events: Vec<Value> =
-                trace.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+        let runs = runs(&with.trace(Some(&without)));
+        assert_eq!(runs.len(), 2, "{}", lesson.name);
+        for (events, text) in runs.iter().zip([with.text(), without.text()]) {
             let all = |kind: &'static str| events.iter().filter(move |event| event["e"] == kind);
-            let is_named = |id: &Value| all("lane").any(|lane| lane["n"] == *id);
-            assert!(
-                all("sent").all(|it| is_named(&it["n"]) && is_named(&it["to"])),
-                "{}",
-                lesson.name
-            );
-            assert!(all("sent").count() > 1 && all("value").count() > 0, "{}", lesson.name);
-            assert_eq!(
-                all("line").filter(|it| it["kind"] == "parting").count(),
-                1,
-                "{}",
-                lesson.name
-            );
+            let name = |id: &Value| {
+                let lane = all("lane").find(|lane| lane["n"] == *id).expect(lesson.name);
+                lane["name"].as_str().unwrap()
+            };
+            let mut labels = Vec::new();
+            for sent in all("sent") {
+                let [from, to] = [&sent["n"], &sent["to"]].map(name);
+                let fate = if sent["arrives"][0].is_null() { "  (lost)" } else { "" };
+                let line = format!("{from} → {to}: {}{fate}", sent["about"].as_str().unwrap());
+                if let Some([begin, end]) = sent["label"].as_array().map(Vec::as_slice) {
+                    labels.push((begin.as_u64(), end.as_u64(), line));
+                }
+            }
+            labels.sort();
+            assert!(labels.is_sorted_by(|a, b| a.1 <= b.0), "labels overlap in {text}");
+            let mut arrows = labels.iter().map(|(_, _, line)| line);
+            for printed in text.lines().filter(|line| line.contains(" → ")) {
+                assert!(
+                    arrows.any(|arrow| arrow == printed.trim()),
+                    "no arrow for {printed} in {text}"
+                );
+            }
+            assert!(all("sent").count() > 1 && all("value").count() > 0, "{text}");
+            assert_eq!(all("line").filter(|it| it["kind"] == "parting").count(), 1, "{text}");
         }
     }
 }
@@ -120,6 +153,7 @@ fn a_mistake_is_reported_with_its_line() {
         (three("propose n1"), 3, "expected `propose"),
         (three("await n1 7"), 3, "no such entry"),
         (three("expect more"), 3, "`expect leader` or"),
+        (three("explain watch"), 3, "no Raft lesson has this rule"),
         (three("deliver 99999999999"), 3, "no number from 0"),
         (three("crash n2; crash n3; elect n1"), 3, "n1 is PreCandidate"),
         (three("wait 1000000"), 3, "too long"),

@@ -37,8 +37,15 @@ fn replay(story: &mut Story, variant: Variant) -> Verdict {
         pair.guest(N2).into_iter().for_each(|backup| backup.own_clock_ms = own_clock_ms);
         pair.run(1);
     }
-    pair.story.table();
     let stamps = [N1, N2].map(|node| pair.guest(node).map(|guest| guest.stamp_ms));
+    if let [Some(primary), Some(backup)] = stamps
+        && primary == backup
+    {
+        pair.story.rule(format!(
+            "n2 has taken the time {backup} ms from the log, not from its own clock."
+        ));
+    }
+    pair.story.table();
     pair.story.step("A later log entry carries a digest of the primary's state.");
     pair.increment(A);
     pair.run(REQUEST_MS);
@@ -60,7 +67,7 @@ pub(crate) const OUTPUT_RULE: Lesson = Lesson {
         name: "held-output",
         statement: "output waits until the backup has the log entry that produced it.",
         code: ("flush", "guest/replication/src/primary/mod.rs"),
-        defeat: "the driver passes the guest's output straight on to the client.",
+        defeat: "the lesson passes the guest's output straight on to the client.",
     }),
     plan: Plan::Function(output_rule),
 };
@@ -73,9 +80,12 @@ fn output_rule(story: &mut Story, variant: Variant) -> Verdict {
     pair.run(REQUEST_MS);
     if variant == Variant::Without {
         let count = pair.guest(N1).ok_or("the primary has halted.")?.count;
-        pair.story.defeat("The driver takes the guest's output, and does not wait for the backup.");
+        pair.story.defeat("The lesson takes the guest's output, and does not wait for the backup.");
         pair.story.arrow(N1, A, "output", true);
         pair.answer(A, count);
+    }
+    if pair.answers.is_empty() {
+        pair.story.rule("n1 holds the answer back: n2 has not acknowledged the log entry.");
     }
     pair.story.table();
     pair.story.step("The primary's host fails, and A's connection with it. The backup takes over.");
@@ -95,7 +105,7 @@ pub(crate) const SPLIT_BRAIN: Lesson = Lesson {
         name: "one-arbiter",
         statement: "a replica goes on alone only if it wins a test-and-set at one arbiter.",
         code: ("change", "crates/guests/core/src/registry.rs"),
-        defeat: "the driver gives each replica a registry of its own.",
+        defeat: "the lesson gives each replica an arbiter of its own.",
     }),
     plan: Plan::Function(split_brain),
 };
@@ -103,11 +113,12 @@ pub(crate) const SPLIT_BRAIN: Lesson = Lesson {
 fn split_brain(story: &mut Story, variant: Variant) -> Verdict {
     let mut pair = Pair::start(story, &[(A, "A"), (B, "B")], false);
     pair.story.step("The network separates n1 and A from n2 and B. Each replica misses the other.");
-    if variant == Variant::Without {
-        pair.story.defeat("n2 gets its own copy of the registry.");
-        pair.split_registry();
-    }
     [(N1, N2), (A, N2), (B, N1)].into_iter().for_each(|(one, other)| pair.cut(one, other));
+    if variant == Variant::Without {
+        pair.story.defeat("n2 gets its own copy of the arbiter.");
+        pair.split_arbiter();
+    }
+    pair.hold_announcements();
     pair.run(FAILOVER_MS);
     pair.story.table();
     pair.story.step("Both clients increment the guest's counter.");

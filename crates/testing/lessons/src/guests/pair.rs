@@ -1,4 +1,4 @@
-//! The two replicas of a small guest, the registry that arbitrates between them, and two clients.
+//! The two replicas of a small guest, the arbiter between them, and two clients.
 //! Each client has its own edge, which carries its connection to the current primary.
 
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ use quorate_sim::TraceEventKind;
 use crate::stage::{N1, N2};
 use crate::story::Story;
 
-const REGISTRY: NodeId = NodeId(3);
-const SECOND_REGISTRY: NodeId = NodeId(4);
+const ARBITER: NodeId = NodeId(3);
+const SECOND_ARBITER: NodeId = NodeId(4);
 pub(super) const A: NodeId = NodeId(5);
 pub(super) const B: NodeId = NodeId(6);
 const NAME: &str = "counter";
@@ -67,9 +67,11 @@ pub(super) struct Pair<'a> {
     pub(super) replicas: BTreeMap<NodeId, Process<Counter>>,
     /// The counts that clients have received.
     pub(super) answers: Vec<(NodeId, u64)>,
-    /// Both registries get every change, until `split_registry`.
+    /// The arbiter is the registry of guests. Both copies get every change, until `split_arbiter`.
     registries: [Registry; 2],
     is_split: bool,
+    /// The old records of the replicas that hear of no change until they ask the arbiter.
+    held_records: BTreeMap<NodeId, Record>,
     edges: BTreeMap<NodeId, (Edge, Socket)>,
     /// Whether the backup has yet to acknowledge a log entry. Other acknowledgements are not drawn.
     awaits_ack: bool,
@@ -84,7 +86,7 @@ impl<'a> Pair<'a> {
         shows_time: bool,
     ) -> Self {
         story.is_quiet = true;
-        let lanes = [(N1, "n1"), (N2, "n2"), (REGISTRY, "registry")];
+        let lanes = [(N1, "n1"), (N2, "n2"), (ARBITER, "arbiter")];
         lanes.iter().chain(clients).for_each(|(id, name)| story.lane(*id, name));
         let mut network = Network::new(1, B.0);
         network.log = Some(Vec::new());
@@ -104,6 +106,7 @@ impl<'a> Pair<'a> {
             answers,
             registries,
             is_split,
+            held_records: BTreeMap::new(),
             edges,
             awaits_ack,
             shows_time,
@@ -145,10 +148,15 @@ impl<'a> Pair<'a> {
         self.network.remove(client, true);
     }
 
-    /// From here on, n2 has a registry of its own.
-    pub(super) fn split_registry(&mut self) {
-        self.story.lane(SECOND_REGISTRY, "registry 2");
+    /// From here on, n2 has an arbiter of its own.
+    pub(super) fn split_arbiter(&mut self) {
+        self.story.lane(SECOND_ARBITER, "arbiter 2");
         self.is_split = true;
+    }
+
+    /// Delays the arbiter's announcements, so that both replicas ask before either hears of the other's request.
+    pub(super) fn hold_announcements(&mut self) {
+        self.held_records = [N1, N2].map(|node| (node, self.record(node).clone())).into();
     }
 
     pub(super) fn guest(&mut self, node: NodeId) -> Option<&mut Counter> {
@@ -168,18 +176,24 @@ impl<'a> Pair<'a> {
     }
 
     fn commit(&mut self, node: NodeId, action: Action) {
-        let registry = if self.is_split && node == N2 { SECOND_REGISTRY } else { REGISTRY };
+        let arbiter = if self.is_split && node == N2 { SECOND_ARBITER } else { ARBITER };
         let command = Command { name: NAME.into(), action }.encoded();
         let reached = self.registries.iter_mut().zip([N1, N2]);
         let reached = reached.filter(|(_, own)| !self.is_split || *own == node);
         let results = reached.map(|(it, _)| it.apply(LogIndex(1), &command, &mut Vec::new()));
         let is_granted = results.filter(Result::is_ok).count() > 0;
-        self.story.message(node, registry, "may I go on alone?");
-        self.story.message(registry, node, if is_granted { "yes" } else { "no" });
+        self.story.message(node, arbiter, "may I go on alone?");
+        self.held_records.remove(&node);
+        if !is_granted {
+            self.story.rule(format!(
+                "The other replica has asked first, so {node} loses the test-and-set."
+            ));
+        }
+        self.story.message(arbiter, node, if is_granted { "yes" } else { "no" });
     }
 
     fn step_replica(&mut self, node: NodeId) {
-        let record = self.record(node).clone();
+        let record = self.held_records.get(&node).unwrap_or(self.record(node)).clone();
         let Some(process) = self.replicas.get_mut(&node) else { return };
         let before = process.guest.as_ref().map_or(0, |guest| guest.count);
         if self.network.now_ms.is_multiple_of(100) {
@@ -202,8 +216,8 @@ impl<'a> Pair<'a> {
         self.draw_messages();
         proposals.into_iter().for_each(|action| self.commit(node, action));
         if let Err(Exit::Halted(fault)) = result {
-            let reason = fault.map(|fault| format!("because {fault}")).unwrap_or_default();
-            self.story.act(node, "halt", &reason);
+            let reason = fault.unwrap_or("the other replica goes on alone".into());
+            self.story.act(node, "halt", &format!("because {reason}"));
             self.story.trace(TraceEventKind::Crashed { node, noticed: true });
             self.story.show(node, "halted");
             self.replicas.remove(&node);
@@ -235,9 +249,10 @@ impl<'a> Pair<'a> {
 
     fn draw_messages(&mut self) {
         for (from, to, message) in self.network.log.replace(Vec::new()).unwrap_or_default() {
-            let Some(summary) = message.summary().filter(|_| !self.story.is_quiet) else {
+            let Some(summary) = message.summary() else { continue };
+            if self.story.is_quiet {
                 continue;
-            };
+            }
             let arrives = self.network.reaches(from, to);
             match summary {
                 "ack" if !std::mem::take(&mut self.awaits_ack) => {}

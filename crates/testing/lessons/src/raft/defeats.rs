@@ -1,38 +1,27 @@
-//! How a driver defeats Raft's rules. Each function returns a line of narration if it has changed
+//! How a lesson defeats Raft's rules. Each function returns a line of narration if it has changed
 //! something.
 
 use quorate_contracts::{EntryId, LogIndex, NodeId, When};
 use quorate_raft::{Body, Raft};
 use quorate_sim::golden::{InFlight, Start};
 
-/// The rule that a run defeats.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Defeat {
-    Majority,
-    RandomTimeout,
-    SavedVote,
-    UpToDate,
-    PreviousTerm,
-    Hint,
-    OwnTerm,
-    Sync,
-}
+use super::RaftRule;
 
-impl Defeat {
+impl RaftRule {
     /// `side` has the voters that the server reaches, if the network is partitioned.
     pub(super) fn at_start(self, start: &mut Start, side: Option<&[NodeId]>) -> Option<String> {
         match self {
             Self::Majority => {
                 start.config.voters = side?.into();
-                Some("The driver restarts each server with only its own side as the voters.".into())
+                Some("The lesson restarts each server with only its own side as the voters.".into())
             }
             Self::RandomTimeout => {
                 start.seed = 1;
-                Some("The driver gives every server the same seed.".into())
+                Some("The lesson gives every server the same seed.".into())
             }
             Self::SavedVote => {
                 let vote = start.recovered.hard_state.voted_for.take()?;
-                Some(format!("The driver erases the vote for {vote} from the recovered state."))
+                Some(format!("The lesson erases the vote for {vote} from the recovered state."))
             }
             _ => None,
         }
@@ -40,7 +29,7 @@ impl Defeat {
 
     pub(super) fn at_gate(self, when: &mut When) -> Option<String> {
         let waits = self == Self::Sync && std::mem::replace(when, When::Now) != When::Now;
-        waits.then(|| "The driver sends each message before its server's disk has synced.".into())
+        waits.then(|| "The lesson sends each message before its server's disk has synced.".into())
     }
 
     pub(super) fn at_arrival(self, sent: &mut InFlight, receiver: &Raft) -> Option<String> {
@@ -49,31 +38,20 @@ impl Defeat {
             (Self::UpToDate, Body::RequestVote { last, .. }) if *last < receiver.last() => {
                 let real = std::mem::replace(last, receiver.last());
                 Some(format!(
-                    "The driver says that {}'s log ends with {last}, not {real}.",
+                    "The lesson says that {}'s log ends with {last}, not {real}.",
                     sent.from
                 ))
             }
             (Self::PreviousTerm, Body::AppendEntries { prev, .. }) => {
                 let real = *prev;
                 prev.term = receiver.term_at(prev.index).filter(|own| *own != real.term)?;
-                Some(format!("The driver changes \"after {real}\" to \"after {prev}\"."))
+                Some(format!("The lesson changes \"after {real}\" to \"after {prev}\"."))
             }
             (Self::Hint, Body::Rejected { prev, hint, .. }) => {
                 *hint = EntryId::new(LogIndex(prev.0.checked_sub(1)?), term);
-                Some("The driver changes each hint to the entry before the rejected one.".into())
+                Some("The lesson changes each hint to the entry before the rejected one.".into())
             }
             _ => None,
         }
-    }
-
-    /// Counts the genuine acknowledgements of an entry that is not committed.
-    pub(super) fn answers_early(self, leader: &Raft, entry: EntryId) -> Option<String> {
-        let mut matched = leader.matched();
-        matched.insert(leader.node(), leader.durable_index());
-        matched.retain(|_, index| *index >= entry.index);
-        let is_on_majority = leader.membership().is_quorum(|node| matched.contains_key(&node));
-        let holders: Vec<_> = matched.keys().map(NodeId::to_string).collect();
-        (self == Self::OwnTerm && leader.is_leader() && is_on_majority)
-            .then(|| format!("The driver sees {entry} on {}, and answers.", holders.join(", ")))
     }
 }

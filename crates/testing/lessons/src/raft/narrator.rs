@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{EntryId, LogIndex, NodeId, Term, When, WriteMark};
+use quorate_contracts::{EntryId, LogIndex, NodeId, Term, When};
 use quorate_raft::{Body, Raft, RoleName};
 use quorate_sim::golden::{InFlight, Observer, Start, describe_log, describe_message};
 use quorate_sim::{NodeRole, NodeState, TraceEventKind};
 
-use super::Defeat;
+use super::RaftRule;
+use super::explanations::Explanations;
 use super::facts::{self, Facts};
 use crate::stage::A;
 use crate::story::Story;
@@ -33,7 +34,8 @@ struct Seen {
 pub(super) struct Narrator {
     pub(super) story: Story,
     pub(super) facts: Facts,
-    pub(super) defeat: Option<Defeat>,
+    pub(super) defeat: Option<RaftRule>,
+    pub(super) explanations: Explanations,
     pub(super) shows_messages: bool,
     pub(super) grants_pre_votes: bool,
     /// The sides of the last partition.
@@ -61,10 +63,9 @@ impl Narrator {
         let node = raft.node();
         let waiting: Vec<_> = self.awaited.extract_if(.., |(server, _)| *server == node).collect();
         for (_, entry) in waiting {
-            let early = self.defeat.and_then(|defeat| defeat.answers_early(raft, entry));
             if !facts::holds(raft, entry) {
                 self.story.message(node, A, format!("{entry} was replaced"));
-            } else if raft.commit() >= entry.index || self.has_defeated(early) {
+            } else if raft.commit() >= entry.index || self.answers_early(raft, entry) {
                 self.story.message(node, A, format!("OK, {entry} is safe"));
                 self.facts.acknowledged.push((entry, raft.term()));
             } else {
@@ -73,8 +74,34 @@ impl Narrator {
         }
     }
 
-    fn has_defeated(&mut self, line: Option<String>) -> bool {
-        line.map(|line| self.story.defeat(line)).is_some()
+    /// Decides about an entry that is not committed. Without the rule `own-term`, it is enough that
+    /// a majority has acknowledged it.
+    fn answers_early(&mut self, raft: &Raft, entry: EntryId) -> bool {
+        let mut matched = raft.matched();
+        matched.insert(raft.node(), raft.durable_index());
+        matched.retain(|_, index| *index >= entry.index);
+        if !raft.is_leader() || !raft.membership().is_quorum(|node| matched.contains_key(&node)) {
+            return false;
+        }
+        let holders = Vec::from_iter(matched.keys().map(NodeId::to_string)).join(", ");
+        if self.defeat == Some(RaftRule::OwnTerm) {
+            self.story.defeat(format!("The lesson sees {entry} on {holders}, and answers."));
+            return true;
+        }
+        self.tell_rule(self.explanations.at_waiting(raft, entry, &holders));
+        false
+    }
+
+    pub(super) fn tell_rule(&mut self, line: Option<String>) {
+        if let Some(line) = line {
+            self.story.rule(line);
+        }
+    }
+
+    fn tell_defeat(&mut self, line: Option<String>) {
+        if let Some(line) = line {
+            self.story.defeat(line);
+        }
     }
 
     fn tell_role(&mut self, raft: &Raft, before: &Seen) {
@@ -108,10 +135,6 @@ impl Narrator {
                 None => self.story.act(node, "lose", &entry.to_string()),
             }
         }
-        // The first entry of each term and the last of all are enough for the player.
-        let entries = raft.term_starts().chain([raft.last()]).filter(|it| it.index.0 > 0).collect();
-        let (mark, truncated) = (WriteMark(0), None);
-        self.story.trace(TraceEventKind::Wrote { node, mark, truncated, entries });
     }
 
     fn show(&mut self, raft: &Raft) {
@@ -151,12 +174,14 @@ impl Observer for Narrator {
         let seen = self.seen.entry(node).or_default();
         (seen.role, seen.commit) = (None, LogIndex::ZERO);
         let side = self.sides.iter().find(|side| side.contains(&node)).map(Vec::as_slice);
-        self.has_defeated(self.defeat.and_then(|defeat| defeat.at_start(start, side)));
+        self.tell_defeat(self.defeat.and_then(|defeat| defeat.at_start(start, side)));
     }
 
     fn before_gate(&mut self, when: &mut When) {
         let line = self.defeat.and_then(|defeat| defeat.at_gate(when));
-        self.has_defeated(line.filter(|_| !self.story.is_quiet));
+        if !self.story.is_quiet {
+            self.tell_defeat(line);
+        }
     }
 
     fn sent(&mut self, sent: &mut InFlight) {
@@ -167,6 +192,8 @@ impl Observer for Narrator {
             (sent.from, sent.to) = (sent.to, sent.from);
             sent.message.body = Body::Vote { pre_vote: true, granted: true };
         }
+        let explanation = self.explanations.at_sending(sent);
+        self.tell_rule(explanation);
         let InFlight { number, from, to, message } = sent;
         self.story.send(*number, *from, *to, &describe_message(message));
         match message.body {
@@ -182,15 +209,11 @@ impl Observer for Narrator {
     }
 
     fn before_arrival(&mut self, sent: &mut InFlight, receiver: &Raft) {
-        self.has_defeated(self.defeat.and_then(|defeat| defeat.at_arrival(sent, receiver)));
+        self.tell_defeat(self.defeat.and_then(|defeat| defeat.at_arrival(sent, receiver)));
         let InFlight { number, from, to, message } = sent;
-        if self.shows_messages && !self.story.is_quiet {
-            self.story.label(*number);
-        }
-        self.story.arrive(*number);
-        if self.shows_messages {
-            self.story.say(format!("{from} → {to}: {}", describe_message(message)));
-        }
+        self.story.deliver(*number, [*from, *to], &describe_message(message), self.shows_messages);
+        let explanation = self.explanations.at_arrival(sent, receiver);
+        self.tell_rule(explanation);
     }
 
     fn after_step(&mut self, raft: &Raft) {

@@ -10,7 +10,7 @@ use quorate_contracts::{EntryId, LogIndex, NodeId};
 use quorate_sim::TraceEventKind;
 use quorate_sim::golden::{COMMANDS, Runner, Script, parse_node, parse_number};
 
-use super::Defeat;
+use super::RaftRule;
 use super::facts::Facts;
 use super::narrator::{Narrator, STEPS_MAX, TooLong};
 use crate::stage::A;
@@ -23,7 +23,8 @@ const MORE_COMMANDS: &str = "\
 await nI INDEX              the client waits at nI for the entry at this index of nI's log
 expect leader               the run is wrong unless a server leads
 expect rejections N         the run is wrong after more than N rejected appends
-grant pre-votes             the driver grants every pre-vote, as if Raft had none
+explain RULE                a line with * says when this rule acts
+grant pre-votes             the lesson grants every pre-vote, as if Raft had none
 ";
 
 /// A command that cannot run.
@@ -50,7 +51,7 @@ pub(crate) fn commands() -> String {
     )
 }
 
-pub(crate) fn run(script: &str, defeat: Option<Defeat>) -> Result<(Story, Verdict), Mistake> {
+pub(crate) fn run(script: &str, defeat: Option<RaftRule>) -> Result<(Story, Verdict), Mistake> {
     let script = script.replace("\r\n", "\n").replace('\r', "\n");
     let mut narrator = Narrator::default();
     narrator.defeat = defeat;
@@ -133,7 +134,12 @@ impl Schedule {
             ["await", node, index] => self.wait_for(parse_node(node)?, parse_number(index)?)?,
             ["expect", "leader"] => self.expect_leader(),
             ["expect", "rejections", most] => self.expect_rejections(parse_number(most)?),
-            [verb @ ("status" | "messages" | "grant" | "await" | "expect"), ..] => {
+            ["explain", rule] => {
+                let rule = RaftRule::named(rule).ok_or("no Raft lesson has this rule")?;
+                self.narrator.borrow_mut().explanations.rule = Some(rule);
+            }
+            ["settle", ..] => self.settle(words)?,
+            [verb @ ("status" | "messages" | "grant" | "await" | "expect" | "explain"), ..] => {
                 let all = COMMANDS.lines().chain(MORE_COMMANDS.lines());
                 let forms = all.filter(|line| line.starts_with(verb));
                 let forms: Vec<_> = forms.filter_map(|line| line.split("  ").next()).collect();
@@ -163,6 +169,19 @@ impl Schedule {
         Ok(())
     }
 
+    fn settle(&mut self, words: &[&str]) -> Result<(), String> {
+        self.pass_on(words)?;
+        let cluster = self.runner.cluster();
+        let servers = Vec::from_iter(cluster.up().into_iter().flat_map(|node| cluster.raft(node)));
+        let leader = servers.iter().copied().find(|raft| raft.is_leader());
+        let mut narrator = self.narrator.borrow_mut();
+        for raft in servers {
+            let explanation = narrator.explanations.at_rest(raft, leader);
+            narrator.tell_rule(explanation);
+        }
+        Ok(())
+    }
+
     fn start_cluster(&mut self, words: &[&str]) -> Result<(), String> {
         let facts = std::mem::take(&mut self.narrator.borrow_mut().facts);
         self.earlier = self.earlier.take().or(facts.check().err());
@@ -182,7 +201,7 @@ impl Schedule {
         self.pass_on(&[&["partition"], words].concat())?;
         let side = |words: &[&str]| words.iter().flat_map(|word| parse_node(word)).collect();
         self.narrator.borrow_mut().sides = words.split(|word| *word == "|").map(side).collect();
-        if self.narrator.borrow().defeat == Some(Defeat::Majority) {
+        if self.narrator.borrow().defeat == Some(RaftRule::Majority) {
             for node in self.runner.cluster().up() {
                 self.runner.run(&format!("crash {node}"))?;
                 self.runner.run(&format!("restart {node}"))?;

@@ -78,6 +78,7 @@ impl<'a> Ensemble<'a> {
         self.send(id, &format!("connect, seen zxid {}", request.last_zxid_seen), &request.encode());
         let Some(session) = self.receive(id).and_then(|it| ConnectResponse::decode(&it).ok())
         else {
+            self.explain_refusal(server, request.last_zxid_seen);
             self.stage.story.message(server, id, "closed");
             return false;
         };
@@ -85,6 +86,17 @@ impl<'a> Ensemble<'a> {
         self.stage.story.message(server, id, format!("connected{mode}"));
         self.client(id).session = session;
         true
+    }
+
+    fn explain_refusal(&mut self, server: NodeId, seen: i64) {
+        let Some(replica) = self.stage.world.replica(server) else { return };
+        let own = replica.machine().last_zxid().0;
+        if own < seen {
+            let text = format!(
+                "{server} has only zxid {own}, so it refuses a client that has seen {seen}."
+            );
+            self.stage.story.rule(text);
+        }
     }
 
     pub(super) fn create(&mut self, id: NodeId, path: &str, data: &str) -> bool {

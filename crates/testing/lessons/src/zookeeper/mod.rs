@@ -59,6 +59,10 @@ fn crawl(story: &mut Story, variant: Variant) -> Verdict {
             fetches += 1;
             zk.stage.story.message(worker, SITE, "GET /page");
             zk.stage.story.show(SITE, format!("fetches: {fetches}"));
+        } else {
+            zk.stage
+                .story
+                .rule(format!("Only one create succeeds, so {name} does not fetch the page."));
         }
     }
     match fetches {
@@ -94,7 +98,7 @@ fn session(story: &mut Story, variant: Variant) -> Verdict {
         zk.client(B).last_zxid_seen = 0;
     }
     let is_connected = zk.connect(B, N3) || zk.connect(B, N1);
-    let second = is_connected.then(|| zk.get(B, "/x", false)).flatten();
+    let second = if is_connected { zk.get(B, "/x", false) } else { None };
     let (first, second) = first.zip(second).ok_or("a read failed.")?;
     let found = format!("the reader saw \"{}\", and then \"{}\".", first.0, second.0);
     if second.1 >= first.1 { Ok(found) } else { Err(found) }
@@ -130,6 +134,7 @@ fn ready_file(story: &mut Story, variant: Variant) -> Verdict {
     zk.stage.story.step("The reader reads the second. If a watch has fired, it starts again.");
     let mut password = zk.get(B, "/password", false);
     while std::mem::take(&mut zk.client(B).is_notified) {
+        zk.stage.story.rule("The watch has fired before the reply that shows a later write.");
         zk.get(B, "/ready", true);
         user = zk.get(B, "/user", false);
         password = zk.get(B, "/password", false);
@@ -166,6 +171,9 @@ fn counter(story: &mut Story, variant: Variant) -> Verdict {
             version = ANY_VERSION;
         }
         while !zk.set(client, "/n", &(value + 1).to_string(), version) {
+            zk.stage
+                .story
+                .rule(format!("/n is no longer at version {version}, so the write has failed."));
             (value, version) = read(&mut zk, client);
         }
     }

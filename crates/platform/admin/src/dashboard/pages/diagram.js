@@ -4,6 +4,8 @@
 import { CHAIN_ROLES, cutAt, firstAfter, nameOf, parts } from "./trace.js";
 
 const [MARGIN, HEAD, LANE] = [74, 26, 92];
+/** The lanes of a lesson share this height, so that its page fits the screen of a laptop. */
+const LESSON_HEIGHT = 300;
 const MESSAGES_MOST = 3500;
 const COLOURS = ["paper", "card", "ink", "soft", "line", "row", "accent", "good", "warn", "bad", ...Array.from({ length: 8 }, (_, i) => `t${i}`), ...Array.from({ length: 5 }, (_, i) => `line${i}`)];
 const THICK = { Leader: 24, Candidate: 16, PreCandidate: 16, Follower: 9, Learner: 5, Head: 24, Middle: 9, Tail: 16, Newcomer: 5, Keeper: 5 };
@@ -43,7 +45,8 @@ export class Diagram {
   }
 
   get lane() {
-    return this.width < 560 || this.trace?.lesson ? 70 : LANE;
+    if (this.trace?.lesson) return Math.min(LANE, Math.floor(LESSON_HEIGHT / this.trace.nodes.length));
+    return this.width < 560 ? 70 : LANE;
   }
 
   /** `view` is `{ from, to, now, kinds, chosen }`. */
@@ -56,7 +59,7 @@ export class Diagram {
     this.drawCuts();
     trace.nodes.forEach((node) => this.drawLane(node));
     this.inside(() => this.shown().forEach((message) => this.drawMessage(message)));
-    this.inside(() => this.shown().filter((message) => message.labelled).forEach((message) => this.drawLabel(message)));
+    this.inside(() => this.shown().filter((message) => message.label).forEach((message) => this.drawLabel(message)));
     this.drawNow(height);
   }
 
@@ -112,9 +115,9 @@ export class Diagram {
     pen.font = "650 12px system-ui, sans-serif";
     trace.story.filter((item) => item.kind === "step").forEach((step, i) => {
       pen.fillStyle = colours.line;
-      pen.fillRect(this.x(step.t), 2, 1, height);
+      pen.fillRect(this.x(step.began), 2, 1, height);
       pen.fillStyle = colours.soft;
-      pen.fillText(String(i + 1), this.x(step.t) + 4, 13);
+      pen.fillText(String(i + 1), this.x(step.began) + 4, 13);
     });
     for (const { t } of trace.story.filter((item) => item.kind === "parting")) {
       pen.fillStyle = colours.warn;
@@ -127,7 +130,7 @@ export class Diagram {
   /** Writes a message's text above the lower of its two lanes. */
   drawLabel(message) {
     const { pen, colours, view } = this;
-    const [left, right] = [this.x(message.at), this.x(message.arrives[0] ?? message.at + 3)];
+    const [left, right] = message.label.map((t) => this.x(t));
     pen.font = "500 11.5px system-ui, sans-serif";
     const lines = [];
     for (const word of message.about.split(" ")) {
@@ -221,7 +224,7 @@ export class Diagram {
     const { pen, colours } = this;
     const plain = CHAIN_ROLES.includes(role) ? `${role.toLowerCase()}, epoch ${term}` : `term ${term}`;
     if (this.trace.lesson && role !== "Leader") return;
-    const words = { Leader: `leader, term ${term}`, Candidate: `candidate, term ${term}`, PreCandidate: "asking" }[role] ?? plain;
+    const words = { Leader: `leader, term ${term}`, Candidate: `candidate, term ${term}`, PreCandidate: "pre-candidate" }[role] ?? plain;
     pen.font = `${role === "Leader" ? "650" : "500"} 11.5px system-ui, sans-serif`;
     if (pen.measureText(words).width + 12 > right - left) return;
     pen.fillStyle = role === "Leader" ? colours.ink : colours.soft;
@@ -290,7 +293,7 @@ export class Diagram {
     const { trace, view } = this;
     const begin = firstAfter(trace.messages, view.from - trace.slowest, (message) => message.at);
     const end = firstAfter(trace.messages, view.to, (message) => message.at);
-    let seen = trace.messages.slice(begin, end).filter((message) => message.labelled || view.kinds.has(message.kind));
+    let seen = trace.messages.slice(begin, end).filter((message) => message.label || view.kinds.has(message.kind));
     for (const common of ["signs", "reads", "entries"]) {
       if (seen.length > MESSAGES_MOST) seen = seen.filter((message) => message.kind !== common);
     }
@@ -299,7 +302,7 @@ export class Diagram {
 
   inkOf(message) {
     const { colours } = this;
-    if (message.labelled && message.kind === "signs") return colours.ink;
+    if (message.label && message.kind === "signs") return colours.ink;
     return { votes: colours.line3, entries: colours.accent, reads: colours.line2, signs: colours.soft }[message.kind];
   }
 
@@ -307,8 +310,8 @@ export class Diagram {
     const { pen, view } = this;
     const chosen = view.chosen === message;
     pen.strokeStyle = pen.fillStyle = this.inkOf(message);
-    pen.lineWidth = chosen ? 3.5 : message.kind === "votes" ? 2.2 : message.kind === "entries" || message.labelled ? 1.5 : 0.8;
-    const strength = message.kind === "signs" && !message.labelled ? 0.4 : 0.85;
+    pen.lineWidth = chosen ? 3.5 : message.kind === "votes" ? 2.2 : message.kind === "entries" || message.label ? 1.5 : 0.8;
+    const strength = message.kind === "signs" && !message.label ? 0.4 : 0.85;
     pen.globalAlpha = chosen ? 1 : message.at > view.now ? strength * 0.38 : strength;
     if (message.arrives.length === 0) this.drawLost(message);
     for (const arrives of message.arrives) this.drawArrow(message, arrives);
@@ -324,7 +327,7 @@ export class Diagram {
     pen.lineTo(x2, y2);
     pen.stroke();
     pen.setLineDash([]);
-    if (message.kind !== "signs" || message.labelled || view.chosen === message) this.head(x1, y1, x2, y2);
+    if (message.kind !== "signs" || message.label || view.chosen === message) this.head(x1, y1, x2, y2);
     if (message.at <= view.now && view.now < arrives) this.drawFlying(message, arrives);
   }
 
@@ -362,9 +365,9 @@ export class Diagram {
   /** A message that never arrives ends between the lanes. */
   drawLost(message) {
     const { pen } = this;
-    const [x1, y1, x2, y2] = this.ends(message, message.at + (message.labelled ? 3 : Math.min(this.trace.slowest, (this.view.to - this.view.from) / 30)));
+    const [x1, y1, x2, y2] = this.ends(message, message.label?.[1] ?? message.at + (this.trace.lesson ? 1 : Math.min(this.trace.slowest, (this.view.to - this.view.from) / 30)));
     // In a lesson, it ends just before its receiver, and not on another lane.
-    const share = this.trace.lesson ? 1 - (message.labelled ? 10 : 22) / Math.abs(y2 - y1) : 0.5;
+    const share = this.trace.lesson ? 1 - (message.label ? 10 : 22) / Math.abs(y2 - y1) : 0.5;
     const [x, y] = [x1 + share * (x2 - x1), y1 + share * (y2 - y1)];
     pen.setLineDash([3, 3]);
     pen.beginPath();
@@ -372,7 +375,7 @@ export class Diagram {
     pen.lineTo(x, y);
     pen.stroke();
     pen.setLineDash([]);
-    this.cross(x, y, message.kind === "signs" && !message.labelled ? 2.5 : 4);
+    this.cross(x, y, message.kind === "signs" && !message.label ? 2.5 : 4);
   }
 
   drawNow(height) {

@@ -1,24 +1,59 @@
-// What the player adds for a lesson: its rule and verdict, what each lane holds, and a plot.
+// What the player adds for a lesson: its rule, the switch between its runs, a legend, what each lane holds, and a plot.
 
-import { byId, draw, make, say, whole } from "./dom.js";
+import { byId, draw, make, say, termClass, whole } from "./dom.js";
 import { lastAt, nameOf } from "./trace.js";
 
 /**
- * @typedef {{ about: string[], right: boolean, verdict: string }} Lesson
+ * @typedef {{ about: string[], right: boolean, run: string | null }} Lesson
  * @typedef {{ names: string[], curves: number[][], x: string, y: string }} Plot
- * @typedef {{ nodes: number[], lives: Map<number, { values: { t: number, text: string }[] }>, lesson: Lesson, plot: Plot | null }} LessonTrace
+ * @typedef {{ values: { t: number, text: string }[], states: { t: number, commit: number }[], downs: unknown[] }} Life
+ * @typedef {{ nodes: number[], lives: Map<number, Life>, messages: { got: boolean }[], cuts: unknown[], lesson: Lesson, plot: Plot | null }} LessonTrace
  */
 
+/** One log entry or a run of them, such as `2@1(pay)` or `2..51@3`. The groups are the last index and the term. */
+const LOG_ENTRIES = /^(?:\d+\.\.)?(\d+)@(\d+)/;
 /** The plot's size, and the room around its curves. */
-const PLOT = { width: 720, height: 300, left: 52, right: 90, top: 12, bottom: 40 };
+const PLOT = { width: 720, height: 230, left: 52, right: 90, top: 12, bottom: 40 };
+
+/**
+ * Shows the switch between a lesson's two runs. The first of `runs` is open.
+ * @param {LessonTrace[]} runs
+ * @param {(trace: LessonTrace) => void} open
+ */
+export function offerRuns(runs, open) {
+  const buttons = runs.map((trace) => make("button", { type: "button", text: trace.lesson?.run, "aria-pressed": String(trace === runs[0]) }));
+  buttons.forEach((button, i) => button.addEventListener("click", () => {
+    for (const other of buttons) other.setAttribute("aria-pressed", String(other === button));
+    open(runs[i]);
+  }));
+  byId("runs")?.replaceChildren(...(runs.length > 1 ? [...buttons].sort((a, b) => a.textContent.length - b.textContent.length) : []));
+}
 
 /** @param {LessonTrace} trace */
-export function introduceLesson({ lesson, plot }) {
+export function introduceLesson(trace) {
+  const { lesson, plot } = trace;
   byId("verdict")?.setAttribute("class", `pill ${lesson.right ? "good" : "bad"}`);
   say(byId("verdict"), lesson.right ? "right outcome" : "wrong outcome");
   say(byId("summary"), "");
-  const verdict = make("p", { class: `outcome ${lesson.right ? "right" : "violation"}`, text: `${lesson.right ? "Result" : "Wrong"}: ${lesson.verdict}` });
-  byId("about")?.replaceChildren(...lesson.about.map((text) => make("p", { text })), verdict, ...(plot ? [make("h3", { text: plot.y }), drawPlot(plot)] : []));
+  byId("about")?.replaceChildren(...lesson.about.map((text) => make("p", { text })));
+  byId("logs")?.replaceChildren(...(plot ? [make("h3", { text: plot.y }), drawPlot(plot)] : []));
+  showLegend(trace);
+}
+
+/**
+ * Explains the symbols that this run's picture has.
+ * @param {LessonTrace} trace
+ */
+function showLegend({ lives, messages, cuts }) {
+  const item = (/** @type {string} */ symbol, /** @type {string} */ meaning) => make("span", {}, make("i", { class: `symbol ${symbol}` }), meaning);
+  const all = [...lives.values()];
+  const symbols = [];
+  if (all.some((life) => life.states.length > 0)) symbols.push(item("thick", "leader or head"), item("thin", "another server; each term has its colour"));
+  if (messages.some((message) => !message.got) || all.some((life) => life.downs.length > 0)) symbols.push(item("cross", "lost message, or crash"));
+  if (cuts.length > 0) symbols.push(item("wall", "partition"));
+  byId("symbols")?.replaceChildren(...symbols, make("span", { text: "* the rule acts" }), make("span", { text: "! the lesson defeats it" }));
+  const hasLogs = all.some((life) => life.values.some(({ text }) => text.includes("@")));
+  byId("entry-legend")?.replaceChildren(...(hasLogs ? [make("span", { class: "entry term1", text: "committed" }), make("span", { class: "entry term1 open", text: "not committed" })] : []));
 }
 
 /**
@@ -27,12 +62,26 @@ export function introduceLesson({ lesson, plot }) {
  * @param {number} now
  */
 export function showValues(trace, now) {
-  const rows = trace.nodes.flatMap((node) => {
-    const values = trace.lives.get(node)?.values ?? [];
-    const cell = make("td", { class: "mono value", text: lastAt(values, now)?.text ?? "–" });
-    return values.length ? [make("tr", {}, make("th", { scope: "row", text: nameOf(trace, node) }), cell)] : [];
-  });
+  const rows = [];
+  for (const [node, { values, states }] of trace.lives) {
+    if (values.length === 0) continue;
+    const words = (lastAt(values, now)?.text ?? "–").split(/( +)/);
+    const cell = make("td", { class: "mono value" }, ...words.map((/** @type {string} */ word) => markEntries(word, lastAt(states, now)?.commit ?? 0)));
+    rows.push(make("tr", {}, make("th", { scope: "row", text: nameOf(trace, node) }), cell));
+  }
   byId("servers")?.replaceChildren(make("tbody", {}, ...rows));
+}
+
+/**
+ * Gives log entries the colour of their term. Any other word stays as it is.
+ * @param {string} word
+ * @param {number} commit
+ * @returns {Node | string}
+ */
+function markEntries(word, commit) {
+  const [, index, term] = LOG_ENTRIES.exec(word) ?? [];
+  if (index === undefined) return word;
+  return make("span", { class: `entry ${termClass(Number(term))}${Number(index) > commit ? " open" : ""}`, text: word });
 }
 
 /**

@@ -3,8 +3,8 @@
 import { byId, make, say, termClass, whole } from "./dom.js";
 import { drawLogs } from "./logs.js";
 import { Diagram, drawOverview, linksAt, readColours } from "./diagram.js";
-import { introduceLesson, showValues } from "./lesson.js";
-import { firstAfter, nameOf, readTrace, serverAt } from "./trace.js";
+import { introduceLesson, offerRuns, showValues } from "./lesson.js";
+import { CHAIN_ROLES, firstAfter, nameOf, readRuns, serverAt } from "./trace.js";
 
 const KINDS = { votes: ["elections", "--line3"], entries: ["entries", "--accent"], reads: ["reads", "--line2"], signs: ["heartbeats and acknowledgements", "--soft"] };
 const CHAPTERS = { election: "elections", fault: "faults", change: "replaced entries", client: "clients", violation: "violations" };
@@ -22,14 +22,21 @@ const player = {
 let diagram = null;
 let colours = null;
 
-/** Opens a trace at its first violation, or else at the first election. */
 function play(text, name) {
-  const trace = readTrace(text);
-  if (trace.events.length === 0 || trace.nodes.length === 0) {
+  const runs = readRuns(text);
+  if (runs.some((trace) => trace.events.length === 0 || trace.nodes.length === 0)) {
     say(byId("problem"), `${name} is not a trace: it contains no server events. docs/testing/trace.md describes the format.`);
     return;
   }
-  Object.assign(player, { trace, chosen: null, listed: "" });
+  offerRuns(runs, (trace) => openRun(trace, name));
+  openRun(runs[0], name);
+}
+
+/** Opens a run at its first violation, or else at the first election. */
+function openRun(trace, name) {
+  pause();
+  Object.assign(player, { trace, listed: "" });
+  forgetChoice();
   byId("welcome").hidden = true;
   byId("play").hidden = false;
   tellRun(trace, name);
@@ -59,12 +66,20 @@ function tellRun(trace, name) {
   const verdict = byId("verdict");
   verdict.className = `pill ${trace.violation ? "bad" : trace.undecided ? "warn" : "good"}`;
   say(verdict, trace.violation ? "a property was violated" : trace.undecided ? "a check is undecided" : "passed");
-  const elected = trace.story.filter((item) => item.text.includes("elected")).length;
-  say(byId("summary"), `${name}: ${trace.nodes.length} servers, ${(trace.end / 1000).toFixed(1)} s, ${whole(trace.messages.length)} messages, ${elected} elections`);
+  say(byId("summary"), `${name}: ${trace.nodes.length} servers, ${(trace.end / 1000).toFixed(1)} s, ${whole(trace.messages.length)} messages, ${countChanges(trace)}`);
   document.title = `${name} – Quorate`;
   byId("violation").hidden = !trace.violation && !trace.undecided;
   if (trace.violation) byId("violation").replaceChildren(make("b", { text: `At ${seconds(trace.violation.t)}: ` }), trace.violation.text);
   else if (trace.undecided) byId("violation").replaceChildren(make("b", { text: "Undecided: " }), trace.undecided);
+}
+
+/** A chain's trace has its views, but not the elections of the Raft group that stores them. */
+function countChanges(trace) {
+  const states = trace.events.filter((event) => event.e === "state");
+  const terms = (roles) => new Set(states.filter((state) => roles.includes(state.role)).map((state) => state.term)).size;
+  const isChain = states.some((state) => CHAIN_ROLES.includes(state.role));
+  const [count, noun] = isChain ? [terms(["Head", "Middle", "Tail"]), "view"] : [terms(["Leader"]), "election"];
+  return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 function seconds(t) {
@@ -88,8 +103,8 @@ function redrawSoon() {
 
 function view() {
   const { now, span, kinds, chosen } = player;
-  const earliest = now - span * PRESENT;
-  const from = player.trace.lesson ? Math.max(0, Math.min(earliest, player.trace.end + 1 - span)) : earliest;
+  const margin = player.trace.lesson ? 1 : span / 50;
+  const from = Math.max(0, Math.min(now - span * PRESENT, player.trace.end + margin - span));
   return { now, from, to: from + span, kinds, chosen };
 }
 
@@ -101,10 +116,12 @@ function redraw() {
   byId("scrub").setAttribute("aria-valuetext", seconds(now));
   say(byId("time"), trace.lesson ? `step ${stepAt(now)} of ${stepAt(trace.end)}` : `${(now / 1000).toFixed(4)}\u2009s`);
   const servers = trace.nodes.map((node) => serverAt(trace, node, now));
-  const logs = servers.filter((server) => !trace.lesson || trace.lives.get(server.id).writes.length > 0);
-  byId("logs").replaceChildren(logs.length ? drawLogs(logs, logs.find((server) => server.group?.role === "leader") ?? null, byId("logs").clientWidth) : "");
-  if (trace.lesson) showValues(trace, now);
-  else showServers(servers);
+  if (trace.lesson) {
+    showValues(trace, now);
+  } else {
+    byId("logs").replaceChildren(drawLogs(servers, servers.find((server) => server.group?.role === "leader") ?? null, byId("logs").clientWidth));
+    showServers(servers);
+  }
   const links = linksAt(trace, now);
   say(byId("links"), links ? `partition: ${links}` : "all links work");
   byId("diagram").setAttribute("aria-label", inSentences(servers, links));
@@ -159,8 +176,18 @@ function showStory() {
 }
 
 function line(item) {
-  return make("li", {}, make("button", { type: "button", class: item.kind, click: () => go(item.t) },
-    make("time", { text: !player.trace.lesson ? (item.t / 1000).toFixed(3) : item.kind === "step" ? `${stepAt(item.t)}.` : "" }), make("span", { text: item.text })));
+  const lead = player.trace.lesson ? { step: `${stepAt(item.t)}.`, rule: "*", defeat: "!" }[item.kind] ?? "" : (item.t / 1000).toFixed(3);
+  const click = () => {
+    forgetChoice();
+    go(item.t);
+  };
+  return make("li", {}, make("button", { type: "button", class: item.kind, click }, make("time", { text: lead }), make("span", { text: item.text })));
+}
+
+/** Removes the caption of the message or event that was chosen last. */
+function forgetChoice() {
+  player.chosen = null;
+  say(byId("message"), "");
 }
 
 function mark(button, distance) {
@@ -179,6 +206,7 @@ function step(list, direction) {
   const target = direction > 0 ? list[firstAfter(list, player.now + 1e-6)] : list.findLast((one) => one.t < player.now - 1e-6);
   if (!target) return;
   pause();
+  forgetChoice();
   go(target.t);
   if (target.text && !player.trace.lesson) say(byId("message"), `${seconds(target.t)}  ${target.text}`);
 }
@@ -210,12 +238,12 @@ function tick(before) {
 }
 
 function zoom(factor) {
-  player.span = Math.min(player.trace.end * 1.1, Math.max(2, player.span * factor));
+  player.span = Math.min(player.trace.end * 1.1 + 1, Math.max(2, player.span * factor));
   redrawSoon();
 }
 
 function seeAll() {
-  player.span = player.trace.end * 1.05;
+  player.span = player.trace.end * 1.05 + 1;
   redrawSoon();
 }
 

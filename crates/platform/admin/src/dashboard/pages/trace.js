@@ -1,8 +1,13 @@
 // Parses a trace (docs/testing/trace.md) into server states, logs, messages and a readable list of events.
 // This module has no side effects. Times are in milliseconds.
 
-/** Reads the JSON lines of a trace; unknown lines and kinds are skipped, as the format requires. */
-export function readTrace(text) {
+/** Reads the runs of a trace. A lesson's trace can have two, and each starts with a `lesson` event. */
+export function readRuns(text) {
+  return text.split(/^(?=.*"e":"lesson")/m).map(readTrace);
+}
+
+/** Reads the JSON lines of a run; unknown lines and kinds are skipped, as the format requires. */
+function readTrace(text) {
   const trace = { nodes: [], end: 0, events: [], messages: [], lives: new Map(), cuts: [], story: [], violation: null, undecided: null, skipped: 0, slowest: 1, names: new Map(), lesson: null, plot: null };
   const reader = { trace, cut: new Set(), sent: new Map(), batch: null };
   for (const line of text.split("\n")) {
@@ -31,7 +36,7 @@ function parseLine(line) {
 function lifeOf(trace, node) {
   if (!trace.lives.has(node)) {
     trace.nodes.push(node);
-    trace.lives.set(node, { states: [], logs: [], downs: [], stops: [], writes: [], segments: [], values: [] });
+    trace.lives.set(node, { states: [], logs: [], downs: [], stops: [], writes: [], segments: [], values: [], restarted: null });
   }
   return trace.lives.get(node);
 }
@@ -57,7 +62,7 @@ const TAKE = {
   plot: ({ trace }, event) => { trace.plot = event; },
   lane: ({ trace }, event) => trace.names.set(event.n, event.name),
   value: (_, event, life) => life.values.push(event),
-  line: ({ trace }, { t, kind, text }) => trace.story.push({ t, kind, n: null, text }),
+  line: ({ trace }, { t, kind, text, began }) => trace.story.push({ t, kind, n: null, text, began: began / 1e6 }),
 };
 
 /** What a lane is called. Lessons name their servers and clients. */
@@ -71,7 +76,9 @@ function tell(trace, t, kind, n, text) {
 }
 
 function takeState({ trace }, event, life) {
-  const before = life.states.at(-1);
+  // A restarted server has no role to step down from.
+  const before = life.restarted ?? life.states.at(-1);
+  life.restarted = null;
   life.states.push(event);
   const opens = !before || before.role !== event.role || before.term !== event.term;
   if (opens) life.segments.push({ from: event.t, to: Infinity, role: event.role, term: event.term });
@@ -140,10 +147,10 @@ export function kindOf(about) {
 function takeSent({ trace, sent }, event) {
   lifeOf(trace, event.to);
   const arrives = event.arrives.map((at) => at / 1e6);
-  const message = { id: event.id, from: event.n, to: event.to, at: event.t, arrives, about: event.about, kind: kindOf(event.about), got: false, labelled: event.labelled };
+  const message = { id: event.id, from: event.n, to: event.to, at: event.t, arrives, about: event.about, kind: kindOf(event.about), got: false, label: event.label?.map((at) => at / 1e6) };
   trace.messages.push(message);
   sent.set(event.id, message);
-  trace.slowest = Math.max(trace.slowest, ...arrives.map((at) => at - event.t));
+  trace.slowest = Math.max(trace.slowest, ...arrives.map((at) => at - event.t), (message.label?.[1] ?? 0) - event.t);
 }
 
 function takeArrived({ sent }, event) {
@@ -164,7 +171,10 @@ function takeRestarted({ trace }, event, life) {
   if (down?.to !== Infinity) return;
   down.to = event.t;
   const before = life.states.at(-1);
-  if (before) life.segments.push({ from: event.t, to: Infinity, role: CHAIN_ROLES.includes(before.role) ? before.role : "Follower", term: before.term });
+  if (before) {
+    life.restarted = { role: CHAIN_ROLES.includes(before.role) ? before.role : "Follower", term: before.term };
+    life.segments.push({ from: event.t, to: Infinity, ...life.restarted });
+  }
   tell(trace, event.t, "fault", event.n, `n${event.n} restarts from its disk`);
 }
 
@@ -263,7 +273,7 @@ export function serverAt(trace, node, t) {
   if (!state) return { id: node, group: null, down, stopped };
   const { role, term, vote, leader, commit, applied, durable } = state;
   const terms = log.runs.map((run) => [run.first, run.term]);
-  const group = { role: role.toLowerCase(), term, vote, leader, commit, applied, durable, base: log.base, last: log.last, terms, snapshot: log.base, followers: [] };
+  const group = { role: role.toLowerCase().replace("precandidate", "pre-candidate"), term, vote, leader, commit, applied, durable, base: log.base, last: log.last, terms, snapshot: log.base, followers: [] };
   return { id: node, group: down ? null : group, last: group, down, stopped };
 }
 
