@@ -54,7 +54,10 @@ fn chains(views: Handles, cluster: &mut Cluster, seed: u64) -> Chains<Clients<fa
     let mut setting = Setting { layout: Layout::Placed, names: NAMES, terms: TERMS, ..quiet };
     setting.config.set_writes_min(2);
     setting.config.snapshot_log_bytes = random.between(2_000, 20_000) as usize;
-    let mut chains = Chains::new(Hosts::new(setting, views, cluster, seed), cluster, seed);
+    let switch_ms = Random::new(seed).derive("short leases").below(30_000);
+    setting.short_leases_at = Some(Time::from_millis(switch_ms));
+    let hosts = Hosts::new(setting, views, cluster, seed).with_disconnections(seed);
+    let mut chains = Chains::new(hosts, cluster, seed);
     chains.final_writes = 1;
     let mut at = Time::ZERO;
     let plan = |request| {

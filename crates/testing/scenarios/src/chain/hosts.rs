@@ -141,6 +141,12 @@ impl<C: ChainClients> Hosts<C> {
         }
     }
 
+    /// Lets the voters lose their connections from hosts at random, and when a process is killed.
+    /// A run whose own setting has crashes does so anyway.
+    pub(super) fn with_disconnections(self, seed: u64) -> Self {
+        Self { disconnections: Some(Random::new(seed).derive("disconnections")), ..self }
+    }
+
     pub(super) fn node(&self, id: NodeId) -> Option<&Node<C>> {
         self.hosts.get(&id)?.node.as_ref()
     }
