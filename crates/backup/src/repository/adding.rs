@@ -48,7 +48,7 @@ impl Repository {
     pub fn begin(&self, id: u64, rate: Option<u64>) -> Result<NewBackup<'_>, Fault> {
         let now = self.shell.now();
         self.announce(id).map_err(Unwritable)?;
-        let endangered = self.endangered().map_err(Unreadable)?;
+        let endangered = self.keys_in_any_notice().map_err(Unreadable)?;
         let pieces = self.pieces().map_err(Unreadable)?;
         let mut present = outside(&pieces, &endangered);
         present.retain(|id| !pieces.marked.contains(id));

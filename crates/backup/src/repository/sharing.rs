@@ -61,7 +61,7 @@ impl Repository {
     }
 
     /// The keys in all notices, which a new backup avoids.
-    pub(super) fn endangered(&self) -> io::Result<BTreeSet<String>> {
+    pub(super) fn keys_in_any_notice(&self) -> io::Result<BTreeSet<String>> {
         self.keys_in(self.notices()?.iter().map(|it| it.key.as_str()))
     }
 

@@ -274,7 +274,7 @@ impl ClientAdapter<Server> for EtcdAdapter {
 
     /// Drops the requests of calls and streams during an outage, because [`Self::set_outage`] has already
     /// ended them. Other requests are passed on.
-    fn turn_away(&mut self, request: ClientRequest, _: Outage) -> Option<ClientRequest> {
+    fn reject_during_outage(&mut self, request: ClientRequest, _: Outage) -> Option<ClientRequest> {
         use ClientRequest::{Call, KeepAlive, Load, Watch, WatchOpened};
         let is_ended = matches!(
             request,

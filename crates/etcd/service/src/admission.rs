@@ -15,8 +15,8 @@ use quorate_etcd::methods::decode_request;
 use quorate_etcd::server::{Context, Request, Rights, Token};
 use quorate_runtime::cluster::access::Clients;
 use quorate_runtime::cluster::users::{
-    ADMIN, BACKUP, BadLogin, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users,
-    WRONG_TOKEN, sleep_until_unix_s,
+    ADMIN, BACKUP, BadLogin, Entry, Eviction, GrantKind, LobbySlot, Login, MEMBERS, UserWatch,
+    Users, WRONG_TOKEN, sleep_until_unix_s,
 };
 use quorate_runtime::cluster::users_lease::Reach;
 use quorate_runtime::threads::sync::lock;
@@ -51,7 +51,7 @@ struct State {
     logins: Vec<(Login, Arc<Rights>)>,
     /// The connection's slot in the lobby, which limits unauthenticated connections. It is released at the
     /// first login.
-    seat: Option<Seat>,
+    seat: Option<LobbySlot>,
     /// The usage meter for the connection and its calls. It belongs to the user of the most recent call.
     client: Option<Clients>,
 }

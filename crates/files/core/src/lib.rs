@@ -60,7 +60,8 @@ pub use health::{
 pub use layouts::{Coding, Hosts};
 pub use link::{FromMaster, ToMaster};
 pub use master::{
-    DISK_BYTES_PER_BYTE, Master, Reply, Request, Ticket, TurnedAway, Unanswered, VoterProgress,
+    DISK_BYTES_PER_BYTE, Master, OutageDisposition, Reply, Request, Ticket, Unanswered,
+    VoterProgress,
 };
 pub use message::Message;
 pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_contracts::{GroupId, Time, WireFormat};
 use quorate_files::{
-    Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered, VoterProgress,
+    Error, Master, OutageDisposition, Reply, Request, Ticket, ToVoter, Unanswered, VoterProgress,
 };
 use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
@@ -138,12 +138,14 @@ impl ClientAdapter<Master> for MasterAdapter {
         }
     }
 
-    fn turn_away(&mut self, request: Request, outage: Outage) -> Option<Request> {
+    fn reject_during_outage(&mut self, request: Request, outage: Outage) -> Option<Request> {
         let is_parked = matches!(outage, Outage::Parked(_));
-        match request.turn_away(Error::NoLeader, is_parked.then(|| outage.to_string()).as_deref()) {
-            TurnedAway::Refused(reply) => self.reply(reply),
-            TurnedAway::Dropped => {}
-            TurnedAway::Kept(request) => return Some(request),
+        match request
+            .reject_during_outage(Error::NoLeader, is_parked.then(|| outage.to_string()).as_deref())
+        {
+            OutageDisposition::Refused(reply) => self.reply(reply),
+            OutageDisposition::Dropped => {}
+            OutageDisposition::Kept(request) => return Some(request),
         }
         None
     }

@@ -39,7 +39,7 @@ pub struct Config {
     /// large clusters require all replicas.
     pub min_replicas: Option<u8>,
     /// Erasure coding of closed chunks: `"auto"`, `"off"`, or a layout such as `"6+2"`. The default is
-    /// `"auto"`, or `"off"` if the cluster has stored files with release 0.2 or older.
+    /// `"auto"`, or `"off"` if the cluster had files before it could code them.
     pub coding: Option<Coding>,
     /// A closed chunk is coded at this age, and a new layout applies once it has been the right one for
     /// this long. Disks that are over 70 % full do not wait.

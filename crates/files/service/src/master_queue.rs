@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use quorate_files::{Error, Reply, Request, TurnedAway};
+use quorate_files::{Error, OutageDisposition, Reply, Request};
 use quorate_runtime::groups::{GroupQueue, GroupWaker};
 use quorate_runtime::threads::sync::lock;
 
@@ -31,10 +31,10 @@ impl MasterQueue {
             return refusals;
         }
         for request in batch {
-            match request.turn_away(Error::Busy, None) {
-                TurnedAway::Refused(reply) => refusals.push(reply),
-                TurnedAway::Dropped => {}
-                TurnedAway::Kept(request) => self.push(vec![request]),
+            match request.reject_during_outage(Error::Busy, None) {
+                OutageDisposition::Refused(reply) => refusals.push(reply),
+                OutageDisposition::Dropped => {}
+                OutageDisposition::Kept(request) => self.push(vec![request]),
             }
         }
         refusals

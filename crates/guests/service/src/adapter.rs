@@ -101,7 +101,7 @@ impl ClientAdapter<Registrar> for GuestsAdapter {
         self.send(RegistryEvent::Outage(outage));
     }
 
-    fn turn_away(&mut self, request: Request, _: Outage) -> Option<Request> {
+    fn reject_during_outage(&mut self, request: Request, _: Outage) -> Option<Request> {
         match request {
             Request::Propose(id, _) | Request::CatchUp(id) => {
                 self.send(RegistryEvent::Outcome(id, Err(Rejection::Unavailable)));

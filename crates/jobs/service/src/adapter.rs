@@ -152,7 +152,7 @@ impl ClientAdapter<Server> for JobsAdapter {
 
     /// Drops calls and progress reports during an outage, and keeps all other requests. Their number is
     /// bounded, because the links are paused and each remaining event answers one action.
-    fn turn_away(&mut self, request: Request, _: Outage) -> Option<Request> {
+    fn reject_during_outage(&mut self, request: Request, _: Outage) -> Option<Request> {
         match request {
             Request::Call(..) | Request::Event(_, Event::Progress(_)) => None,
             request => Some(request),

@@ -145,7 +145,7 @@ impl Sockets {
 
     async fn run(self: Rc<Self>, id: ConnectionId, channel: Rc<Channel>, is_link: bool) {
         let limit = if is_link { usize::MAX } else { BACKLOG_BYTES_MAX };
-        let outbox = Outbox::start_alone(channel.clone(), limit);
+        let outbox = Outbox::without_writer(channel.clone(), limit);
         let socket = Rc::new(Socket {
             outbox: outbox.clone(),
             is_link,
@@ -161,7 +161,7 @@ impl Sockets {
             }
         });
         tokio::select! {
-            () = outbox.write_late() => {}
+            () = outbox.run_writer() => {}
             () = outbox.ended() => {}
             Err(_panic) = &mut reader => outbox.abort(),
         }

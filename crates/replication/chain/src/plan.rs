@@ -101,7 +101,7 @@ impl<S: ChainService> Replica<S> {
                 self.may_restore(now).then(alone)
             }
             ReplicaState::Outside { join_at } => self.joined(now, *join_at),
-            ReplicaState::Serving if self.is_in_touch(now) => self.repaired(now),
+            ReplicaState::Serving if self.has_recent_grant(now) => self.repaired(now),
             // Leave if the disk has failed or is low on space. A stuck newcomer would prevent other
             // replicas from joining, and would stop the commits once it has almost caught up.
             ReplicaState::Copying(_) | ReplicaState::Following => {

@@ -178,7 +178,8 @@ impl<S: ChainService> Replica<S> {
         let tail = self.place.tail.filter(|tail| self.is_serving() && *tail != self.config.node);
         // A read of a clean object lacks only the lease, which is being renewed.
         let needs_query = |read: &Waiting| {
-            let awaits_renewal = self.is_in_touch(now) && self.dirty.is_clean(read.options.object);
+            let awaits_renewal =
+                self.has_recent_grant(now) && self.dirty.is_clean(read.options.object);
             read.is_query_due && read.at.is_none() && !awaits_renewal
         };
         let (Some(tail), true) = (tail, self.reads.waiting.iter().any(needs_query)) else { return };

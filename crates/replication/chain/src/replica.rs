@@ -277,7 +277,7 @@ impl<S: ChainService> Replica<S> {
     }
 
     /// Whether the replica has lately heard from the configuration service.
-    pub(crate) fn is_in_touch(&self, now: Time) -> bool {
+    pub(crate) fn has_recent_grant(&self, now: Time) -> bool {
         now < self.leased_view.present_until
     }
 

@@ -63,7 +63,7 @@ pub trait ClientAdapter<S: RaftService> {
     /// Called for each request during an outage, before the service sees it. The adapter refuses client
     /// requests, and returns the requests that must be kept until the outage ends, such as settings. An
     /// outage can last for days, so the adapter must not return periodic requests, which would pile up.
-    fn turn_away(&mut self, request: S::Request, _outage: Outage) -> Option<S::Request> {
+    fn reject_during_outage(&mut self, request: S::Request, _outage: Outage) -> Option<S::Request> {
         Some(request)
     }
 

@@ -14,7 +14,7 @@ use quorate_raft::{
     panic_message,
 };
 use quorate_roster::{
-    Convergence, GroupMembers, LeaderAction, Roster, View, convergence, next_act,
+    Convergence, GroupMembers, LeaderAction, Roster, View, convergence, next_action,
 };
 
 use crate::gated_process::{GatedProcess, OutputSink};
@@ -118,7 +118,7 @@ impl<S: RaftService, F, P> Group<S, F, P> {
                 let seen = &follow.seen;
                 if seen.term == self.replica().raft().term() && seen.members == self.group_members()
                 {
-                    self.follow(now, &follow.wanted, follow.may_part, environment);
+                    self.follow(now, &follow.wanted, follow.may_remove, environment);
                 }
             }
         }
@@ -236,7 +236,9 @@ impl<S: RaftService, F, P> Group<S, F, P> {
         }
         if let Some(outage) = outage {
             let front = &mut self.front;
-            self.replica.process_mut().screen_withheld(|request| front.turn_away(request, outage));
+            self.replica
+                .process_mut()
+                .screen_withheld(|request| front.reject_during_outage(request, outage));
         }
     }
 
@@ -446,15 +448,15 @@ where
         self.replica().raft().leader().is_some()
     }
 
-    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, environment: &mut E) {
+    fn follow(&mut self, now: Time, wanted: &Roster, may_remove: bool, environment: &mut E) {
         let raft = self.replica().raft();
         if !raft.is_leader() || !raft.has_settled_membership() {
             return;
         }
         let group_members = self.group_members();
         let leader = raft.node();
-        let view = View { leader, now: &group_members, wanted, may_part };
-        let request = match next_act(view, |node| raft.has_caught_up(now, node)) {
+        let view = View { leader, now: &group_members, wanted, may_remove };
+        let request = match next_action(view, |node| raft.has_caught_up(now, node)) {
             None => return,
             Some(LeaderAction::HandOver(to)) => ReplicaRequest::Transfer(Some(to)),
             Some(LeaderAction::Change(GroupMembers { voters, learners })) => {

@@ -112,7 +112,7 @@ pub trait Hosted<E> {
     }
 
     /// If this node leads the group, takes the next step in changing the group's membership to
-    /// match `wanted`. `wanted` must be the newest roster. Members are removed only if `may_part`
+    /// match `wanted`. `wanted` must be the newest roster. Members are removed only if `may_remove`
     /// is true.
     fn follow(&mut self, _now: Time, _wanted: &Roster, _may_part: bool, _environment: &mut E) {}
 

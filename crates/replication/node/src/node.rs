@@ -211,8 +211,8 @@ impl<G: ?Sized> Node<G> {
         for slot in 0..self.groups.len() {
             self.touch(slot);
             let group = &mut self.groups[slot];
-            let may_part = group.id() != GroupId::SYSTEM || others_have_converged;
-            group.follow(now, roster, may_part, environment);
+            let may_remove = group.id() != GroupId::SYSTEM || others_have_converged;
+            group.follow(now, roster, may_remove, environment);
         }
     }
 

@@ -37,7 +37,7 @@ pub enum Delivery {
 /// A request to take the next step of a membership change.
 pub struct Follow {
     pub(crate) wanted: Roster,
-    pub(crate) may_part: bool,
+    pub(crate) may_remove: bool,
     /// The group's summary when the step was posted. The step is dropped if the term or the members have
     /// changed since, because the roster may then be stale too.
     pub(crate) seen: Summary,
@@ -234,9 +234,9 @@ impl<P: DeliveryQueue, E: Environment> Hosted<E> for Proxy<P> {
         self.summary.is_led
     }
 
-    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, _: &mut E) {
+    fn follow(&mut self, now: Time, wanted: &Roster, may_remove: bool, _: &mut E) {
         if self.summary.leads && self.stalled_since().is_none() {
-            let follow = Follow { wanted: wanted.clone(), may_part, seen: self.summary.clone() };
+            let follow = Follow { wanted: wanted.clone(), may_remove, seen: self.summary.clone() };
             self.post(now, Delivery::Follow(Box::new(follow)));
         }
     }

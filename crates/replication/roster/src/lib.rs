@@ -4,7 +4,7 @@
 //! ```text
 //!  reconfig, member add ──Change──▶ system group ──▶ Roster, the same on every node
 //!                                                        │
-//!  each group's leader: Raft's members ◀── next_act ─────┘   learners first, then joint consensus
+//!  each group's leader: Raft's members ◀── next_action ─────┘   learners first, then joint consensus
 //! ```
 //!
 //! When a group is added to an existing cluster, the system group also records the new group's
@@ -50,7 +50,7 @@ pub use placement::{
     GroupRow, NODES_MAX, NodeRow, Placement, REMOVED, Registration, Replicas, Role, Table,
     TableEdit, TableUpdate,
 };
-pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_act};
+pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_action};
 pub use records::{
     MalformedRecord, Record, RecordEdit, Records, RecordsUpdate, Section, node_name,
 };

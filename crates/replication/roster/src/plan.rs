@@ -83,17 +83,17 @@ pub struct View<'a> {
     /// The desired members.
     pub wanted: &'a Roster,
     /// Whether members may be removed from the group at this point.
-    pub may_part: bool,
+    pub may_remove: bool,
 }
 
 /// Returns the leader's next action, or `None` if the leader has nothing left to do or must wait.
 /// `has_caught_up` reports whether another member is reachable and nearly up to date.
-pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
+pub fn next_action(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
     step_towards(view, has_caught_up).inspect(|act| check_step(view, act))
 }
 
 /// Asserts the order of the steps that the module describes.
-fn check_step(View { leader, now, wanted, may_part, .. }: View<'_>, act: &LeaderAction) {
+fn check_step(View { leader, now, wanted, may_remove, .. }: View<'_>, act: &LeaderAction) {
     match act {
         LeaderAction::HandOver(to) => assert!(
             now.voters.contains(to) && wanted.voters().contains(to),
@@ -107,7 +107,7 @@ fn check_step(View { leader, now, wanted, may_part, .. }: View<'_>, act: &Leader
                 "Learners first: {now:?} must not become {next:?}"
             );
             assert!(
-                may_part || before.is_subset(&after),
+                may_remove || before.is_subset(&after),
                 "System group last: {next:?} must keep {now:?}"
             );
             assert!(
@@ -119,7 +119,7 @@ fn check_step(View { leader, now, wanted, may_part, .. }: View<'_>, act: &Leader
 }
 
 fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
-    let View { leader, now, wanted, may_part, .. } = view;
+    let View { leader, now, wanted, may_remove, .. } = view;
     let voters = wanted.voters();
     let observers = wanted.observers();
     let newcomers = &(&voters | &observers) - &(&now.voters | &now.learners);
@@ -142,7 +142,7 @@ fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Optio
         let heard = staying.iter().find(|node| has_caught_up(**node));
         return heard.or(staying.first()).copied().map(LeaderAction::HandOver);
     }
-    let next = if may_part && !leaves {
+    let next = if may_remove && !leaves {
         let learners = &observers | &(&voters - &ready);
         GroupMembers { voters: ready, learners }
     } else {
@@ -173,7 +173,7 @@ mod tests {
         Roster { version: RosterVersion(1), members }
     }
 
-    /// A test case: name, leader, current members, desired members, caught-up members, `may_part` and expected action.
+    /// A test case: name, leader, current members, desired members, caught-up members, `may_remove` and expected action.
     type Case =
         (&'static str, u64, GroupMembers, Roster, &'static [u64], bool, Option<LeaderAction>);
 
@@ -182,11 +182,11 @@ mod tests {
     }
 
     fn check(cases: &[Case]) {
-        for (name, leader, now, wanted, ready, may_part, expected) in cases {
+        for (name, leader, now, wanted, ready, may_remove, expected) in cases {
             let leader = NodeId(*leader);
-            let may_part = *may_part;
-            let view = View { leader, now, wanted, may_part };
-            let act = next_act(view, |node| set(ready).contains(&node));
+            let may_remove = *may_remove;
+            let view = View { leader, now, wanted, may_remove };
+            let act = next_action(view, |node| set(ready).contains(&node));
             assert_eq!(&act, expected, "{name}");
         }
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use quorate_contracts::{NodeId, Random};
 use quorate_roster::{
     Convergence, GroupMembers, LeaderAction, List, Member, Roster, RosterVersion, View,
-    convergence, next_act,
+    convergence, next_action,
 };
 
 /// A group's leader and members.
@@ -76,11 +76,11 @@ impl GroupsModel {
         }
         let others_are_through =
             self.convergence(HOLDER + 1..self.groups.len()) > Convergence::Unsettled;
-        let may_part = group != HOLDER || others_are_through || !self.holder_waits;
+        let may_remove = group != HOLDER || others_are_through || !self.holder_waits;
         let late = NodeId(self.pick(10) as u64);
         let wanted = &self.wanted;
-        let view = View { leader, now: &group_members, wanted, may_part };
-        match next_act(view, |node| node != late) {
+        let view = View { leader, now: &group_members, wanted, may_remove };
+        match next_action(view, |node| node != late) {
             None => {}
             Some(LeaderAction::HandOver(to)) => {
                 assert!(group_members.voters.contains(&to), "{to} leads, and is no voter");

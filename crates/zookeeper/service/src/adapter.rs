@@ -253,7 +253,11 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
 
     /// Rejects requests during an outage. The service need not be told about closed connections, because it
     /// drops all connections when it gets a new tree.
-    fn turn_away(&mut self, request: ClientRequest, outage: Outage) -> Option<ClientRequest> {
+    fn reject_during_outage(
+        &mut self,
+        request: ClientRequest,
+        outage: Outage,
+    ) -> Option<ClientRequest> {
         let connection = match request {
             ClientRequest::FourLetterWord { connection, by_administrator: false, .. } => {
                 let text = format!(

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_runtime::cluster::users::{
-    AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
+    AuditEntry, Entry, Eviction, Grant, LobbySlot, Login, MEMBERS, Scope, UserWatch,
 };
 use quorate_runtime::cluster::users_lease::Reach;
 use quorate_zookeeper::server::{ClientRequest, ConnectionId, Rights, Ungranted};
@@ -51,7 +51,7 @@ pub(crate) struct ConnectionAuth {
     logged_in: Notify,
     /// The connection's slot in the lobby, which limits unauthenticated connections. It is released at
     /// login.
-    seat: Cell<Option<Seat>>,
+    seat: Cell<Option<LobbySlot>>,
     eviction: Cell<Option<Eviction>>,
     /// Whether the node's list of users was confirmed as current at any earlier request of this connection.
     was_confirmed: Cell<bool>,

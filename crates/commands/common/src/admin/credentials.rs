@@ -91,7 +91,12 @@ impl Credentials {
         let (certificate, key) = match own {
             Some(pair) if folder().is_some() && token.is_some() => pair,
             _ => {
-                return Ok(Self { tls: tls(own)?, token, token_only: None, fault: OnceLock::new() });
+                return Ok(Self {
+                    tls: tls(own)?,
+                    token,
+                    token_only: None,
+                    fault: OnceLock::new(),
+                });
             }
         };
         let token_only = tls(None)?;

@@ -143,7 +143,7 @@ impl Clerk {
     }
 
     /// The number of unanswered requests.
-    pub fn open_questions(&self) -> usize {
+    pub fn pending_requests(&self) -> usize {
         self.waiting.len() + self.flights.values().filter(|flight| flight.ask.is_some()).count()
     }
 

@@ -241,7 +241,7 @@ fn writes_are_refused_if_the_server_does_not_support_client_ids() {
         answer: Answer::Refused(Refusal::CallsNotCounted),
     };
     assert_eq!(fixture.replies, [refused(1), refused(2)]);
-    assert_eq!(fixture.clerk.open_questions(), 0);
+    assert_eq!(fixture.clerk.pending_requests(), 0);
 }
 
 /// KV-3: when a write times out, its outcome is unknown if it has been sent. If it was never sent,
@@ -255,5 +255,5 @@ fn sent_and_queued_writes_time_out() {
     let unknown =
         fixture.replies.iter().filter(|replies| replies.answer == Answer::Unknown).count();
     assert_eq!((unknown as u64, fixture.replies.len() as u64), (WRITES_MAX, WRITES_MAX + 1));
-    assert_eq!(fixture.clerk.open_questions(), 0);
+    assert_eq!(fixture.clerk.pending_requests(), 0);
 }

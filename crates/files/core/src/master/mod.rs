@@ -43,7 +43,7 @@ use chunk_manager::ChunkManager;
 pub(crate) use conversion::GROWTH_FULLNESS_MAX;
 pub use conversion::VoterProgress;
 pub use io::{Reply, Request, Ticket};
-pub use outage::{TurnedAway, Unanswered};
+pub use outage::{OutageDisposition, Unanswered};
 use proposals::{Proposals, Waiter};
 use queries::Queries;
 use remotes::{Remote, Remotes};

@@ -15,7 +15,7 @@ use crate::remote::{Down, ToVoter, Up};
 
 /// What happens to a request that no master can take.
 #[derive(Debug)]
-pub enum TurnedAway {
+pub enum OutageDisposition {
     /// The request has no effect, and gets this reply.
     Refused(Reply),
     /// The request is dropped, because its sender will repeat it or does not need it.
@@ -27,17 +27,17 @@ pub enum TurnedAway {
 impl Request {
     /// Refuses the request with `error`. If the whole group is `parked`, workers are given that explanation.
     /// Pass `parked` only if all members can decode that message.
-    pub fn turn_away(self, error: Error, parked: Option<&str>) -> TurnedAway {
+    pub fn reject_during_outage(self, error: Error, parked: Option<&str>) -> OutageDisposition {
         if let Some(requester) = Requester::of(&self) {
-            return TurnedAway::Refused(requester.fail(error));
+            return OutageDisposition::Refused(requester.fail(error));
         }
         let answer = |from: Remote, ToVoter(message)| match message {
             // This error makes the node ask another voter.
-            Up::Ask(id, _) => TurnedAway::Refused(from.answer(id, Err(Error::NoLeader))),
-            _ => TurnedAway::Dropped,
+            Up::Ask(id, _) => OutageDisposition::Refused(from.answer(id, Err(Error::NoLeader))),
+            _ => OutageDisposition::Dropped,
         };
         let explain = |node: NodeId, text: &str| {
-            TurnedAway::Refused(Remote::Worker(node).send(Down::Parked(text.to_owned())))
+            OutageDisposition::Refused(Remote::Worker(node).send(Down::Parked(text.to_owned())))
         };
         match (self, parked) {
             (Self::Worker(node, ToVoter(Up::Heartbeat(_))), Some(text)) => explain(node, text),
@@ -49,8 +49,8 @@ impl Request {
                 | Self::Topology(_)
                 | Self::Data(ToMaster(Call::Compacted { .. }))),
                 _,
-            ) => TurnedAway::Kept(kept),
-            _ => TurnedAway::Dropped,
+            ) => OutageDisposition::Kept(kept),
+            _ => OutageDisposition::Dropped,
         }
     }
 }
@@ -208,14 +208,21 @@ mod tests {
 
     #[test]
     fn only_settings_wait_for_the_end_of_an_outage() {
-        let turn_away = |request: Request, parked| request.turn_away(Error::NoLeader, parked);
+        let reject_during_outage =
+            |request: Request, parked| request.reject_during_outage(Error::NoLeader, parked);
         let heartbeat = || Request::Worker(NodeId(7), ToVoter(Up::Heartbeat(Box::default())));
-        assert!(matches!(turn_away(Request::Topology(Arc::default()), None), TurnedAway::Kept(_)));
-        assert!(matches!(turn_away(change(), None), TurnedAway::Refused(Reply::Failed(9, _))));
-        assert!(matches!(turn_away(heartbeat(), None), TurnedAway::Dropped));
         assert!(matches!(
-            turn_away(heartbeat(), Some("parked")),
-            TurnedAway::Refused(Reply::Worker(_, FromVoter(Down::Parked(_))))
+            reject_during_outage(Request::Topology(Arc::default()), None),
+            OutageDisposition::Kept(_)
+        ));
+        assert!(matches!(
+            reject_during_outage(change(), None),
+            OutageDisposition::Refused(Reply::Failed(9, _))
+        ));
+        assert!(matches!(reject_during_outage(heartbeat(), None), OutageDisposition::Dropped));
+        assert!(matches!(
+            reject_during_outage(heartbeat(), Some("parked")),
+            OutageDisposition::Refused(Reply::Worker(_, FromVoter(Down::Parked(_))))
         ));
     }
 }

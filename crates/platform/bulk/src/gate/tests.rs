@@ -64,7 +64,8 @@ fn run(case: Case, first_word: u64) -> (u64, u64) {
                 sync_at = submit(case.sync_time);
             }
         }
-        for (index, writer) in writers.iter_mut().enumerate().filter(|_| now >= SECOND) {
+        let started = if now >= SECOND { writers.len() } else { 0 };
+        for (index, writer) in writers[..started].iter_mut().enumerate() {
             let hangs = case.has_hang && index == 0 && now > 2 * SECOND;
             *writer = match *writer {
                 Writer::Ready => {

@@ -218,7 +218,7 @@ impl ClientAdapter<ViewServer> for Adapter {
 
     /// Drops requests during an outage. That is safe, because replicas retry, and stop serving when their
     /// leases expire.
-    fn turn_away(&mut self, _: ViewServerInput, _: Outage) -> Option<ViewServerInput> {
+    fn reject_during_outage(&mut self, _: ViewServerInput, _: Outage) -> Option<ViewServerInput> {
         None
     }
 

@@ -150,8 +150,8 @@ impl Hosted<Shared> for ThreadProxy {
         self.hosted().is_led()
     }
 
-    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, shared: &mut Shared) {
-        self.proxy.follow(now, wanted, may_part, shared);
+    fn follow(&mut self, now: Time, wanted: &Roster, may_remove: bool, shared: &mut Shared) {
+        self.proxy.follow(now, wanted, may_remove, shared);
     }
 
     fn is_waiting(&self) -> bool {

@@ -364,11 +364,11 @@ pub(crate) mod tests {
             async |stream| {
                 let channel = Channel::connect(stream, client, name()).await.unwrap();
                 let channel = Rc::new(channel);
-                let outbox = crate::net::Outbox::start_alone(channel.clone(), usize::MAX);
+                let outbox = crate::net::Outbox::without_writer(channel.clone(), usize::MAX);
                 outbox.push(&sent);
                 outbox.close();
                 outbox.flush();
-                outbox.write_late().await;
+                outbox.run_writer().await;
                 // Keep the channel open. Closing it with unread session tickets would reset the
                 // connection and drop data in flight.
                 channel

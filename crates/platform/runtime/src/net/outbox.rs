@@ -69,22 +69,22 @@ struct OnSent {
 
 impl std::fmt::Debug for OnSent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WhenOut").field("left", &self.left).finish_non_exhaustive()
+        f.debug_struct("OnSent").field("left", &self.left).finish_non_exhaustive()
     }
 }
 
 impl Outbox {
     /// Creates a queue and spawns its writer task.
     pub fn start(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
-        let outbox = Self::start_alone(channel, limit);
+        let outbox = Self::without_writer(channel, limit);
         let late = outbox.clone();
-        spawn_local(async move { late.write_late().await });
+        spawn_local(async move { late.run_writer().await });
         outbox
     }
 
     /// Creates a queue without spawning a writer task. The caller must run
-    /// [`write_late`](Self::write_late).
-    pub fn start_alone(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
+    /// [`run_writer`](Self::run_writer).
+    pub fn without_writer(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
         Rc::new(Self {
             channel,
             buffer: RefCell::new(BytesMut::new()),
@@ -249,7 +249,7 @@ impl Outbox {
     }
 
     /// Writes queued bytes until the connection ends.
-    pub async fn write_late(&self) {
+    pub async fn run_writer(&self) {
         while !self.broken.get() {
             self.more.notified().await;
             while !self.broken.get() && !self.write_some() {

@@ -46,6 +46,6 @@ impl<S: ChainService> Replica<S> {
         let placed = self.view().serving().map(|it| it.node).filter(|it| row.nodes.contains(it));
         let alive = placed.filter(|it| !self.leased_view.silent.contains(it) && is_confirmed(*it));
         let needed = row.nodes.len().min(row.length as usize).max(1);
-        self.is_in_touch(now) && alive.count() >= needed
+        self.has_recent_grant(now) && alive.count() >= needed
     }
 }

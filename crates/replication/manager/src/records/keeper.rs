@@ -59,7 +59,7 @@ impl Node {
         let change = Change { from: None, edit: Edit::Records(edits) };
         self.ask(|done| Effect::Propose(change, done)).await?;
         if before.iter().any(|old| is_revocation(old, user(&old.name).as_ref())) {
-            self.outlast_leases().await?;
+            self.wait_for_leases().await?;
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ impl Node {
 
     /// Waits until every node has stored the current version of the users, or its lease on an older version
     /// has expired.
-    pub(super) async fn outlast_leases(&self) -> Result<(), RecordError> {
+    pub(super) async fn wait_for_leases(&self) -> Result<(), RecordError> {
         let wanted = self.users_version();
         let cause = "the change is made, but no majority of the voters has applied it, so the old access may still work";
         let stored = self.timeout(MAJORITY_TIMEOUT, self.until_majority_has(wanted)).await;

@@ -107,8 +107,8 @@ impl Clients {
         self.clerks.len()
     }
 
-    pub(crate) fn open_questions(&self) -> usize {
-        self.clerks.iter().map(Clerk::open_questions).sum()
+    pub(crate) fn pending_requests(&self) -> usize {
+        self.clerks.iter().map(Clerk::pending_requests).sum()
     }
 
     pub(crate) fn ask(

@@ -172,7 +172,7 @@ impl KvWorkload {
 
     /// Describes anything that has not recovered yet.
     fn unsettled(&self, cluster: &Cluster) -> Option<String> {
-        let open = self.clients.open_questions() + self.stock.open_calls();
+        let open = self.clients.pending_requests() + self.stock.open_calls();
         if open > 0 {
             return Some(format!("{open} calls have no reply"));
         }

@@ -131,9 +131,9 @@ impl<S: RaftService> Hosted<SimEnvironment> for Threaded<S> {
         self.hosted().is_led()
     }
 
-    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, env: &mut SimEnvironment) {
+    fn follow(&mut self, now: Time, wanted: &Roster, may_remove: bool, env: &mut SimEnvironment) {
         self.has_letters = true;
-        self.proxy.follow(now, wanted, may_part, env);
+        self.proxy.follow(now, wanted, may_remove, env);
     }
 
     fn is_waiting(&self) -> bool {

@@ -228,7 +228,11 @@ impl ClientAdapter<Registrar> for MembershipAdapter {
         self.asked.clear();
     }
 
-    fn turn_away(&mut self, request: RegistrarRequest, _: Outage) -> Option<RegistrarRequest> {
+    fn reject_during_outage(
+        &mut self,
+        request: RegistrarRequest,
+        _: Outage,
+    ) -> Option<RegistrarRequest> {
         if let RegistrarRequest::Change { ticket, .. } | RegistrarRequest::CatchUp { ticket } =
             request
             && let Some(answer) = self.asked.remove(&ticket)

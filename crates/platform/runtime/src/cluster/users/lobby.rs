@@ -22,7 +22,7 @@ struct Seats {
 }
 
 /// A connection's place in the lobby. The connection drops it when it logs in.
-pub struct Seat {
+pub struct LobbySlot {
     number: u64,
     seats: Arc<Mutex<Seats>>,
 }
@@ -45,7 +45,7 @@ impl Lobby {
         Self { seats_max: (connections_max as usize / 4).max(1), seats: Arc::default() }
     }
 
-    pub(super) fn enter(&self) -> (Seat, Eviction) {
+    pub(super) fn enter(&self) -> (LobbySlot, Eviction) {
         let (evict, evicted) = oneshot::channel();
         let mut seats = lock(&self.seats);
         if seats.taken.len() >= self.seats_max
@@ -56,11 +56,11 @@ impl Lobby {
         let number = seats.next;
         seats.next += 1;
         seats.taken.insert(number, evict);
-        (Seat { number, seats: self.seats.clone() }, Eviction(evicted))
+        (LobbySlot { number, seats: self.seats.clone() }, Eviction(evicted))
     }
 }
 
-impl Drop for Seat {
+impl Drop for LobbySlot {
     fn drop(&mut self) {
         lock(&self.seats).taken.remove(&self.number);
     }

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 pub use audit::{AUDIT_PAGE, Audit, AuditEntry, AuditLine, AuditSearch};
-pub use lobby::{Eviction, Lobby, Seat};
+pub use lobby::{Eviction, Lobby, LobbySlot};
 pub use logins::{BadLogin, sleep_until_unix_s};
 pub use quorate_roster::users::*;
 pub use refusals::{Refusal, Refusals};
@@ -82,7 +82,7 @@ pub enum Entry {
     /// The connection was authenticated by a user's certificate.
     User(Login),
     /// The connection is not authenticated yet, and may do nothing but log in.
-    Anonymous(Seat, Eviction),
+    Anonymous(LobbySlot, Eviction),
 }
 
 impl UserWatch {
