@@ -20,6 +20,7 @@
 //! | `spreading` | the subdirectories of a crowded chunk directory |
 //! | `scrub_file` | the scrub's saved position |
 //! | `disks`, `volume`, `page_cache`, `buffers` | disk jobs, chunk files, reads that never wait, and the buffer pool |
+//! | `unread` | the pieces whose first read bypasses the page cache |
 //! | `http/` | WebHDFS and S3 |
 //! | `api`, `backup` | the admin port's routes; the handlers for backups and restores |
 //! | `scratch` | a command's copy of a namespace, in a temporary file |
@@ -62,6 +63,7 @@ mod spreading;
 mod status;
 mod thread;
 mod topology;
+mod unread;
 mod volume;
 mod worker;
 

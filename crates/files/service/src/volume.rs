@@ -12,8 +12,8 @@ use quorate_files::{Space, Volume};
 use quorate_storage::is_shortage;
 
 use super::buffers::Buffers;
-use super::page_cache;
 use super::spreading::Spreading;
+use super::{page_cache, unread};
 
 /// Write-back starts immediately once this many bytes are written. This overlaps the disk I/O with
 /// copying the next part. It also prevents a later sync from causing a burst of writes that would
@@ -147,6 +147,7 @@ impl Volume for ChunkFiles<'_> {
         for part in parts {
             if part.len() >= DIRECT_BYTES_MIN && direct::is_supported(file) {
                 write_directly(file, part, offset, buffers)?;
+                unread::insert(name, offset);
                 dirty_from = offset + part.len() as u64;
             } else {
                 file.write_all_at(part, offset)?;
@@ -163,7 +164,16 @@ impl Volume for ChunkFiles<'_> {
         let mut buffer = self.buffers.take(length);
         let mut filled = 0;
         let read_at = if self.is_cache_only { page_cache::read_at } else { File::read_at };
+        let is_direct =
+            length >= DIRECT_BYTES_MIN && !self.is_cache_only && unread::remove(name, offset);
         let file = self.file(name, Mode::Read)?;
+        if is_direct {
+            // After any error, such as an unaligned range, the ordinary read below tries again.
+            _ = direct::without_cache(file, || {
+                filled = file.read_at(buffer.as_mut(), offset)?;
+                Ok(())
+            });
+        }
         while filled < length {
             match read_at(file, &mut buffer.as_mut()[filled..], offset + filled as u64) {
                 Ok(0) => break,
@@ -236,6 +246,11 @@ mod tests {
             let mut part = buffers.take(length);
             part.as_mut().copy_from_slice(&expected[offset..]);
             files.write(NEW, offset as u64, &[part.freeze()]).unwrap();
+            // The first read of a large part is direct, if it is aligned.
+            let (start, rounded) =
+                (offset - offset % ALIGNMENT, length.next_multiple_of(ALIGNMENT));
+            let end = expected.len().min(start + rounded);
+            assert!(files.read(NEW, start as u64, rounded).unwrap() == expected[start..end]);
             assert!(files.read(NEW, 0, expected.len() + 1).unwrap() == expected, "at {offset}");
         }
     }
