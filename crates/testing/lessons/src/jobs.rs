@@ -56,7 +56,7 @@ fn narrate(story: &mut Story, time: &str, is_end: bool, attempt: &AttemptStatus)
     let again = if attempt.is_backup { " too" } else { "" };
     if attempt.is_backup && !is_end {
         let name = story.name(worker);
-        story.rule(format!("{task} is slow and {name} is idle, so it gets a backup task."));
+        story.rule(format!("{name} is idle, so it gets a backup task for the slow {task}."));
     }
     match attempt.state {
         _ if !is_end => story.message(N1, worker, format!("run {task}{again} ({time})")),

@@ -3,7 +3,7 @@
 //! A story has its own time, in which every message takes one hop. Simulated time would squeeze
 //! the messages into a corner of the picture, and fill the rest with a timeout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{NodeId, Time};
 use quorate_sim::{TraceEvent, TraceEventKind};
@@ -53,6 +53,8 @@ pub(crate) struct Story {
     sent: BTreeMap<u64, usize>,
     /// The last message of each kind on each link, and whether it has arrived.
     repeated: BTreeMap<(NodeId, NodeId, String), (String, bool)>,
+    /// The events of the messages that the simulator has yet to deliver.
+    in_flight: BTreeSet<usize>,
     /// When the last message with a label arrived. Labels do not overlap.
     labelled_until: u64,
     /// The length of the simulator's trace that the picture already has.
@@ -215,6 +217,7 @@ impl Story {
 
     fn arrive(&mut self, number: u64) {
         let Some(&id) = self.sent.get(&number) else { return };
+        self.in_flight.remove(&id);
         let sent = &mut self.events[id];
         self.now = self.now.max(sent["t"].as_u64().unwrap_or(0) + HOP);
         sent["arrives"] = json!([self.now]);
@@ -240,9 +243,17 @@ impl Story {
         self.now += HOP / 2;
     }
 
+    /// Ends the story. A message that is still on its way is not drawn, because it would look lost.
+    pub(crate) fn finish(&mut self) {
+        for id in std::mem::take(&mut self.in_flight).into_iter().rev() {
+            self.events.remove(id);
+        }
+        self.place_captions();
+    }
+
     /// Moves each step's caption to just before the next line, together with a defeat that follows
     /// it. A caption describes the state after the step's set-up, so the picture must show that state.
-    pub(crate) fn place_captions(&mut self) {
+    fn place_captions(&mut self) {
         let mut next_began = self.now + LINE;
         for i in (0..self.lines.len()).rev() {
             let follows_caption = i > 0 && self.lines[i - 1].kind == LineKind::Step;
@@ -284,6 +295,9 @@ impl Story {
                     if is_narrated(about, arrives) {
                         self.narrate_message(*from, *to, about, arrives);
                     } else {
+                        if arrives {
+                            self.in_flight.insert(self.events.len());
+                        }
                         self.send(*message, *from, *to, about);
                     }
                 }

@@ -23,7 +23,7 @@ impl Telling {
         mut story: Story,
         verdict: Verdict,
     ) -> Self {
-        story.place_captions();
+        story.finish();
         Self { title, rule, variant, story, verdict }
     }
 
@@ -65,8 +65,10 @@ impl Telling {
                 lines.push(format!("Without it: {defeat}"));
             }
         }
-        let used = lines.iter().chain(self.story.lines.iter().map(|line| &line.text));
-        let explanations = words::explain(&Vec::from_iter(used.map(String::as_str)));
+        let mut texts = Vec::from_iter(lines.iter().map(String::as_str));
+        texts.extend(self.story.lines.iter().map(|line| line.text.as_str()));
+        texts.extend(self.story.events.iter().filter_map(|event| event["text"].as_str()));
+        let explanations = words::explain(&texts);
         [lines, explanations].concat()
     }
 

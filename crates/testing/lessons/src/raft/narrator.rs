@@ -168,6 +168,7 @@ impl Observer for Narrator {
         let node = start.config.node;
         self.story.lane(node, node);
         if self.up.insert(node) && self.seen.contains_key(&node) {
+            self.story.show(node, "restarting");
             self.story.act(node, "restart", "");
         }
         self.story.trace(TraceEventKind::Restarted { node });

@@ -5,7 +5,7 @@ import { CHAIN_ROLES, cutAt, firstAfter, nameOf, parts } from "./trace.js";
 
 const [MARGIN, HEAD, LANE] = [74, 26, 92];
 /** The lanes of a lesson share this height, so that its page fits the screen of a laptop. */
-const LESSON_HEIGHT = 300;
+const [LESSON_HEIGHT, HEIGHT_BESIDE_PLOT] = [300, 220];
 const MESSAGES_MOST = 3500;
 const COLOURS = ["paper", "card", "ink", "soft", "line", "row", "accent", "good", "warn", "bad", ...Array.from({ length: 8 }, (_, i) => `t${i}`), ...Array.from({ length: 5 }, (_, i) => `line${i}`)];
 const THICK = { Leader: 24, Candidate: 16, PreCandidate: 16, Follower: 9, Learner: 5, Head: 24, Middle: 9, Tail: 16, Newcomer: 5, Keeper: 5 };
@@ -45,7 +45,7 @@ export class Diagram {
   }
 
   get lane() {
-    if (this.trace?.lesson) return Math.min(LANE, Math.floor(LESSON_HEIGHT / this.trace.nodes.length));
+    if (this.trace?.lesson) return Math.min(LANE, Math.floor((this.trace.plot ? HEIGHT_BESIDE_PLOT : LESSON_HEIGHT) / this.trace.nodes.length));
     return this.width < 560 ? 70 : LANE;
   }
 

@@ -6,7 +6,7 @@ import { lastAt, nameOf } from "./trace.js";
 /**
  * @typedef {{ about: string[], right: boolean, run: string | null }} Lesson
  * @typedef {{ names: string[], curves: number[][], x: string, y: string }} Plot
- * @typedef {{ values: { t: number, text: string }[], states: { t: number, commit: number }[], downs: unknown[] }} Life
+ * @typedef {{ values: { t: number, text: string }[], states: { t: number, role: string, commit: number }[], downs: unknown[] }} Life
  * @typedef {{ nodes: number[], lives: Map<number, Life>, messages: { got: boolean }[], cuts: unknown[], lesson: Lesson, plot: Plot | null }} LessonTrace
  */
 
@@ -44,14 +44,18 @@ export function introduceLesson(trace) {
  * Explains the symbols that this run's picture has.
  * @param {LessonTrace} trace
  */
-function showLegend({ lives, messages, cuts }) {
+function showLegend({ lesson, lives, messages, cuts }) {
   const item = (/** @type {string} */ symbol, /** @type {string} */ meaning) => make("span", {}, make("i", { class: `symbol ${symbol}` }), meaning);
   const all = [...lives.values()];
   const symbols = [];
-  if (all.some((life) => life.states.length > 0)) symbols.push(item("thick", "leader or head"), item("thin", "another server; each term has its colour"));
+  const hasRole = (/** @type {string} */ role) => all.some((life) => life.states.some((state) => state.role === role));
+  if (hasRole("Leader")) symbols.push(item("thick", "leader"));
+  if (hasRole("Candidate") || hasRole("PreCandidate")) symbols.push(item("dashed", "asks for votes"));
+  if (hasRole("Follower")) symbols.push(item("thin", "follower, in its term's colour"));
   if (messages.some((message) => !message.got) || all.some((life) => life.downs.length > 0)) symbols.push(item("cross", "lost message, or crash"));
   if (cuts.length > 0) symbols.push(item("wall", "partition"));
-  byId("symbols")?.replaceChildren(...symbols, make("span", { text: "* the rule acts" }), make("span", { text: "! the lesson defeats it" }));
+  if (lesson.run) symbols.push(make("span", { text: lesson.right ? "* the rule acts" : "! the rule is defeated" }));
+  byId("symbols")?.replaceChildren(...symbols);
   const hasLogs = all.some((life) => life.values.some(({ text }) => text.includes("@")));
   byId("entry-legend")?.replaceChildren(...(hasLogs ? [make("span", { class: "entry term1", text: "committed" }), make("span", { class: "entry term1 open", text: "not committed" })] : []));
 }
