@@ -12,7 +12,7 @@ from .chains import create_instance, retry, settled, start_chain
 @pytest.fixture(scope="module")
 def four_nodes() -> Iterator[Cluster]:
     """Three voters and a worker, so that each chain leaves a node out."""
-    with Cluster(workers=1, config={"digest_interval_ms": 2000}) as cluster:
+    with Cluster(workers=1, config={"digest_interval_ms": 2000}, init="--also-named '*.direct.example.com,shop.example.com'") as cluster:
         yield cluster
 
 

@@ -6,7 +6,7 @@ import ssl
 import pytest
 import redis
 
-from tests.harness import eventually, expect_error, processes, wait_until
+from tests.harness import eventually, expect_error, faults, processes, wait_until
 from tests.harness.processes import run
 
 from .chains import KILLED, create_instance, instances, refusal, replicas, retry, settled
@@ -60,7 +60,6 @@ def test_the_port_admits_no_login_of_another_instance_at_any_node(cluster, users
 def ask_by_name(user, node, host, is_split=False):
     """Logs in with this server name, and returns the open connection with the replies. The first message may arrive in two parts."""
     context = ssl.create_default_context(cafile=user.ca)
-    context.check_hostname = False
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     session = context.wrap_bio(incoming, outgoing, server_hostname=host)
     connection = socket.create_connection((node.host.address, node.port("redis")), timeout=30)
@@ -112,6 +111,37 @@ def test_a_direct_client_ends_with_its_replica_and_connects_again(cluster, users
     assert relayed.get("kept") == b"1" and relayed.client_getname() in ("same", b"same")
     assert retry(direct.get, "kept") == b"1" and direct.client_getname() is None
     settled(cluster, "shop")
+
+
+def test_a_direct_client_of_a_host_that_is_cut_off_reads_nothing_stale(cluster, users):
+    lost, survivor = (cluster[node_id] for node_id in list(replica_pids(cluster, "shop"))[:2])
+    with lost.host.enter():
+        stranded = users["shop"].redis(lost, "shop", timeout=3, port=6400, single_connection_client=True)
+    other = users["shop"].redis(survivor, "shop", port=6400)
+    assert retry(other.set, "fresh", 1) and stranded.get("fresh") == b"1"
+    with faults.cut(lost):
+        retry(other.set, "fresh", 2)
+        assert stranded.echo("connected") == b"connected"
+        with pytest.raises(redis.RedisError):
+            stranded.get("fresh")
+    assert retry(stranded.get, "fresh") == b"2"
+    settled(cluster, "shop")
+
+
+def test_apply_declares_the_port_and_a_restore_keeps_it_only_under_the_same_name(cluster):
+    (cluster.admin.home / "ports.toml").write_text('[redis.saved]\nmaxmemory = "16M"\nport = 6430\n')
+    for _ in range(2):
+        cluster.quorate("apply ports.toml")
+        assert instances(cluster)["saved"]["port"] == 6430
+    retry(cluster.admin.redis(cluster[1], "saved", port=6430).set, "key", "kept")
+    cluster.quorate("backup --repository ports --unencrypted-secrets")
+    cluster.quorate("restore --repository ports --instance saved --as copy")
+    assert instances(cluster)["copy"]["port"] is None
+    for name in ("saved", "copy"):
+        cluster.quorate(f"redis delete {name} --yes")
+    cluster.quorate("restore --repository ports --instance saved")
+    assert retry(cluster.admin.redis(cluster[2], "saved", port=6430).get, "key") == b"kept"
+    cluster.quorate("redis delete saved --yes")
 
 
 def test_the_port_works_through_changes_of_shards_and_closes_on_request(cluster):
