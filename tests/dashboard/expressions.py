@@ -43,6 +43,17 @@ EXPRESSIONS = [
     # Without a majority, a service is not healthy, whatever its own summary says.
     (("['healthy', 'off'].map((state) => services.withFindings('jobs', { health: { findings: "
      "[{ name: 'no_majority', severity: 'error', cause: 'x', next: 'x', services: [] }] } }, { state }).state)"), ["failing", "off"]),
+    # A follower that learns of a leader late does not change the time of its election.
+    ("""(() => {
+        const log = { name: 'other', role: 'follower', base: 0, last: 0, commit: 0, applied: 0, terms: [] };
+        const card = logs.newGroup('other');
+        const shown = [[1000], [1000, 60000], [60000]].map((times) => {
+            const nodes = times.map((at, id) => ({ id, groups: [{ ...log, reigns: [[2, 1, at]] }] }));
+            logs.fillGroup(card, { nodes, unreachable: [], members: {} }, 'other');
+            return card.querySelector('.reigns').textContent;
+        });
+        return [shown[0].includes('n1 from'), new Set(shown).size];
+    })()""", [True, 1]),
     # Elections in a row are folded into one event.
     ("""(() => {
         const list = new events.Events();

@@ -62,9 +62,9 @@ def test_the_first_page_is_for_operators(shared, page):
 
 def test_the_modules_compute_what_they_should(admin, page):
     page.log_in(admin)
-    for name, file in {"traces": "trace.js", "edits": "edits.js?unused", **{it: f"{it}.js" for it in ("figures", "news", "services", "events")}}.items():
+    for name, file in {"traces": "trace.js", "edits": "edits.js?unused", **{it: f"{it}.js" for it in ("figures", "news", "services", "events", "logs")}}.items():
         page.run(f"import('/dashboard/{file}').then((it) => {{ window.{name} = it; }})")
-    page.run(f"void (window.trace = traces.readTrace({json.dumps(TRACE)}.map((it) => JSON.stringify(it)).join('\\n')))")
+    page.run(f"void (window.trace = traces.readRuns({json.dumps(TRACE)}.map((it) => JSON.stringify(it)).join('\\n'))[0])")
     for expression, value in EXPRESSIONS:
         assert page.run(expression) == value, expression
 
