@@ -25,7 +25,7 @@ pub(super) struct Privacy<'a> {
 }
 
 impl<'a> Privacy<'a> {
-    /// Refuses a destination whose bucket policy would make a private file public, which no ACL can prevent.
+    /// Refuses a destination if its bucket policy would make a private file public. An ACL cannot prevent that.
     pub(super) fn check(
         saved: &'a Namespace,
         live: &Namespace,

@@ -36,7 +36,7 @@ pub(super) const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The authentication state of one connection: the users who have made calls on it.
+/// The authentication state of one connection. It tracks each user that has sent a request on it.
 pub(super) struct Admission {
     users: UserWatch,
     peer: SocketAddr,

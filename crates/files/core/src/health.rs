@@ -48,7 +48,7 @@ pub struct SpaceHealth {
     pub rebalance_left_ms: Option<u64>,
     /// The age of the oldest deleted bytes that share a chunk with live ones.
     pub unerased_ms: Option<u64>,
-    /// The first few chunks whose deleted bytes have missed the erasure deadline.
+    /// The first few chunks that still hold deleted bytes after the erasure deadline.
     pub overdue: Vec<ChunkId>,
     /// The servers that have been unreachable for so long that they may hold deleted bytes past the deadline.
     pub absent: Vec<NodeId>,

@@ -1,5 +1,5 @@
-//! Bounds the reply to a write before it runs, so that only a write whose reply may be too large pays the
-//! cost of an undo journal.
+//! Computes an upper bound on the size of a write's reply before the write runs. A write needs an undo
+//! journal only if that bound exceeds the limit.
 
 use crate::args::is;
 use crate::store::Entry;

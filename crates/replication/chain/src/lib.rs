@@ -105,6 +105,6 @@ pub use request::{ChainReply, ChainRequest, LeasedView, Status};
 pub use restoring::Recovery;
 pub use slow_links::ARRIVAL_INTERVAL;
 pub use supervision::{
-    ChainRoute, Deletion, Exit, Lifecycle, LifecycleAction, Needs, Path, Placer, PlacerConfig,
-    Verdict, ViewKnowledge, check_removal, lacks_replica,
+    ChainRoute, Deletion, Exit, LifecycleAction, Needs, Path, Placer, PlacerConfig,
+    ProcessLifecycle, Verdict, ViewKnowledge, check_removal, lacks_replica,
 };

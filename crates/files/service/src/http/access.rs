@@ -56,7 +56,7 @@ pub(super) struct Peer {
     pub(super) certificate: Option<Vec<u8>>,
     /// The user who has made the latest request.
     pub(super) login: RefCell<Option<Login>>,
-    /// A substitute S3 key for a dashboard administrator, who has no key of their own.
+    /// A substitute S3 key for requests from the dashboard, if the administrator has no S3 key.
     pub(super) substitute_key: Option<quorate_s3::AccessKey>,
     /// The entry of the request that is under way, for the access log.
     pub(super) entry: RefCell<Option<HttpAccess>>,

@@ -80,8 +80,8 @@ pub fn read_keys(document: &[u8]) -> Result<Vec<Key>, String> {
 }
 
 impl Issuer {
-    /// All issuers by name. An issuer whose record cannot be read is left out, so its tokens are not
-    /// accepted.
+    /// All issuers by name. An unreadable record is skipped, so that issuer's tokens are
+    /// refused.
     pub fn all(records: &Records) -> BTreeMap<String, Self> {
         let all = records.list(Section::ISSUERS);
         all.filter_map(|(name, it)| Some((name.into(), serde_json::from_slice(&it.value).ok()?)))

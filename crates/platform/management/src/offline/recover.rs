@@ -206,8 +206,8 @@ impl Survivor {
         List::from([(self.data_dir.identity().node, self.own.clone())])
     }
 
-    /// Copies only the skips whose entries are in the new log. Any other skip could wrongly match a future
-    /// entry.
+    /// Copies a skip only if the new log has the skipped entry. Otherwise, the skip could match a later
+    /// entry with the same id.
     fn copy_skips(&mut self, generation: &Generation) -> Result<(), RecoverError> {
         let path = self.data_dir.skips();
         let io = |error| RecoverError::Io { path: path.clone(), error };

@@ -11,7 +11,7 @@
 //! | file | process | what it does |
 //! | --- | --- | --- |
 //! | `mod` | node | the interface for services |
-//! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Lifecycle` decides |
+//! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::ProcessLifecycle` decides |
 //! | `gateways` | node | which process accepts clients; direct clients; connections from gateways |
 //! | `proxy` | node | the replica's place in the node's event loop, where it follows the placement table |
 //! | `notices` | node | tells the other nodes that a replica is busy or has died of a command |
@@ -68,7 +68,7 @@ use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::threads::tasks::{keep_running, spawn_essential, spawn_local};
 use quorate_runtime::tls::{ClientTls, Reloadable};
-use supervisor::{Lifecycle, ReplicaSupervisor, Task};
+use supervisor::{ProcessLifecycle, ReplicaSupervisor, Task};
 
 pub(crate) use driver::{ReplicaContext, run_replica};
 pub(crate) use gateways::GatewayDialler;
@@ -198,7 +198,7 @@ impl Chain {
             had_files: directory.exists(),
             replace_after: setup.limits.replace_after,
         });
-        let lifecycle = Lifecycle::new(directory.is_being_deleted());
+        let lifecycle = ProcessLifecycle::new(directory.is_being_deleted());
         let supervisor = Rc::new(ReplicaSupervisor {
             name,
             chain: name.name.into(),

@@ -1,6 +1,6 @@
 //! Runs a replica's process while the replica is placed on this node or has files here. Passes its
 //! messages on, restarts it when it ends, and deletes its files once it has left for good. The decisions
-//! are those of `quorate_chain::Lifecycle`.
+//! are those of `quorate_chain::ProcessLifecycle`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +12,7 @@ use std::process::ExitStatus;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(super) use quorate_chain::Lifecycle;
+pub(super) use quorate_chain::ProcessLifecycle;
 use quorate_chain::{
     Assignment, Deletion, Exit, LifecycleAction, Needs, Placer, PlacerConfig, Verdict,
 };
@@ -71,7 +71,7 @@ pub(super) struct ReplicaSupervisor {
     pub(super) stopped: Notify,
     pub(super) route: watch::Sender<ChainRoute>,
     pub(super) placer: RefCell<Placer>,
-    pub(super) lifecycle: RefCell<Lifecycle>,
+    pub(super) lifecycle: RefCell<ProcessLifecycle>,
     pub(super) state: RefCell<State>,
 }
 
@@ -148,7 +148,7 @@ impl ReplicaSupervisor {
             lock: self.lock.clone(),
             limits: watch::Sender::new(limits),
             views: self.views.clone(),
-            lifecycle: RefCell::new(Lifecycle::new(directory.is_being_deleted())),
+            lifecycle: RefCell::new(ProcessLifecycle::new(directory.is_being_deleted())),
             directory,
             is_worker: self.is_worker,
             tasks,

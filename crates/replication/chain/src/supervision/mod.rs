@@ -19,4 +19,4 @@ mod tests;
 pub use holdings::{check_removal, lacks_replica};
 pub use notices::Path;
 pub use placer::{ChainRoute, Placer, PlacerConfig, ViewKnowledge};
-pub use supervisor::{Deletion, Exit, Lifecycle, LifecycleAction, Needs, Verdict};
+pub use supervisor::{Deletion, Exit, LifecycleAction, Needs, ProcessLifecycle, Verdict};

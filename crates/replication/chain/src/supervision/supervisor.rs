@@ -26,9 +26,9 @@ pub struct Needs {
 pub enum LifecycleAction {
     /// Wait until the [`Needs`] change.
     Idle,
-    /// Start a process, and call [`Lifecycle::started`].
+    /// Start a process, and call [`ProcessLifecycle::started`].
     Start,
-    /// Watch the process, and call [`Lifecycle::ended`] once it has been reaped.
+    /// Watch the process, and call [`ProcessLifecycle::ended`] once it has been reaped.
     Watch,
     /// Wait before the next start.
     Pause {
@@ -37,7 +37,7 @@ pub enum LifecycleAction {
         /// Whether to disconnect the clients that arrive meanwhile.
         is_long: bool,
     },
-    /// Delete files, and call [`Lifecycle::deleted`].
+    /// Delete files, and call [`ProcessLifecycle::deleted`].
     Delete(Deletion),
     /// The node can stop.
     Exit,
@@ -95,14 +95,14 @@ enum Phase {
 
 /// Supervises the process of one replica.
 #[derive(Debug)]
-pub struct Lifecycle {
+pub struct ProcessLifecycle {
     phase: Phase,
     /// The delay after the next process, unless that one is healthy.
     next_delay: Duration,
     is_stopping: bool,
 }
 
-impl Lifecycle {
+impl ProcessLifecycle {
     /// Creates the supervisor of a node that has just started.
     pub fn new(has_leftovers: bool) -> Self {
         let phase = if has_leftovers { Phase::Deleting(Deletion::Leftovers) } else { Phase::Down };

@@ -40,7 +40,7 @@ fn placer(node: u64) -> Placer {
 
 #[test]
 fn the_delay_doubles_up_to_ten_seconds_and_ends_with_a_healthy_process() {
-    let mut supervisor = Lifecycle::new(false);
+    let mut supervisor = ProcessLifecycle::new(false);
     let mut now = Time::ZERO;
     let mut run = |uptime: Duration, is_serving| {
         assert_eq!(supervisor.next_action(now, PLACED), LifecycleAction::Start);
@@ -58,7 +58,7 @@ fn the_delay_doubles_up_to_ten_seconds_and_ends_with_a_healthy_process() {
 
 #[test]
 fn a_node_that_stops_finishes_a_deletion_but_not_a_pause() {
-    let mut supervisor = Lifecycle::new(false);
+    let mut supervisor = ProcessLifecycle::new(false);
     supervisor.started(Time::ZERO);
     supervisor.stop();
     assert_eq!(supervisor.next_action(Time::ZERO, PLACED), LifecycleAction::Watch);

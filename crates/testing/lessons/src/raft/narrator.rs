@@ -88,17 +88,17 @@ impl Narrator {
             self.story.defeat(format!("The lesson sees {entry} on {holders}, and answers."));
             return true;
         }
-        self.tell_rule(self.explanations.at_waiting(raft, entry, &holders));
+        self.narrate_rule(self.explanations.at_waiting(raft, entry, &holders));
         false
     }
 
-    pub(super) fn tell_rule(&mut self, line: Option<String>) {
+    pub(super) fn narrate_rule(&mut self, line: Option<String>) {
         if let Some(line) = line {
             self.story.rule(line);
         }
     }
 
-    fn tell_defeat(&mut self, line: Option<String>) {
+    fn narrate_defeat(&mut self, line: Option<String>) {
         if let Some(line) = line {
             self.story.defeat(line);
         }
@@ -175,13 +175,13 @@ impl Observer for Narrator {
         let seen = self.seen.entry(node).or_default();
         (seen.role, seen.commit) = (None, LogIndex::ZERO);
         let side = self.sides.iter().find(|side| side.contains(&node)).map(Vec::as_slice);
-        self.tell_defeat(self.defeat.and_then(|defeat| defeat.at_start(start, side)));
+        self.narrate_defeat(self.defeat.and_then(|defeat| defeat.at_start(start, side)));
     }
 
     fn before_gate(&mut self, when: &mut When) {
         let line = self.defeat.and_then(|defeat| defeat.at_gate(when));
         if !self.story.is_quiet {
-            self.tell_defeat(line);
+            self.narrate_defeat(line);
         }
     }
 
@@ -194,7 +194,7 @@ impl Observer for Narrator {
             sent.message.body = Body::Vote { pre_vote: true, granted: true };
         }
         let explanation = self.explanations.at_sending(sent);
-        self.tell_rule(explanation);
+        self.narrate_rule(explanation);
         let InFlight { number, from, to, message } = sent;
         self.story.send(*number, *from, *to, &describe_message(message));
         match message.body {
@@ -210,11 +210,11 @@ impl Observer for Narrator {
     }
 
     fn before_arrival(&mut self, sent: &mut InFlight, receiver: &Raft) {
-        self.tell_defeat(self.defeat.and_then(|defeat| defeat.at_arrival(sent, receiver)));
+        self.narrate_defeat(self.defeat.and_then(|defeat| defeat.at_arrival(sent, receiver)));
         let InFlight { number, from, to, message } = sent;
         self.story.deliver(*number, [*from, *to], &describe_message(message), self.shows_messages);
         let explanation = self.explanations.at_arrival(sent, receiver);
-        self.tell_rule(explanation);
+        self.narrate_rule(explanation);
     }
 
     fn after_step(&mut self, raft: &Raft) {

@@ -177,7 +177,7 @@ impl Schedule {
         let mut narrator = self.narrator.borrow_mut();
         for raft in servers {
             let explanation = narrator.explanations.at_rest(raft, leader);
-            narrator.tell_rule(explanation);
+            narrator.narrate_rule(explanation);
         }
         Ok(())
     }

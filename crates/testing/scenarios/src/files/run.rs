@@ -180,7 +180,7 @@ fn lose_a_chunkserver(run: &mut Simulation<FileSystem>) -> Checked {
 
 impl FileSystem {
     /// Checks that no master has failed, with one exception. After the loss of a snapshot file, a master may
-    /// find an older snapshot whose pages are gone, and then needs the leader's state.
+    /// fall back to an older snapshot. If that snapshot's pages are deleted, it needs the leader's state.
     fn check_masters(&self, cluster: &Cluster) -> Checked {
         let is_excused = |cause: &str| {
             cause.ends_with("is missing or too short")

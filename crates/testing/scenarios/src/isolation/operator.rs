@@ -1,4 +1,4 @@
-//! An operator who skips any entry at which a replica is stuck, and the controller's part in the skip.
+//! A simulated operator. If a replica is stuck at a log entry, it has the controller skip that entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

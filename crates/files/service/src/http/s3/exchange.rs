@@ -256,8 +256,8 @@ impl Exchange for RequestIo<'_> {
                 step.user.is_none() && step.error.is_some_and(Error::is_failed_login);
             let line = &mut entry.line;
             line.action = step.operation.into();
-            // Fill in only missing fields. A form upload is the only request whose key and user are unknown
-            // at the first call.
+            // Fill in only missing fields. Only a form upload has any, because its key and user are not
+            // known at the first call.
             if line.user.is_empty() || line.path.is_empty() {
                 line.path = path_of(&step).into();
             }

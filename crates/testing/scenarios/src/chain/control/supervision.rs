@@ -1,9 +1,9 @@
-//! Keeps a replica's process running. The production `Lifecycle` makes the decisions. This module simulates
+//! Keeps a replica's process running. The production `ProcessLifecycle` makes the decisions. This module simulates
 //! the operating system, and checks those decisions.
 
 use std::time::Duration;
 
-use quorate_chain::{Deletion, Exit, Lifecycle, LifecycleAction, Needs, Verdict};
+use quorate_chain::{Deletion, Exit, LifecycleAction, Needs, ProcessLifecycle, Verdict};
 use quorate_contracts::{Random, Time};
 
 use super::Site;
@@ -34,7 +34,7 @@ const DELETED_PPM: u32 = 50_000;
 
 /// A running node's supervisor for one chain, and the true state of its processes.
 pub(super) struct Supervised {
-    pub(super) supervisor: Lifecycle,
+    pub(super) supervisor: ProcessLifecycle,
     /// Whether the node's copy of the chain's row names the node.
     pub(super) is_placed: bool,
     /// The replicas that a write needs, if the row says so.
@@ -80,7 +80,7 @@ pub(super) enum Outcome {
 impl Supervised {
     pub(super) fn new(mut random: Random) -> Self {
         Self {
-            supervisor: Lifecycle::new(random.chance_ppm(100_000)),
+            supervisor: ProcessLifecycle::new(random.chance_ppm(100_000)),
             is_placed: false,
             writes_min: None,
             random,
