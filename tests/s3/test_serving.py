@@ -166,9 +166,9 @@ def test_a_new_bucket_refuses_public_acls_until_its_owner_allows_them(admin, own
     assert browse(owner, f"/{bucket}/k").status == 200
 
 
+@pytest.mark.parametrize("shared", [Cluster], indirect=True)
 def test_the_homes_need_a_grant_that_names_them(shared, admin):
-    if not isinstance(shared, Cluster):
-        pytest.skip("it has no users")
+    """A local cluster has no users."""
     admin.quorate("fs put - /user/ann/pay", input="secret")
     assert error_code(shared.add_user("web", "s3").s3().get_object, Bucket="user", Key="ann/pay") == "AccessDenied"
     for user in (admin, shared.add_user("archive", "s3", "s3:user")):
