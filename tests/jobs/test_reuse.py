@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from tests.harness import Cluster, wait_until
+from tests.harness import MIB, Cluster, wait_until
 
 from .job import EAGER, Job, add_ann, records, task_processes, wait_until_clean, work_files
 
@@ -53,3 +53,11 @@ def test_a_job_survives_the_death_of_a_shared_process(ann):
             os.kill(int(process.name), signal.SIGKILL)
     job.check_sort(INPUT)
     wait_until_clean(ann.cluster)
+
+
+def test_the_memory_that_a_map_has_freed_does_not_count_against_the_next():
+    """Each map fills its sort buffer, which is half of the limit, spills it and frees it."""
+    input = records(540_000)
+    with Cluster(1, config=EAGER | {"jobs.task_memory_bytes": 32 * MIB, "jobs.worker_memory_bytes": 64 * MIB}) as cluster:
+        job = Job(add_ann(cluster, input), f"sort --split-size {len(input) // 3} --reduces 2 --attempts 1")
+        assert job.check_sort(input)["maps"]["total"] == 3

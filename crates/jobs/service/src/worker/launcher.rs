@@ -172,8 +172,12 @@ async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result
     fs::create_dir_all(&order.shared)?;
     let files_port = order.file_system.rsplit(':').next().and_then(|port| port.parse().ok());
     let only = if is_builtin(&order.assignment.definition, id.kind) { files_port } else { None };
+    let mut command = command(order);
+    if sandbox.takes_more_orders {
+        command.envs(malloc_thresholds(order));
+    }
     let (mut keeper, port_rules) =
-        lock(&setup.closed_ports).pass(setup.admin_ports(), only, || command(order).spawn())?;
+        lock(&setup.closed_ports).pass(setup.admin_ports(), only, || command.spawn())?;
     let (Some(pid), Some(stdout), Some(stderr)) =
         (keeper.id(), keeper.stdout.take(), keeper.stderr.take())
     else {
@@ -183,6 +187,17 @@ async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result
     let instructions: Instructions<_> = (Sandbox { port_rules, ..sandbox }, may_filter, order);
     process.send(&instructions).await?;
     Ok(process)
+}
+
+/// Limits the size of the freed blocks that glibc keeps resident. By default, it raises that limit to
+/// the largest block freed so far, up to 32 MiB. A map with little memory would then fail because of
+/// the buffers of earlier maps.
+fn malloc_thresholds(order: &TaskOrder) -> [(&'static str, String); 2] {
+    let bytes = (order.memory_bytes / 32).min(32 << 20);
+    [
+        ("MALLOC_MMAP_THRESHOLD_", bytes.to_string()),
+        ("MALLOC_TRIM_THRESHOLD_", (2 * bytes).to_string()),
+    ]
 }
 
 /// Builds a command that runs the same binary as the node, even if an upgrade has replaced the
