@@ -8,10 +8,11 @@ import shutil
 import pytest
 
 from tests.files.chunks import live_servers, space, wait_for_layout
-from tests.guests.replicas import MODULES, expose_guests
+from tests.guests.replicas import MODULES, assert_no_divergence, expose_guests, report_of
 from tests.harness import MIB, QUORATE, Cluster, eventually, faults, step, tools, wait_until
 from tests.redis.loads import ShardLoad
 from tests.workloads import STORES, FilesLoad, JobsLoad, Loads, RedisLoad, S3Load
+from tests.workloads.guests import GuestLoad
 
 from .builds import LATEST
 
@@ -92,7 +93,7 @@ def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
         cluster.quorate("redis create queue --maxmemory 32M")
         cluster.quorate("redis create big --maxmemory 32M --shards 2")
         [old_level] = levels(cluster, "cluster")
-        named = [functools.partial(RedisLoad, instance="queue"), functools.partial(ShardLoad, instance="big")]
+        named = [functools.partial(RedisLoad, instance="queue"), functools.partial(ShardLoad, instance="big"), functools.partial(GuestLoad, name="kv")]
         with Loads(cluster, [*STORES, JobsLoad, *named], roaming=True, pause_s=1) as loads:
             for build, command in (QUORATE, "upgrade --hold"), (LATEST.path, "upgrade"), (QUORATE, "upgrade --hold"):
                 with step(f"`{command}` to {build}"):
@@ -108,7 +109,13 @@ def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
             cluster.quorate("upgrade --finish")
             wait_until("the new level", lambda: levels(cluster, "cluster") == levels(cluster, "build") != {old_level})
             cluster.quorate("redis set big --shards 4")
+            with step("the guest's new replicas connect to each other without their nodes"):
+                for node in cluster.voters:
+                    cluster.quorate(f"guest move kv --to {node.id}")
+                    loads.wait_for_progress()
         cluster.wait_until_healthy()
+        assert report_of(cluster[1], "kv")["restarts"] == 0
+        assert_no_divergence(cluster)
 
 
 def test_an_upgraded_cluster_codes_on_request_and_its_backup_fits_into_less_than_two_copies(tmp_path):
