@@ -39,7 +39,7 @@ impl Attempt {
     }
 }
 
-/// Does this node's duties, one at a time for each instance.
+/// Does this node's duties, one at a time for each instance, until the node stops.
 pub(crate) async fn run(mut node: NodeFacts, chains: InstanceChains) {
     let busy = Rc::new(RefCell::new(BTreeSet::new()));
     loop {
@@ -67,8 +67,9 @@ pub(crate) async fn run(mut node: NodeFacts, chains: InstanceChains) {
             });
         }
         let wait_max = if changing.is_empty() { Duration::MAX } else { CHECK_EVERY };
-        if let Ok(Err(_)) = timeout(wait_max, node.instances.changed()).await {
-            return;
+        tokio::select! {
+            changed = timeout(wait_max, node.instances.changed()) => if let Ok(Err(_)) = changed { return },
+            _ = node.is_stopping.wait_for(|is_stopping| *is_stopping) => return,
         }
     }
 }
