@@ -109,7 +109,7 @@ def test_a_loaded_cluster_upgrades_goes_back_and_finishes(tmp_path):
             cluster.quorate("upgrade --finish")
             wait_until("the new level", lambda: levels(cluster, "cluster") == levels(cluster, "build") != {old_level})
             cluster.quorate("redis set big --shards 4")
-            with step("the guest's new replicas connect to each other without their nodes"):
+            with step("the guest moves after the level has risen"):
                 for node in cluster.voters:
                     cluster.quorate(f"guest move kv --to {node.id}")
                     loads.wait_for_progress()

@@ -49,8 +49,8 @@ pub(super) struct NodeFacts {
     pub(super) dialler: GatewayDialler,
     pub(super) budgets: Budgets,
     pub(super) level: ClusterLevel,
-    /// A stopping node waits until every copy of this receiver is dropped, so whatever holds one
-    /// must end once it is true.
+    /// A stopping node waits up to a second until every copy of this receiver is dropped, so a
+    /// task that holds one must end once it is true.
     pub(super) is_stopping: watch::Receiver<bool>,
 }
 
