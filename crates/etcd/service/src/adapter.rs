@@ -283,7 +283,7 @@ impl ClientAdapter<Server> for EtcdAdapter {
         (!is_ended).then_some(request)
     }
 
-    fn drain(&mut self) {
+    fn drain(&mut self, _: &Replica<Server>) {
         self.draining = true;
     }
 

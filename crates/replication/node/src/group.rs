@@ -388,7 +388,7 @@ where
             Event::Drain => {
                 self.is_draining = true;
                 self.shutdown_steps += 1;
-                return self.front.drain();
+                return self.front.drain(self.replica.process());
             }
         };
         self.input(now, input, environment);
@@ -409,6 +409,9 @@ where
 
     fn flush(&mut self) {
         self.front.flush();
+        if self.is_draining {
+            self.front.drain(self.replica.process());
+        }
         self.front.observe(self.replica.process());
         self.probe.flushed();
     }

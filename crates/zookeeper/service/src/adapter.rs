@@ -298,8 +298,14 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
         Some(ClientRequest::HostFacts(Box::new(host_facts(replica, uptime, &self.parts.disk))))
     }
 
-    fn drain(&mut self) {
+    /// Once all requests are answered, the connections are closed, so that their clients move to another
+    /// node without waiting for the other services to stop.
+    fn drain(&mut self, replica: &Replica<Server>) {
         self.sockets.drain();
+        if replica.service().outstanding() == 0 {
+            self.sockets.close_idle();
+            self.threads.iter_mut().for_each(Replies::close_idle);
+        }
     }
 
     fn is_busy(&self, replica: &Replica<Server>) -> bool {

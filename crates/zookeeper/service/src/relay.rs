@@ -17,15 +17,19 @@ use super::sockets::Sockets;
 const COPIED_BYTES_MAX: usize = 4 << 10;
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// A reply and its destination connection.
-type Addressed = (ConnectionId, ClientReply);
+/// What the group sends to a connection thread, in order.
+enum Delivery {
+    Reply(ConnectionId, ClientReply),
+    /// The node is stopping, and all requests are answered.
+    CloseIdle,
+}
 
 /// A proxy for the group's front end that runs on a connection thread.
 pub(super) struct ThreadProxy {
     pub(super) sockets: Rc<RefCell<Sockets>>,
     pub(super) requests: RequestQueue<GroupMessage>,
     /// The queue of replies. If several batches are waiting, they are sent with a single flush.
-    replies: RequestQueue<Addressed>,
+    replies: RequestQueue<Delivery>,
 }
 
 impl ThreadProxy {
@@ -42,8 +46,13 @@ impl ThreadProxy {
         let queue = requests.clone();
         let replies = RequestQueue::with_handler(move |batch| {
             let mut sockets = shared.borrow_mut();
-            for (connection, reply) in batch {
-                sockets.deliver(connection, reply, &queue);
+            for delivery in batch {
+                match delivery {
+                    Delivery::Reply(connection, reply) => {
+                        sockets.deliver(connection, reply, &queue)
+                    }
+                    Delivery::CloseIdle => sockets.close_idle(),
+                }
             }
             sockets.flush();
         });
@@ -63,7 +72,7 @@ impl ThreadProxy {
 /// freeing many small allocations on a different thread is slow.
 pub(super) struct Replies {
     relay: Remote<ThreadProxy>,
-    queue: RequestQueue<Addressed>,
+    queue: RequestQueue<Delivery>,
     buffer: BytesMut,
     /// The connection to which the buffered bytes will be sent.
     buffered: ConnectionId,
@@ -91,9 +100,14 @@ impl Replies {
             }
             reply => {
                 self.flush();
-                self.queue.push((connection, reply));
+                self.queue.push(Delivery::Reply(connection, reply));
             }
         }
+    }
+
+    pub(super) fn close_idle(&mut self) {
+        self.flush();
+        self.queue.push(Delivery::CloseIdle);
     }
 
     pub(super) fn close_all(&self) {
@@ -104,7 +118,7 @@ impl Replies {
         if !self.buffer.is_empty() {
             let connection = self.buffered;
             let bytes = self.buffer.split().freeze();
-            self.queue.push((connection, ClientReply::Write { connection, bytes }));
+            self.queue.push(Delivery::Reply(connection, ClientReply::Write { connection, bytes }));
         }
     }
 }

@@ -40,6 +40,13 @@ impl Sockets {
         std::mem::take(&mut self.clients).into_values().for_each(Client::end);
     }
 
+    /// Closes the connections that have no output left to send.
+    pub(super) fn close_idle(&mut self) {
+        self.flush();
+        let idle = self.clients.extract_if(.., |_, client| client.outbox.backlog() == 0);
+        idle.for_each(|(_, client)| client.end());
+    }
+
     fn close(&mut self, connection: ConnectionId) {
         if let Some(client) = self.clients.remove(&connection) {
             client.end();
