@@ -21,6 +21,7 @@ def wait_until_retirement_lacks_only(cluster, cause):
 
 @pytest.mark.needs(CURL)
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_a_node_that_misses_a_rotation_is_not_locked_out(cluster, tmp_path, fault):
     def is_refused(certificate):
         try:
@@ -60,6 +61,7 @@ def test_an_unfit_ca_is_refused(admin, tmp_path, extensions, cause):
 
 
 @pytest.mark.needs(tools.ETCDCTL)
+@pytest.mark.slow
 def test_a_rotation_to_an_own_ca_is_abandoned_and_repeated(tmp_path):
     def rotation(name, domain):
         return "quorate authority rotate " + company_ca(tmp_path / name, SIGNS, f"nameConstraints=critical,permitted;DNS:{domain}")

@@ -28,6 +28,7 @@ def late_requests(user, node):
     ]
 
 
+@pytest.mark.slow
 def test_no_request_after_a_removal_takes_effect_through_a_node_that_was_cut_off(cluster):
     admin, former, node = cluster.admin, cluster.add_user("former", *APP, "s3:app", "admin"), cluster[3]
     admin.redis().set("app:early", 1)
@@ -63,6 +64,7 @@ def test_a_node_without_a_link_to_the_leader_serves_no_removed_user(cluster):
         assert not [it for it in (reply.result() for reply in replies) if it.startswith((b"HTTP/1.1 2", b"$"))]
 
 
+@pytest.mark.slow
 def test_without_a_majority_local_reads_end_but_the_status_stays():
     def has_ended():
         try:

@@ -23,6 +23,7 @@ def on_host(node, arguments):
 
 
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_a_cluster_is_managed_without_its_first_host(shared, admin, fault):
     assert (shared[3].dir / "local").stat().st_mode & 0o077 == 0 and "root@" not in admin.quorate("user list")
     with fault(shared[1]):
@@ -85,6 +86,7 @@ def test_a_host_that_stops_voting_loses_its_administrator(shared, admin):
     admin.fails("quorate node demote 3", "the setting `voters` is 3")
 
 
+@pytest.mark.slow
 def test_a_node_gets_a_new_address_and_names():
     with Cluster(hosts=False) as cluster:
         admin, address = cluster.admin, f"address --dir {cluster[3].dir}"

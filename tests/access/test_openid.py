@@ -50,6 +50,7 @@ def in_pod(cluster, user, token_file, *command):
     return run(*command, env=variables).stdout.split()
 
 
+@pytest.mark.slow
 def test_the_issuer_rotates_its_keys_and_is_down_for_a_while(shared, tmp_path):
     issuer = Issuer(tmp_path)
     shared.add_user("shop", "s3:photos")

@@ -99,6 +99,7 @@ def test_each_port_serves_exactly_the_valid_sessions(shared, issuer, case):
     assert reason is None or reason in reasons(shared, it.name)
 
 
+@pytest.mark.slow
 def test_a_node_that_is_cut_off_serves_no_session_that_has_ended(shared, issuer):
     sessions = [logged_in(new_user(shared), issuer) for _ in range(2)]
     assert all(served(it, shared[3]) == AT_VOTER for it in sessions)

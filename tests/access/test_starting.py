@@ -82,6 +82,7 @@ def test_a_voter_that_was_away_waits_for_new_tokens():
         assert answer.result()["proof"]
 
 
+@pytest.mark.slow
 def test_the_survivor_of_a_recovery_uses_no_earlier_users():
     with Cluster(3) as cluster:
         former, node = cluster.add_user("former", "s3"), cluster[1]

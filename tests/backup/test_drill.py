@@ -172,6 +172,7 @@ def back_up_one_changed_file(cluster, repository):
 @pytest.mark.first
 @pytest.mark.needs(tools.GUESTS)
 @pytest.mark.parametrize(("files", "fault"), [(20, faults.killed), pytest.param(100, faults.cut, marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_everything_comes_back_in_parts_and_as_a_whole(tmp_path, scaled, files, fault):
     with Cluster(config=EAGER) as old:
         repository = Repository(old.add_user("nightly", "backup"), tmp_path / "backups", password_flag(tmp_path))

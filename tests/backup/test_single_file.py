@@ -4,6 +4,8 @@ import itertools
 import re
 import threading
 
+import pytest
+
 from tests.harness import Cluster, Etcd, b64, background, eventually, faults, step, wait_until
 
 KEYS = 400
@@ -39,6 +41,7 @@ def back_up_under_writes(cluster, file):
     return saved
 
 
+@pytest.mark.slow
 def test_a_new_cluster_has_znodes_keys_users_and_leases_as_they_were(tmp_path):
     with step("the backup"), Cluster() as old:
         # This makes its terms higher than those with which a new cluster begins.

@@ -22,6 +22,7 @@ def set_time_of_day(node, ahead_s):
     wait_until(f"the new time of {node}", lambda: abs(node.status()["unix_ms"] / 1000 - time.time() - ahead_s) < 60)
 
 
+@pytest.mark.slow
 def test_the_time_of_day_jumps_on_the_leader_and_on_a_follower():
     with Cluster(clocks=True) as cluster:
         lead(cluster[1])
@@ -55,6 +56,7 @@ def pass_an_hour(node):
 
 
 @pytest.mark.needs(FAKETIME)
+@pytest.mark.slow
 def test_an_hour_passes_for_one_node_as_in_a_paused_virtual_machine():
     with Cluster(prepare=fake_all_clocks) as cluster:
         lead(cluster[1])

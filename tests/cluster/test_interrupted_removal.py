@@ -12,6 +12,7 @@ OUTAGE_S = 10
 
 @pytest.mark.parametrize("fault", [faults.frozen, faults.killed])
 @pytest.mark.parametrize("verb", ["remove", pytest.param("demote", marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_the_change_ends_when_the_voter_returns(verb, fault):
     expect_error("rejected by a member")
     with Cluster(2) as cluster:

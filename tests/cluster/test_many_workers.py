@@ -73,6 +73,7 @@ def fail_hosts_and_a_rack(workers, rounds, maps, reduces):
 
 
 @pytest.mark.first
+@pytest.mark.slow
 def test_the_loss_of_hosts_and_of_a_rack_loses_nothing():
     fail_hosts_and_a_rack(workers=4, rounds=2, maps=4, reduces=2)
 

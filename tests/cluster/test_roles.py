@@ -108,6 +108,7 @@ def recover_from_one_voter(cluster):
     check_data(survivor)
 
 
+@pytest.mark.slow
 def test_the_data_outlast_every_change_of_roles():
     with Cluster(workers=2, prepare=in_three_racks) as cluster:
         write(cluster)
@@ -117,6 +118,7 @@ def test_the_data_outlast_every_change_of_roles():
 
 
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_a_worker_replaces_a_dead_voter_which_returns_as_a_worker(fault):
     with Cluster(workers=2, prepare=in_three_racks) as cluster:
         write(cluster)

@@ -184,6 +184,7 @@ EVENTS = [lambda node: None, lambda node: restart(node, is_reboot=False), reboot
     *(pytest.param(id, [*EVENTS, reboot_beside_one_voter], id=f"voter{id}", marks=pytest.mark.long) for id in (1, 2, 3)),
     pytest.param(4, EVENTS, id="worker", marks=pytest.mark.long),
 ])
+@pytest.mark.slow
 def test_a_node_whose_clock_is_a_year_off_leads_and_keeps_the_true_time(cluster, id, events):
     def work(ahead_s):
         wait_until("the clock's offset", lambda: abs(node.metrics()["quorate_clock_offset_seconds"] - ahead_s) < 5)

@@ -250,6 +250,7 @@ def test_a_worker_that_stalls_right_after_its_append_stores_nothing_twice(ann):
     pytest.param(400, [faults.killed] * 3, id="killed", marks=pytest.mark.long),
     pytest.param(400, [faults.cut] * 3, id="cut", marks=pytest.mark.long),
 ])
+@pytest.mark.slow
 def test_each_page_is_stored_once_while_workers_and_nodes_fail(cluster, pages, failures):
     """CRAWL-1"""
 

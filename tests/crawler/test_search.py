@@ -67,6 +67,7 @@ def sequential_index(pages):
 
 @pytest.mark.needs(tools.GUESTS, tools.CHROMIUM, tools.REDIS, tools.Program("perl", "perl"))
 @pytest.mark.parametrize("site", [small_site, pytest.param(rust_documentation, marks=[pytest.mark.release, pytest.mark.needs(RUST_DOCS)])])
+@pytest.mark.slow
 def test_the_search_engine_is_built_and_answers_while_nodes_fail(site):
     start = f"{site()} --depth=1"
     with LocalCluster(config={"jobs.task_nice": 0}) as cluster:

@@ -177,6 +177,7 @@ def test_a_tab_follows_the_login_and_logout_of_another(shared, console):
     assert console.run("fetch('/users', { headers: { 'x-quorate-session-key': '' } }).then((it) => it.headers.get('www-authenticate'))") is None
 
 
+@pytest.mark.slow
 def test_a_page_leads_to_the_login_when_its_credential_expires(shared, console, tmp_path):
     shared.quorate(f"user add brief --grant s3:photos --expires 8s --to {tmp_path}/brief")
     console.become(shared.admin.but(name="brief").with_folder(tmp_path / "brief"))
@@ -184,6 +185,7 @@ def test_a_page_leads_to_the_login_when_its_credential_expires(shared, console, 
 
 
 @pytest.mark.needs(OPENSSL)
+@pytest.mark.slow
 def test_a_session_of_an_issuer_opens_the_dashboard_until_it_expires(shared, console, tmp_path):
     issuer = Issuer(tmp_path)
     shared.add_user("guest", "status")

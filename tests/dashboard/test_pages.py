@@ -130,6 +130,7 @@ def test_a_new_page_has_its_curves_at_once(shared, page):
     assert page.run("document.querySelector('#plot-memory .curve').getAttribute('d').split('L').length") > 4
 
 
+@pytest.mark.slow
 def test_a_page_finds_its_silent_node_again(shared, page):
     check_outage(page, shared[3], faults.cut)
 

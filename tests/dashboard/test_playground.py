@@ -100,6 +100,7 @@ def check_on_a_phone(ground):
     assert not page.problems
 
 
+@pytest.mark.slow
 def test_the_playground_stays_linearizable_through_its_faults():
     with LocalCluster(flags="--playground") as cluster, Browser() as browser:
         with browser.page() as page:

@@ -154,6 +154,7 @@ def test_users_and_roles_behave_as_in_etcd(programs, tmp_path):
                 compare(ours.but(login=login), theirs.but(login=login), commands)
 
 
+@pytest.mark.slow
 def test_a_key_lives_as_long_as_its_lease_is_kept_alive(programs, shared):
     ctl = Ctl.of(programs, shared)
     lease = ctl("lease grant 4").split()[1]

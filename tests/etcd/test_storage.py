@@ -89,6 +89,7 @@ def import_etcd(source, *flags, code=0):
     pytest.param(DEBIAN, BULK_KEYS, id="debian", marks=[needs_debian, pytest.mark.release]),
     pytest.param(NEWEST, BULK_KEYS, id="newest", marks=[needs_newest, pytest.mark.long]),
 ])
+@pytest.mark.slow
 def test_etcd_continues_from_our_snapshot_and_we_from_its(programs, keys, tmp_path):
     ours, cut, theirs = tmp_path / "ours.db", tmp_path / "cut.db", tmp_path / "theirs.db"
     with step("all nodes give the same snapshot"), Cluster(config=THREADS) as cluster:
@@ -167,6 +168,7 @@ def archived_bytes(node):
 
 
 @pytest.mark.parametrize("voters", [1, pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_old_versions_are_read_from_disk(voters):
     """KV-1, KV-6"""
     # 80 MiB in all, which is enough to cause a snapshot.

@@ -11,6 +11,7 @@ from .chunks import chunk_files, live_servers, servers, store_only_on_workers, w
 
 
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_workers_serve_files_while_a_voter_and_then_a_rack_are_lost(fault):
     config = {"files.chunk_bytes": MIB, "files.dead_after_ms": 5000, "files.reserve_bytes": 0}
     with Cluster(workers=6, config=config, prepare=lambda node: node.configure({"rack": f"r{node.id % 3}"})) as cluster:
@@ -62,6 +63,7 @@ def test_writes_are_reported_as_refused_while_a_chunkserver_has_not_come_back_af
         cluster.admin.webhdfs().put("/after", b"data")
 
 
+@pytest.mark.slow
 def test_a_member_with_the_only_replica_of_a_chunk_must_be_drained_before_it_is_removed_or_lost():
     with Cluster(voters=5) as cluster:
         admin, holder, other, data = cluster.admin, cluster[4], cluster[5], random.randbytes(MIB)
@@ -92,6 +94,7 @@ def test_a_member_with_the_only_replica_of_a_chunk_must_be_drained_before_it_is_
         assert admin.webhdfs().get("/only-copy") == data
 
 
+@pytest.mark.slow
 def test_a_dead_node_with_the_only_replica_of_a_chunk_is_removed_only_by_force():
     with Cluster(1, 2, prepare=store_only_on_workers) as cluster:
         admin, (master, holder, other) = cluster.admin, cluster

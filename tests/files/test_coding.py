@@ -54,6 +54,7 @@ def decoded_bytes(cluster):
 
 
 @pytest.mark.parametrize("pairs", [1, pytest.param(21, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_seven_hosts_code_by_default_lose_any_two_and_shrink_to_four(pairs):
     expect_error(REMOVED)
     with Cluster(5, 2, config=CONFIG) as cluster:
@@ -88,6 +89,7 @@ def test_seven_hosts_code_by_default_lose_any_two_and_shrink_to_four(pairs):
             photos.check()
 
 
+@pytest.mark.slow
 def test_coded_files_take_appends_snapshots_damage_and_a_backup(tmp_path):
     data, more = random.randbytes(4 * MIB), random.randbytes(1000)
     with Cluster(1, 4, config=CONFIG) as cluster:

@@ -64,6 +64,7 @@ def expect_repair(notes, node):
     assert not failures(node)
 
 
+@pytest.mark.slow
 def test_damaged_and_deleted_pages_are_repaired_and_one_survivor_keeps_all_files():
     expect_error("check this host's disk", "the replica has failed.*group=g5")
     with Cluster(config=SMALL_LOGS) as cluster:
@@ -99,6 +100,7 @@ def test_damaged_and_deleted_pages_are_repaired_and_one_survivor_keeps_all_files
             notes.verify(new)
 
 
+@pytest.mark.slow
 def test_growth_is_refused_before_the_disk_is_full_and_deleting_makes_room_again():
     def grows():
         try:

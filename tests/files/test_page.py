@@ -21,6 +21,7 @@ def show_a_hundred_servers(page: Page) -> None:
 
 
 @pytest.mark.needs(tools.CHROMIUM)
+@pytest.mark.slow
 def test_the_page_shows_files_replicas_and_a_lost_chunkserver(cluster):
     with Browser() as browser, browser.page() as page, cluster.admin.webhdfs() as files:
         page.log_in(cluster.admin, "files")

@@ -62,6 +62,7 @@ def test_interrupted_transfers_resume(shared, ann):
     assert (names(ann, "/resumed"), os.listdir(ann.home / "resumed")) == (["/resumed/copy"], ["copy"])
 
 
+@pytest.mark.slow
 def test_the_upload_of_a_changed_source_starts_over(shared, ann):
     put, big = "quorate fs put big /changed/ --part-size 1M", ann.home / "big"
     with failing(shared[1], after_bytes=5 * MIB // 2, silently=True) as relay:
@@ -102,6 +103,7 @@ def test_a_retried_record_stays_in_the_rotated_file(shared, ann):
     assert ann.quorate("fs cat '/logs/*'") == "line\n"
 
 
+@pytest.mark.slow
 def test_a_terminal_shows_progress(shared, ann):
     screen, terminal = pty.openpty()
     with open(screen, "rb", 0) as shown, failing(shared[1], after_bytes=MIB, silently=True) as relay:

@@ -128,6 +128,7 @@ def test_three_nodes_with_different_logs_keep_every_acknowledged_write(first):
             assert list(instances(cluster)) == ["default", "wide"] and {retry(client.get, number) for number in range(20)} == {b"new"}
 
 
+@pytest.mark.slow
 def test_kills_while_the_namespace_moves_into_page_files_lose_nothing_and_a_new_node_joins():
     def wait_for_a_write_of_pages():
         began = time.time()

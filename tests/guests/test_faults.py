@@ -58,6 +58,7 @@ def test_a_slow_reader_gets_every_byte_across_a_failover(cluster, replicas):
 
 
 @pytest.mark.needs(tools.CHROMIUM)
+@pytest.mark.slow
 def test_status_metrics_and_the_dashboard_show_the_replicas(cluster, ann, replicas):
     primary, backup = replicas
     assert [(it["name"], it["state"]) for it in ann.json("guest list")] == [("kv", "protected")]

@@ -42,6 +42,7 @@ def fail_over(cluster):
     wait_until("a failover", lambda: protected(cluster, "ledger")["failovers"] > report["failovers"])
 
 
+@pytest.mark.slow
 def test_a_guest_gets_what_programs_expect_and_restarts_with_its_files(cluster, ann, modules):
     """VM-11"""
     with step("files, variables and a clock"):
@@ -84,6 +85,7 @@ def test_a_guest_gets_what_programs_expect_and_restarts_with_its_files(cluster, 
     assert_no_divergence(cluster)
 
 
+@pytest.mark.slow
 def test_a_guest_is_upgraded_or_rolled_back_and_restored_in_another_cluster(cluster, ann, modules):
     """VM-11"""
     ann.quorate(f"guest run ledger {modules}/1.wasm --port {PORT} --restart on-failure")

@@ -95,6 +95,7 @@ def test_a_pod_that_is_cut_off_is_not_ready(pods):
     wait_until_all_vote(pods)
 
 
+@pytest.mark.slow
 def test_the_manuals_steps_replace_a_pod_only_while_all_others_are_well(pods, tmp_path):
     hold, replace = re.findall(r"(?ms)^```sh\n(.*?)^```", (ROOT / "docs/running/kubernetes.md").read_text().partition("## Replace the pods")[2])[:2]
     # This kubectl asks the test to delete a pod, and waits until it is gone.

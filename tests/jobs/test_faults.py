@@ -62,6 +62,7 @@ def test_the_tasks_of_a_killed_worker_end_and_run_elsewhere(cluster, ann):
     cluster.start()
 
 
+@pytest.mark.slow
 def test_the_tasks_of_a_voter_whose_disk_hangs_run_elsewhere():
     """Its replica of the files falls behind, so its tasks would wait for it, while it still hears of the few changes of jobs."""
     with Cluster(config=EAGER, prepare=slots(0, 1, 1), disks=True) as cluster:

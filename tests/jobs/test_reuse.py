@@ -32,10 +32,14 @@ def folders_of_each_process(node, job):
 
 
 def test_one_process_runs_many_built_in_maps(ann):
-    job = Job(ann, f"sort {SPLITS}")
-    seen = folders_of_each_process(ann.cluster[1], job)
-    assert job.check_sort(INPUT)["maps"]["total"] == MAPS and not job.repeated_attempts()
-    assert max(map(len, seen.values())) > 3, seen
+    def has_seen_a_process_with_many_maps():
+        job = Job(ann, f"sort {SPLITS}")
+        seen = folders_of_each_process(ann.cluster[1], job)
+        assert job.check_sort(INPUT)["maps"]["total"] == MAPS and not job.repeated_attempts()
+        return any(len(folders) > 3 for folders in seen.values())
+
+    # A fast job can end after a few looks at its processes.
+    wait_until("a process with many maps", has_seen_a_process_with_many_maps)
     wait_until_clean(ann.cluster)
 
 

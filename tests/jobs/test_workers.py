@@ -81,6 +81,7 @@ def fail_workers_and_a_rack(cluster, ann, rounds):
 
 
 @pytest.mark.parametrize(("workers", "rounds"), [(6, 3), pytest.param(30, 200, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_sorts_use_all_workers_and_outlast_their_failures(cluster, scaled, workers, rounds):
     ann = start(cluster, max(6, scaled(workers)))
     with step("a sort uses all workers and outlasts the leader"):

@@ -48,6 +48,7 @@ def restart_small(cluster):
 
 
 @pytest.mark.parametrize("voters", [1, pytest.param(3, marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_a_cache_borrows_memory_and_returns_it(voters):
     with Cluster(voters, config=FEW_DIGESTS) as cluster:
         with step("the hosts shrink, and their larger claims end"):
@@ -83,6 +84,7 @@ def test_a_cache_borrows_memory_and_returns_it(voters):
             wait_until("the memory being returned", lambda: all(node.status()["redis"]["resident_bytes"] < 70 * MB for node in cluster))
 
 
+@pytest.mark.slow
 def test_a_restore_keeps_the_loan(tmp_path):
     keys = MEMORY_BYTES // 5 // len(VALUE)
     with Cluster(1, config=FEW_DIGESTS | SMALL) as old:

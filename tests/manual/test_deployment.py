@@ -101,6 +101,7 @@ def test_three_hosts_become_a_cluster_and_a_fourth_joins(reader):
 
 
 @pytest.mark.needs(tools.NFT, tools.ETCDCTL)
+@pytest.mark.slow
 def test_a_cluster_is_set_up_repaired_and_upgraded_by_hand(reader):
     reader.read("appendix/by-hand.md")
     workstation = reader.cluster.workstation

@@ -117,6 +117,7 @@ def test_a_rejected_node_says_why(terminal):
 
 
 @pytest.mark.needs(tools.CHROMIUM)
+@pytest.mark.slow
 def test_the_dashboard_shows_what_matters(terminal):
     with terminal.up(UP) as cluster, Browser() as browser, browser.page() as page:
         leader = cluster.leader()
@@ -155,6 +156,7 @@ def test_nodes_that_start_at_once_keep_their_pids(terminal):
 
 
 @pytest.mark.needs(tools.CHROMIUM)
+@pytest.mark.slow
 def test_workers_are_summarized_on_every_node(terminal):
     with terminal.up(f"{UP} --workers 2") as cluster:
         cluster.down()

@@ -85,6 +85,7 @@ def test_what_the_cluster_would_refuse_is_found_before_any_change(tmp_path):
             assert "nothing was changed" not in said
 
 
+@pytest.mark.slow
 def test_an_interrupted_run_is_finished_by_the_next(file):
     """The command is killed as it begins each change. The last state lacks only the user's folder."""
     with Cluster() as cluster:

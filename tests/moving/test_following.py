@@ -108,6 +108,7 @@ def check_following(cluster: Cluster, servers: Servers, seed: int, role: str, fa
         check_equal([primary.connect()], copy, tolerance_ms=tolerance_ms)
 
 
+@pytest.mark.slow
 def test_a_replica_is_followed_past_a_frozen_node(cluster, servers):
     check_following(cluster, servers, 1, "replica", "freeze", 30)
 
@@ -138,6 +139,7 @@ def test_a_replica_is_followed_into_a_new_cluster(servers):
 
 
 @pytest.mark.parametrize("version", [None, *VERSIONS])
+@pytest.mark.slow
 def test_a_redis_cluster_moves_in_with_one_command(shared, servers, seed, version):
     servers.program = SERVERS.get(version, servers.program)
     primaries = servers.cluster()

@@ -93,6 +93,7 @@ def test_two_prefixes_of_etcd_share_their_lease(tmp_path, programs):
 
 
 @needs_debian
+@pytest.mark.slow
 def test_an_etcd_that_is_cut_off_is_refused(shared, tmp_path):
     ports = free_ports(27500, 4)
     urls = [f"http://127.0.0.1:{it}" for it in ports]

@@ -37,6 +37,7 @@ def test_its_options_on_the_first_chain_are_the_settings():
         cluster.admin.fails("quorate redis delete default --yes", "default")
 
 
+@pytest.mark.slow
 def test_it_changes_its_shards_under_load_and_leaves_no_first_chain():
     with Cluster(workers=1) as cluster:
         gateway, user = find_gateway(cluster), cluster.add_user("app", "redis")
@@ -91,6 +92,7 @@ def test_an_unused_one_gets_shards_and_keeps_its_password(tmp_path):
                 cluster.admin.redis(password=password).get("a")
 
 
+@pytest.mark.slow
 def test_backups_during_and_after_its_move_restore_whole():
     with Cluster() as cluster:
         start_chain(cluster)

@@ -5,6 +5,8 @@ import shutil
 import signal
 import time
 
+import pytest
+
 from tests.harness import Cluster, faults, step, wait_until
 
 from .chains import connect, create_instance, has_files, retry, settled, start_chain, wait_for_chain
@@ -40,6 +42,7 @@ def test_everysec_keeps_everything_at_a_graceful_stop():
         assert connect(tail).mget("greeting", "last") == [b"hello", b"word"]
 
 
+@pytest.mark.slow
 def test_memory_survives_one_death_and_restarts_after_all():
     """The replicas' snapshots differ in age, so a replica may be ahead of the one that restarts the chain."""
     with Cluster(config={"redis.durability": "memory"}) as cluster:
@@ -55,6 +58,7 @@ def test_memory_survives_one_death_and_restarts_after_all():
         assert [connect(node).incr("again") for node in cluster] == [1, 2, 3]
 
 
+@pytest.mark.slow
 def test_after_a_total_outage_a_torn_log_waits_for_the_intact_one_or_for_the_operator(cluster):
     """CR-12"""
     _, second, late = cluster

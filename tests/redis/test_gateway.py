@@ -82,6 +82,7 @@ def fail_upstream(cluster, probe, turn):
 
 
 @pytest.mark.parametrize(("rounds", "pause_s"), [(4, 0.25), pytest.param(80, 0, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_a_gateway_relays_everything_and_its_connections_survive_faults(scaled, rounds, pause_s):
     expect_error(KILLED)
     with Cluster(workers=1) as cluster:

@@ -34,6 +34,7 @@ def test_a_busy_script_and_killed_processes_stay_in_their_instance(cluster, user
 
 
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_instances_are_used_and_made_while_the_first_host_is_down(cluster, users, check_names, fault):
     name, survivor = f"late-{fault.__name__}", users["shop"].redis(2, single_connection_client=True)
     assert survivor.incr(name) == 1

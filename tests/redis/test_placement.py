@@ -45,6 +45,7 @@ def restart_with(node, key, value):
 
 
 @pytest.mark.parametrize("fault", [faults.cut, pytest.param(faults.killed, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_replicas_are_placed_replaced_and_drained(cluster, fault):
     with step("the first client places three replicas across racks"):
         assert not any(map(has_files, cluster)) and {node.status()["redis"]["state"] for node in cluster} == {"unused"}

@@ -38,6 +38,7 @@ def is_serving(node):
     return node.status()["redis"]["state"] == "serving"
 
 
+@pytest.mark.slow
 def test_a_replica_that_returns_fetches_only_what_it_has_missed():
     with Cluster(config=SMALL_LOGS) as cluster:
         fill(start_chain(cluster)[0], range(keys := KEYS))
@@ -86,6 +87,7 @@ def contents(folder):
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
+@pytest.mark.slow
 def test_a_skipped_operation_is_gone_from_every_replica(cluster):
     head = start_chain(cluster)[0]
     fill(head, range(100))

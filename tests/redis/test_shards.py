@@ -93,6 +93,7 @@ def drain_and_add(cluster, load):
 @pytest.mark.parametrize(("shards", "clients", "pause_s", "rounds"), [
     (4, 2, 1, 2), pytest.param(8, 6, 0.1, 6, marks=pytest.mark.release), pytest.param(8, 6, 0.1, 100, marks=pytest.mark.long),
 ])
+@pytest.mark.slow
 def test_shards_survive_faults_and_moves(scaled, shards, clients, pause_s, rounds):
     expect_error(KILLED)
     with Cluster(workers=shards * 3 // 2 - 3, config={"digest_interval_ms": 3000}) as cluster:

@@ -22,6 +22,7 @@ def test_soak(seed, scaled, pytestconfig):
 
 
 @pytest.mark.parametrize("file", [pytest.param(it, id=it.stem, marks=() if it == SILENT_VOTER else pytest.mark.long) for it in sorted(SCHEDULES.iterdir())])
+@pytest.mark.slow
 def test_recorded_schedule(file):
     soak(file.read_text())
 

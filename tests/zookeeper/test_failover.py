@@ -65,6 +65,7 @@ def test_recipes_outlast_each_server_in_turn(cluster, scaled, rounds):
 
 
 @pytest.mark.parametrize(("rounds", "session_s"), [(1, 8), pytest.param(3, 4, marks=pytest.mark.timed)])
+@pytest.mark.slow
 def test_a_server_that_wakes_after_a_session_timeout_ends_no_session(cluster, scaled, rounds, session_s):
     with Recipes(cluster, session_s=session_s, pause_s=0.5 if rounds == 1 else 0.005) as load:
         for choose in (Cluster.leader, follower_of) * scaled(rounds):
@@ -108,6 +109,7 @@ def test_linearizable_reads_are_never_stale(config, auth, fault):
                 assert reader.get("/n")[0] == b"300"
 
 
+@pytest.mark.slow
 def test_read_only_clients_keep_reading_without_a_quorum():
     with Cluster(config={"zookeeper.read_only_mode": True}) as cluster:
         app, admin = cluster.add_user("app", "zookeeper:/app"), cluster.admin

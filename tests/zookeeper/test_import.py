@@ -145,6 +145,7 @@ def back_up_and_restore(cluster, file):
 
 @pytest.mark.needs(tools.ZKCLI)
 @pytest.mark.parametrize("znodes", [1200, pytest.param(60_000, marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_an_imported_tree_equals_its_source(tmp_path, scaled, znodes):
     """ZK-19"""
     znodes, copy, snapshot = max(1200, scaled(znodes)), tmp_path / "copy", tmp_path / "etcd.db"
