@@ -80,7 +80,8 @@ def test_a_host_that_stops_voting_loses_its_administrator(shared, admin):
     local.request("GET", "/users").ok()
     eventually(lambda: admin.quorate("node demote 3"))
     wait_until("the refusal", lambda: local.request("GET", "/users").status == 401)
-    admin.quorate("config set voters 3")
+    # If it asks n3, which restarts as a worker, the outcome is unknown.
+    eventually(lambda: admin.quorate("config set voters 3"))
     eventually(lambda: on_host(shared[3], "user list"))
     shared.wait_for_members()
     admin.fails("quorate node demote 3", "the setting `voters` is 3")
