@@ -79,7 +79,8 @@ pub trait ClientAdapter<S: RaftService> {
     /// Called when a new roster has taken effect in the groups.
     fn members(&mut self, _roster: &Roster) {}
 
-    /// Stops reading from clients. Called when a graceful stop begins, and after each round from then on.
+    /// Stops reading from clients. A graceful stop calls this once all groups have handed over,
+    /// and again after each round.
     fn drain(&mut self, _replica: &Replica<S>) {}
 
     /// Whether any client is waiting for a reply.
