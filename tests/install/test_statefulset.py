@@ -143,6 +143,9 @@ def test_a_deleted_pod_comes_back(pods):
         wait_until_all_vote(pods)
         assert "again" in kv(pods[2], "get missed")
     with step("the first pod, without its volume"):
+        # A pod votes before its Redis replica has rejoined the chain. Until then the first pod may have the only
+        # replica, and the cluster refuses to replace it.
+        pods.wait_until_healthy()
         pods[1].stop()
         shutil.rmtree(pods[1].dir)
         pods[1].spawn()
